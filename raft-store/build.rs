@@ -36,7 +36,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn compile() -> Result<PathBuf, Box<dyn Error>> {
     let target = env::var("TARGET")?;
     if target != env::var("HOST")? && env::var_os("CXX").is_none() {
-        return Err(format!("to cross-compile RocksDB, set CXX to a C++ compiler for {target}").into());
+        return Err(
+            format!("to cross-compile RocksDB, set CXX to a C++ compiler for {target}").into(),
+        );
     }
 
     let mut script = Command::new("sh");

@@ -46,7 +46,10 @@ fn every_test_and_scenario_in_the_docs_exists() {
     let rows = text.lines().filter(|line| line.starts_with("| R"));
     for scenario in rows.flat_map(|line| between(line, '"')) {
         let exists = source.contains(&format!("name: \"{scenario}\""));
-        assert!(exists, "{page} names the scenario {scenario:?}, which does not exist");
+        assert!(
+            exists,
+            "{page} names the scenario {scenario:?}, which does not exist"
+        );
     }
 }
 
@@ -64,7 +67,10 @@ fn every_requirement_has_a_test_or_a_reason() {
         assert_eq!(*name, format!("R{number}"));
         assert!(!requirement.is_empty());
         let tested = between(covered, '`').any(is_test) || covered.contains("README");
-        assert!(tested || (*covered == "none" && !missing.is_empty()), "{line}");
+        assert!(
+            tested || (*covered == "none" && !missing.is_empty()),
+            "{line}"
+        );
     }
     assert_eq!(number, 48);
 }
@@ -72,7 +78,9 @@ fn every_requirement_has_a_test_or_a_reason() {
 fn has_heading(page: &Path, anchor: &str) -> bool {
     let is_dropped = |c: char| !c.is_alphanumeric() && !" -_".contains(c);
     let text = fs::read_to_string(page).unwrap().to_lowercase();
-    text.lines().any(|line| line.starts_with('#') && line.replace(is_dropped, "").trim().replace(' ', "-") == anchor)
+    text.lines().any(|line| {
+        line.starts_with('#') && line.replace(is_dropped, "").trim().replace(' ', "-") == anchor
+    })
 }
 
 #[test]
@@ -86,20 +94,40 @@ fn every_file_that_the_docs_name_exists() {
     for path in files.filter(|path| path.extension().is_some_and(|end| end == "md")) {
         let document = path.strip_prefix(root()).unwrap().display().to_string();
         let is_listed = readme.contains(&format!("]({document}) |"));
-        assert!(is_listed || !document.starts_with("docs"), "the table in README.md lacks {document}");
+        assert!(
+            is_listed || !document.starts_with("docs"),
+            "the table in README.md lacks {document}"
+        );
         let text = fs::read_to_string(&path).unwrap();
         for name in text.lines().flat_map(|line| between(line, '`')) {
             let is_source = name.contains('/') && name.ends_with(".rs") && !name.contains('*');
-            assert!(!is_source || root().join(name).exists(), "{document} names {name}, which is not there");
+            assert!(
+                !is_source || root().join(name).exists(),
+                "{document} names {name}, which is not there"
+            );
         }
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+        for link in text
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split(')').next())
+        {
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));
             if link.starts_with("http") {
                 continue;
             }
-            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
-            assert!(target.exists(), "{document} links to {link}, which is not there");
-            assert!(heading.is_empty() || has_heading(&target, heading), "{document} links to {link}: no such heading");
+            let target = if file.is_empty() {
+                path.clone()
+            } else {
+                path.with_file_name(file)
+            };
+            assert!(
+                target.exists(),
+                "{document} links to {link}, which is not there"
+            );
+            assert!(
+                heading.is_empty() || has_heading(&target, heading),
+                "{document} links to {link}: no such heading"
+            );
         }
     }
 }

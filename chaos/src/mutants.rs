@@ -68,7 +68,9 @@ pub fn search(options: &Options) -> io::Result<bool> {
             results.mutants.push(result);
         }
     }
-    results.write(&results_dir().join("mutants.json")).map_err(io::Error::other)?;
+    results
+        .write(&results_dir().join("mutants.json"))
+        .map_err(io::Error::other)?;
     writeln!(io::stdout(), "{tally}")?;
     Ok(tally.is_ok())
 }
@@ -81,7 +83,9 @@ fn run_parallel(mutants: &[Mutant], seeds: u64) -> Vec<(MutantSearch, MutantSear
             running.push((search, scope.spawn(move || search.run())));
         }
         let results = running.into_iter().map(|(search, running)| {
-            let found = running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let found = running
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             (search, found)
         });
         results.collect()
@@ -114,7 +118,11 @@ impl MutantSearch {
         let mut found = MutantSearchResult::default();
         for (tried, seed) in (1..=self.seeds).zip(seeds(self.mutant)) {
             found.tried = tried;
-            let schedule = Schedule { seed, span: SPAN, theme: Some(theme(self.mutant)) };
+            let schedule = Schedule {
+                seed,
+                span: SPAN,
+                theme: Some(theme(self.mutant)),
+            };
             let Some((noticed_by, text)) = catch(self.mutant, schedule) else {
                 continue;
             };
@@ -147,7 +155,11 @@ impl MutantSearch {
             caught: u64::try_from(found.caught.len()).unwrap_or(u64::MAX),
             needed: found.caught.first().copied(),
             invariants: noticed_by.into_iter().map(|(by, _)| by.clone()).collect(),
-            reproduce: format!("QUORATE_MUTANT='{}' make chaos-mutants SEEDS={}", self.mutant.name(), found.tried),
+            reproduce: format!(
+                "QUORATE_MUTANT='{}' make chaos-mutants SEEDS={}",
+                self.mutant.name(),
+                found.tried
+            ),
         }
     }
 }
@@ -173,7 +185,9 @@ fn describe(outcome: &Outcome) -> (Vec<String>, String) {
         noticed_by.push("the simulator".to_owned());
     }
     let violation = outcome.result.violations.first();
-    let text = violation.map(|violation| violation.text.clone()).or_else(|| outcome.unexplained.first().cloned());
+    let text = violation
+        .map(|violation| violation.text.clone())
+        .or_else(|| outcome.unexplained.first().cloned());
     (noticed_by, text.unwrap_or_default())
 }
 
@@ -228,15 +242,18 @@ const fn first_seed(mutant: Mutant) -> u64 {
 const fn theme(mutant: Mutant) -> Theme {
     match mutant {
         Mutant::AppendNotSynced | Mutant::RestartTrustsPageCache => Theme::Restarts,
-        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn | Mutant::OwnSignatureAccused => Theme::Elections,
+        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn | Mutant::OwnSignatureAccused => {
+            Theme::Elections
+        }
         Mutant::ReleaseBeforeCommit
         | Mutant::DecisionFromLocalState
         | Mutant::TwoDigestsForOneLevelRound
         | Mutant::FollowerSigns
         | Mutant::OneStateDiffers => Theme::Mixed,
-        Mutant::WipedDiskAccepted | Mutant::OlderDiskAccepted | Mutant::CloneAccepted | Mutant::EndAssumed => {
-            Theme::Disks
-        }
+        Mutant::WipedDiskAccepted
+        | Mutant::OlderDiskAccepted
+        | Mutant::CloneAccepted
+        | Mutant::EndAssumed => Theme::Disks,
         Mutant::RecordSkipped | Mutant::SecondRecordWins => Theme::Signers,
         Mutant::PurgeBeforeSnapshotDurable | Mutant::SnapshotWithStaleWatermark => Theme::Snapshots,
         Mutant::FirstLevelIgnored

@@ -35,7 +35,9 @@ pub fn of(results: &Results) -> String {
         ("Mutants", mutants(results)),
         ("Test environment", machine(results)),
     ];
-    let sections = sections.into_iter().filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
+    let sections = sections
+        .into_iter()
+        .filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
     format!(
         "# Fault-injection results\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
         summary.headline,
@@ -59,13 +61,28 @@ fn failures(results: &Results) -> Option<String> {
         Some([scenario.name.clone(), what, code(&scenario.reproduce)])
     });
     let seeds = results.simulations.iter().flat_map(|range| &range.failing);
-    let simulated = seeds.map(|it| [format!("seed {}", it.seed), violations(&it.violations), code(&it.reproduce)]);
+    let simulated = seeds.map(|it| {
+        [
+            format!("seed {}", it.seed),
+            violations(&it.violations),
+            code(&it.reproduce),
+        ]
+    });
     let missed = results
         .mutants
         .iter()
         .filter(|mutant| mutant.caught == 0)
-        .map(|it| [it.name.clone(), "the mutant was not caught".to_owned(), code(&it.reproduce)]);
-    table(["Test", "Failure", "Command to reproduce"], real.chain(simulated).chain(missed))
+        .map(|it| {
+            [
+                it.name.clone(),
+                "the mutant was not caught".to_owned(),
+                code(&it.reproduce),
+            ]
+        });
+    table(
+        ["Test", "Failure", "Command to reproduce"],
+        real.chain(simulated).chain(missed),
+    )
 }
 
 fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
@@ -90,7 +107,17 @@ fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
             ms(figures.recovery_ms),
         ]
     });
-    let heads = ["Scenario", "Faults", "Result", "Signed", "Refused", "Failed", "Lost", "Longest gap", "Recovery"];
+    let heads = [
+        "Scenario",
+        "Faults",
+        "Result",
+        "Signed",
+        "Refused",
+        "Failed",
+        "Lost",
+        "Longest gap",
+        "Recovery",
+    ];
     Some(format!("{SCENARIOS}\n\n{}", table(heads, rows)?))
 }
 
@@ -102,14 +129,32 @@ fn gaps(scenarios: &[ScenarioResult]) -> Option<String> {
     let rows = by_fault.into_iter().map(|(fault, mut times)| {
         times.sort_unstable();
         let (median, longest) = (times.get(times.len() / 2), times.last());
-        [fault.to_owned(), times.len().to_string(), ms(median.copied()), ms(longest.copied())]
+        [
+            fault.to_owned(),
+            times.len().to_string(),
+            ms(median.copied()),
+            ms(longest.copied()),
+        ]
     });
-    table(["Event", "Samples", "Median signing gap", "Longest signing gap"], rows)
+    table(
+        [
+            "Event",
+            "Samples",
+            "Median signing gap",
+            "Longest signing gap",
+        ],
+        rows,
+    )
 }
 
 fn simulations(results: &Results) -> Option<String> {
     let ranges = results.simulations.iter().map(|range| {
-        [code(&range.reproduce), range.seeds.to_string(), range.failing.len().to_string(), code(&range.trace_hash)]
+        [
+            code(&range.reproduce),
+            range.seeds.to_string(),
+            range.failing.len().to_string(),
+            code(&range.trace_hash),
+        ]
     });
     let ranges = table(["Command", "Schedules", "Failed", "History hash"], ranges)?;
     let mut counts = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
@@ -119,7 +164,9 @@ fn simulations(results: &Results) -> Option<String> {
         *count = count.saturating_add(*times);
     }
     let counts = counts.into_iter().map(|(group, counts)| {
-        let counts = counts.iter().map(|(name, times)| format!("{name} ({times})"));
+        let counts = counts
+            .iter()
+            .map(|(name, times)| format!("{name} ({times})"));
         [group.to_owned(), counts.collect::<Vec<_>>().join(", ")]
     });
     let counts = table(["Category", "Situations covered (occurrences)"], counts);
@@ -129,16 +176,28 @@ fn simulations(results: &Results) -> Option<String> {
 fn mutants(results: &Results) -> Option<String> {
     let rows = results.mutants.iter().map(|mutant| {
         let seed = mutant.needed.map(|seed| seed.to_string());
-        [mutant.name.clone(), seed.unwrap_or_else(|| "**none**".to_owned()), mutant.invariants.join(", ")]
+        [
+            mutant.name.clone(),
+            seed.unwrap_or_else(|| "**none**".to_owned()),
+            mutant.invariants.join(", "),
+        ]
     });
-    table(["Deliberate bug", "First seed that caught it", "Detected by"], rows)
+    table(
+        ["Deliberate bug", "First seed that caught it", "Detected by"],
+        rows,
+    )
 }
 
 fn machine(results: &Results) -> Option<String> {
     let origin = results.origins.last()?;
     let (versions, machine) = (&origin.versions, &origin.machine);
-    let rows =
-        results.measured.iter().map(|it| [it.what.clone(), format!("{} us", it.p50_us), format!("{} us", it.p99_us)]);
+    let rows = results.measured.iter().map(|it| {
+        [
+            it.what.clone(),
+            format!("{} us", it.p50_us),
+            format!("{} us", it.p99_us),
+        ]
+    });
     let text = format!(
         "{}, Quorate {} at commit {},\nopenraft {}, rocksdb {}.\n{} on {}, {} cores.\n\n{}",
         origin.date(),
@@ -149,15 +208,24 @@ fn machine(results: &Results) -> Option<String> {
         machine.kernel,
         machine.architecture,
         machine.cores,
-        table(["Measured under test load", "Median", "99th percentile"], rows).unwrap_or_default()
+        table(
+            ["Measured under test load", "Median", "99th percentile"],
+            rows
+        )
+        .unwrap_or_default()
     );
     Some(text.trim_end().to_owned())
 }
 
 /// Returns a table, unless it has no rows.
-fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Option<String> {
+fn table<const N: usize>(
+    heads: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> Option<String> {
     let cell = |text: String| text.replace('|', "\\|").replace('\n', " ");
-    let rows: String = rows.map(|row| format!("\n| {} |", row.map(cell).join(" | "))).collect();
+    let rows: String = rows
+        .map(|row| format!("\n| {} |", row.map(cell).join(" | ")))
+        .collect();
     (!rows.is_empty()).then(|| format!("| {} |\n{}|{rows}", heads.join(" | "), "|---".repeat(N)))
 }
 
@@ -175,13 +243,20 @@ mod tests {
     use crate::results::{Figures, GapAfter, KILL_LEADER};
 
     fn report(outcome: ScenarioOutcome, invariant: &str) -> String {
-        let gap = |ms| GapAfter { fault: KILL_LEADER.to_owned(), ms };
+        let gap = |ms| GapAfter {
+            fault: KILL_LEADER.to_owned(),
+            ms,
+        };
         let scenario = ScenarioResult {
             name: "power cut".to_owned(),
             text: String::new(),
             seed: 1,
             outcome,
-            violations: vec![Broken { invariant: invariant.to_owned(), at_ms: 7, text: "a | b\nc".to_owned() }],
+            violations: vec![Broken {
+                invariant: invariant.to_owned(),
+                at_ms: 7,
+                text: "a | b\nc".to_owned(),
+            }],
             figures: Figures {
                 signed: 11,
                 refused: 12,
@@ -194,7 +269,10 @@ mod tests {
             reproduce: "again".to_owned(),
             history: None,
         };
-        of(&Results { scenarios: vec![scenario], ..Results::default() })
+        of(&Results {
+            scenarios: vec![scenario],
+            ..Results::default()
+        })
     }
 
     #[test]
@@ -204,9 +282,21 @@ mod tests {
             (ScenarioOutcome::Broken, "I1", "Quorate double signed."),
             (ScenarioOutcome::Broken, "I7", "Quorate double signed."),
             (ScenarioOutcome::Broken, "I5", both),
-            (ScenarioOutcome::Held, "", "All invariants held, but not all tests ran."),
-            (ScenarioOutcome::Failed(String::new()), "", "Nothing was tested"),
-            (ScenarioOutcome::Skipped(String::new()), "", "Nothing was tested"),
+            (
+                ScenarioOutcome::Held,
+                "",
+                "All invariants held, but not all tests ran.",
+            ),
+            (
+                ScenarioOutcome::Failed(String::new()),
+                "",
+                "Nothing was tested",
+            ),
+            (
+                ScenarioOutcome::Skipped(String::new()),
+                "",
+                "Nothing was tested",
+            ),
         ] {
             let report = report(outcome, invariant);
             assert!(report.contains(&format!("\n**{headline}")), "{report}");

@@ -8,7 +8,9 @@ use node::run::audit::AuditFile;
 use raft_store::audit::{AuditEvent, AuditSink as _, AuditedWatermark};
 use raft_store::types::EntryId;
 use rules::member::Fingerprint;
-use tezos::{ChainId, Curve, Digest, Level, LevelRound, PublicKeyHash, Round, SecretKey, Signature};
+use tezos::{
+    ChainId, Curve, Digest, Level, LevelRound, PublicKeyHash, Round, SecretKey, Signature,
+};
 
 const NODE: u64 = 3;
 const CHAIN: ChainId = ChainId([0x7a, 0x06, 0xa7, 0x70]);
@@ -28,7 +30,10 @@ struct Facts {
 
 fn facts() -> Facts {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-    Facts { key: secret.public_key().hash(), signature: secret.sign(MESSAGE) }
+    Facts {
+        key: secret.public_key().hash(),
+        signature: secret.sign(MESSAGE),
+    }
 }
 
 const NODE_ENTRY: EntryId = EntryId { term: 2, index: 9 };
@@ -48,10 +53,18 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
     };
     let audited = |digest| {
         let level_round = LevelRound::new(Level::new(70).unwrap(), Round::ZERO);
-        AuditedWatermark::new((facts.key, CHAIN, tezos::Kind::Attestation), level_round, digest)
+        AuditedWatermark::new(
+            (facts.key, CHAIN, tezos::Kind::Attestation),
+            level_round,
+            digest,
+        )
     };
     let digest = Digest::of(MESSAGE);
-    let applied = |digest| AuditEvent::Applied { entry: NODE_ENTRY, watermark: audited(digest), recorded: None };
+    let applied = |digest| AuditEvent::Applied {
+        entry: NODE_ENTRY,
+        watermark: audited(digest),
+        recorded: None,
+    };
     let released = |entry: Option<EntryId>| AuditEvent::Released {
         entry,
         key: facts.key,
@@ -61,43 +74,114 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
         decided: NODE_ENTRY,
         forwarded_by: None,
     };
-    let read_released =
-        |entry| Event::Released { node, entry, key: key.clone(), bytes: bytes.clone(), signature: text.clone() };
+    let read_released = |entry| Event::Released {
+        node,
+        entry,
+        key: key.clone(),
+        bytes: bytes.clone(),
+        signature: text.clone(),
+    };
     let (term, candidate, counter, entry) = (4, 1, 12, CHECKER_ENTRY);
     let rows = [
         (AuditEvent::Boot { counter }, Event::Boot { node, counter }),
-        (AuditEvent::Vote { term, candidate }, Event::Vote { node, term, candidate }),
-        (AuditEvent::BecameLeader { term }, Event::BecameLeader { node, term }),
         (
-            AuditEvent::Durable { entry: NODE_ENTRY, watermark: Some(audited(Some(digest))) },
-            Event::Durable { node, entry, watermark: Some(watermark(digest.to_string())) },
+            AuditEvent::Vote { term, candidate },
+            Event::Vote {
+                node,
+                term,
+                candidate,
+            },
         ),
-        (AuditEvent::Durable { entry: NODE_ENTRY, watermark: None }, Event::Durable { node, entry, watermark: None }),
-        (AuditEvent::Truncated { from: 5 }, Event::Truncated { node, from: 5 }),
-        (applied(Some(digest)), Event::Applied { node, entry, watermark: watermark(digest.to_string()) }),
-        (applied(None), Event::Applied { node, entry, watermark: watermark(String::new()) }),
+        (
+            AuditEvent::BecameLeader { term },
+            Event::BecameLeader { node, term },
+        ),
+        (
+            AuditEvent::Durable {
+                entry: NODE_ENTRY,
+                watermark: Some(audited(Some(digest))),
+            },
+            Event::Durable {
+                node,
+                entry,
+                watermark: Some(watermark(digest.to_string())),
+            },
+        ),
+        (
+            AuditEvent::Durable {
+                entry: NODE_ENTRY,
+                watermark: None,
+            },
+            Event::Durable {
+                node,
+                entry,
+                watermark: None,
+            },
+        ),
+        (
+            AuditEvent::Truncated { from: 5 },
+            Event::Truncated { node, from: 5 },
+        ),
+        (
+            applied(Some(digest)),
+            Event::Applied {
+                node,
+                entry,
+                watermark: watermark(digest.to_string()),
+            },
+        ),
+        (
+            applied(None),
+            Event::Applied {
+                node,
+                entry,
+                watermark: watermark(String::new()),
+            },
+        ),
         (
             AuditEvent::Membership {
                 entry: NODE_ENTRY,
                 voters: vec![[1, 2, 3].into(), [1, 2, 4].into()],
-                keys: (1..=4).map(|id: u8| (id.into(), Fingerprint([id; 32]))).collect(),
+                keys: (1..=4)
+                    .map(|id: u8| (id.into(), Fingerprint([id; 32])))
+                    .collect(),
             },
             Event::Membership {
                 node,
                 entry,
                 voters: vec![vec![1, 2, 3], vec![1, 2, 4]],
-                keys: (1..=4).map(|id: u8| (id.into(), Fingerprint([id; 32]).to_string())).collect(),
+                keys: (1..=4)
+                    .map(|id: u8| (id.into(), Fingerprint([id; 32]).to_string()))
+                    .collect(),
             },
         ),
         (
-            AuditEvent::Signed { key: facts.key, bytes: MESSAGE, signature: &facts.signature },
-            Event::Signed { node, key: key.clone(), bytes: bytes.clone(), signature: text.clone() },
+            AuditEvent::Signed {
+                key: facts.key,
+                bytes: MESSAGE,
+                signature: &facts.signature,
+            },
+            Event::Signed {
+                node,
+                key: key.clone(),
+                bytes: bytes.clone(),
+                signature: text.clone(),
+            },
         ),
         (released(Some(NODE_ENTRY)), read_released(Some(entry))),
         (released(None), read_released(None)),
         (
-            AuditEvent::Proved { entry: NODE_ENTRY, key: facts.key, signature: &facts.signature, forwarded_by: None },
-            Event::Proved { node, key: key.clone(), entry },
+            AuditEvent::Proved {
+                entry: NODE_ENTRY,
+                key: facts.key,
+                signature: &facts.signature,
+                forwarded_by: None,
+            },
+            Event::Proved {
+                node,
+                key: key.clone(),
+                entry,
+            },
         ),
         (
             AuditEvent::Refused {
@@ -108,7 +192,13 @@ fn examples(facts: &Facts) -> Vec<Example<'_>> {
                 asked: None,
                 forwarded_by: Some(1),
             },
-            Event::Refused { node, entry: None, key: key.clone(), bytes: bytes.clone(), reason: "disabled".to_owned() },
+            Event::Refused {
+                node,
+                entry: None,
+                key: key.clone(),
+                bytes: bytes.clone(),
+                reason: "disabled".to_owned(),
+            },
         ),
     ];
     rows.map(|(event, read)| Example { event, read }).into()
@@ -132,7 +222,10 @@ fn the_checker_reads_every_line_of_an_audit_file_r46() {
     }
     let lines = checker::read_file(&path).unwrap();
     let events: Vec<Event> = lines.iter().map(|line| line.event.clone()).collect();
-    let expected: Vec<Event> = examples(&facts).into_iter().map(|example| example.read).collect();
+    let expected: Vec<Event> = examples(&facts)
+        .into_iter()
+        .map(|example| example.read)
+        .collect();
     same(&events, &expected);
     assert!(lines.is_sorted_by_key(|line| line.at_us), "in their order");
 }

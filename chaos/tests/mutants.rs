@@ -14,7 +14,11 @@ const ONLY: &str = "QUORATE_MUTANT";
 #[test]
 fn the_simulation_catches_every_mutant() {
     let seeds = env::var(SEEDS).map_or(40, |seeds| seeds.parse().unwrap());
-    let options = Options { seeds, only: env::var(ONLY).ok(), threads: 2 };
+    let options = Options {
+        seeds,
+        only: env::var(ONLY).ok(),
+        threads: 2,
+    };
     assert!(search(&options).unwrap(), "the output names the others");
 }
 
@@ -24,7 +28,9 @@ fn a_mutant_is_active_only_in_its_thread_and_scope() {
         let _switched = activate(Mutant::FirstLevelIgnored);
         assert!(active(Mutant::FirstLevelIgnored));
         assert!(!active(Mutant::RecordSkipped));
-        thread::spawn(|| assert!(!active(Mutant::FirstLevelIgnored))).join().unwrap();
+        thread::spawn(|| assert!(!active(Mutant::FirstLevelIgnored)))
+            .join()
+            .unwrap();
     }
     assert!(Mutant::ALL.into_iter().all(|mutant| !active(mutant)));
 }

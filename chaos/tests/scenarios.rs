@@ -45,7 +45,10 @@ const OPERATOR_RUNS: [(&str, &str); 7] = [
         "a restored node meets the cluster that has recovered it",
         "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
     ),
-    ("a reinstalled node runs the script again", "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1"),
+    (
+        "a reinstalled node runs the script again",
+        "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1",
+    ),
     (
         "the first node is restored to the time when it was alone",
         "1 script 1; 2 wait 1; 3 invite 1,2,3; 4 restore 1 @2; 5 invite 3,4",
@@ -73,7 +76,8 @@ fn main() -> ExitCode {
     let mut scenarios = Vec::new();
     scenarios.extend(SAMPLE_SCHEDULES.map(|options| Scenario::simulated(options, None)));
     scenarios.extend(REMAINING_SCHEDULES.map(|options| Scenario::simulated(options, Some(SLOW))));
-    scenarios.extend(chaos::real::catalog().map(|(name, needs)| Scenario::on_real_nodes(name, &needs)));
+    scenarios
+        .extend(chaos::real::catalog().map(|(name, needs)| Scenario::on_real_nodes(name, &needs)));
 
     // `quorate-chaos report` combines these files, in order.
     for (number, scenario) in scenarios.iter_mut().enumerate() {
@@ -82,7 +86,10 @@ fn main() -> ExitCode {
     }
     scenarios.extend(OPERATOR_RUNS.map(|(name, steps)| Scenario::operator(name, steps)));
 
-    let trials = scenarios.into_iter().map(|scenario| scenario.into_trial(&arguments)).collect();
+    let trials = scenarios
+        .into_iter()
+        .map(|scenario| scenario.into_trial(&arguments))
+        .collect();
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
@@ -90,25 +97,45 @@ impl Scenario {
     fn simulated(options: &str, ignore_reason: Option<&str>) -> Self {
         let mut command = quorate_chaos();
         command.arg("sim").args(options.split(' '));
-        Self { name: format!("sim::{options}"), command, ignore_reason: ignore_reason.map(str::to_owned) }
+        Self {
+            name: format!("sim::{options}"),
+            command,
+            ignore_reason: ignore_reason.map(str::to_owned),
+        }
     }
 
     fn on_real_nodes(name: &str, needs: &[&str]) -> Self {
         let mut command = quorate_chaos();
         command.args(["run", "--seed", SCENARIO_SEED, "--only", name]);
 
-        let reason = if needs.is_empty() { SLOW.to_owned() } else { format!("needs {}", needs.join(", ")) };
-        Self { name: format!("run::{name}"), command, ignore_reason: Some(reason) }
+        let reason = if needs.is_empty() {
+            SLOW.to_owned()
+        } else {
+            format!("needs {}", needs.join(", "))
+        };
+        Self {
+            name: format!("run::{name}"),
+            command,
+            ignore_reason: Some(reason),
+        }
     }
 
     fn operator(name: &str, steps: &str) -> Self {
         let mut command = quorate_chaos();
         command.args(["operator", "--steps", steps]);
-        Self { name: format!("operator::{name}"), command, ignore_reason: Some("needs root and HAProxy".to_owned()) }
+        Self {
+            name: format!("operator::{name}"),
+            command,
+            ignore_reason: Some("needs root and HAProxy".to_owned()),
+        }
     }
 
     fn into_trial(self, arguments: &Arguments) -> Trial {
-        let Self { name, command, ignore_reason } = self;
+        let Self {
+            name,
+            command,
+            ignore_reason,
+        } = self;
         let is_ignored = ignore_reason.is_some();
 
         // The harness only prints a reason when a test ignores itself at run time.
@@ -128,11 +155,20 @@ fn quorate_chaos() -> Command {
 }
 
 fn run(mut command: Command, show_output: bool) -> Result<(), Failed> {
-    let output = if show_output { command.spawn()?.wait_with_output()? } else { command.output()? };
+    let output = if show_output {
+        command.spawn()?.wait_with_output()?
+    } else {
+        command.output()?
+    };
     if output.status.success() {
         return Ok(());
     }
 
     let log = [output.stdout, output.stderr].concat();
-    Err(format!("{command:?} failed ({})\n{}", output.status, String::from_utf8_lossy(&log)).into())
+    Err(format!(
+        "{command:?} failed ({})\n{}",
+        output.status,
+        String::from_utf8_lossy(&log)
+    )
+    .into())
 }

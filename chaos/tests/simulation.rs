@@ -26,7 +26,11 @@ fn failures(outcome: &Outcome) -> String {
 #[test]
 fn every_theme_keeps_all_promises() {
     for theme in Theme::value_variants() {
-        let schedule = Schedule { seed: 77, span: SPAN, theme: Some(*theme) };
+        let schedule = Schedule {
+            seed: 77,
+            span: SPAN,
+            theme: Some(*theme),
+        };
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "{theme:?}: {}", failures(&outcome));
         assert!(outcome.counts.of("answer: signed") > 0, "{theme:?}");
@@ -36,7 +40,11 @@ fn every_theme_keeps_all_promises() {
 #[test]
 fn every_drill_has_its_end() {
     for seed in 1..=drills::COUNT {
-        let schedule = Schedule { seed, span: SPAN, theme: Some(Theme::Drills) };
+        let schedule = Schedule {
+            seed,
+            span: SPAN,
+            theme: Some(Theme::Drills),
+        };
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
@@ -46,7 +54,11 @@ fn every_drill_has_its_end() {
 #[test]
 fn only_one_of_two_clusters_signs_r12() {
     for seed in 1..rivals::COUNT + 5 {
-        let schedule = Schedule { seed, span: SPAN, theme: Some(Theme::Rivals) };
+        let schedule = Schedule {
+            seed,
+            span: SPAN,
+            theme: Some(Theme::Rivals),
+        };
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
@@ -66,7 +78,11 @@ fn a_traitor_signs_twice_only_if_two_bakers_ask() {
         "byzantine node: double signed with two bakers as expected",
     ];
     let has_all = (1..=100).any(|seed| {
-        let schedule = Schedule { seed, span: SPAN, theme: Some(Theme::Traitor) };
+        let schedule = Schedule {
+            seed,
+            span: SPAN,
+            theme: Some(Theme::Traitor),
+        };
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
         counts.add(&outcome.counts);
@@ -81,7 +97,12 @@ fn every_saved_seed_keeps_all_promises() {
     assert!(!all.is_empty());
     for (name, saved) in all {
         let outcome = saved.schedule().run();
-        assert!(outcome.is_ok(), "{name} ({}): {}", saved.description, failures(&outcome));
+        assert!(
+            outcome.is_ok(),
+            "{name} ({}): {}",
+            saved.description,
+            failures(&outcome)
+        );
     }
 }
 
@@ -90,7 +111,11 @@ const AGAIN: &str = "QUORATE_CHAOS_SIMULATION_SEED";
 
 #[test]
 fn a_seed_gives_the_same_history_in_every_process() {
-    let schedule = |seed| Schedule { seed, span: SPAN, theme: None };
+    let schedule = |seed| Schedule {
+        seed,
+        span: SPAN,
+        theme: None,
+    };
     if let Ok(seed) = env::var(AGAIN) {
         let outcome = schedule(seed.parse().unwrap()).run();
         writeln!(io::stdout(), "trace:{}:", outcome.trace).unwrap();
@@ -105,7 +130,10 @@ fn a_seed_gives_the_same_history_in_every_process() {
             .output()
             .unwrap();
         let output = String::from_utf8(there.stdout).unwrap();
-        let trace = output.split("trace:").nth(1).and_then(|rest| rest.split(':').next());
+        let trace = output
+            .split("trace:")
+            .nth(1)
+            .and_then(|rest| rest.split(':').next());
         assert_eq!(trace, Some(here.trace.as_str()), "seed {seed}: {output}");
         assert_ne!(here.trace, schedule(seed + 1000).run().trace);
     }

@@ -11,6 +11,8 @@ use crate::local::user::check_links;
 pub(crate) fn parser() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|typed| {
         let path = typed.to_str().map(argument).unwrap_or(Ok(typed))?;
-        check_links(&path).map(|()| path).map_err(|error| error.what)
+        check_links(&path)
+            .map(|()| path)
+            .map_err(|error| error.what)
     })
 }

@@ -70,7 +70,10 @@ pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
     let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
     let (state, applied) = reader.with_whole_log(&log).map_err(damaged)?;
     let (cluster, peers) = ((binding.cluster_id, binding.me), data_dir.peer_records());
-    Ok(WatermarkExport { from_disk: true, ..WatermarkExport::of(&state, applied, cluster, peers) })
+    Ok(WatermarkExport {
+        from_disk: true,
+        ..WatermarkExport::of(&state, applied, cluster, peers)
+    })
 }
 
 impl OldCluster {
@@ -78,11 +81,17 @@ impl OldCluster {
     pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self, ExitError> {
         exports.sort_by_key(|export| export.applied);
         let Some(newest) = exports.last() else {
-            return Err(ExitError::new(Exit::Config, "no backup; use `--watermarks`"));
+            return Err(ExitError::new(
+                Exit::Config,
+                "no backup; use `--watermarks`",
+            ));
         };
         let mut others = exports.iter();
         if let Some(other) = others.find(|other| other.cluster_id != newest.cluster_id) {
-            let latest = exports.iter().max_by_key(|export| export.at_s).unwrap_or(newest);
+            let latest = exports
+                .iter()
+                .max_by_key(|export| export.at_s)
+                .unwrap_or(newest);
             return Err(ExitError::failed(format!(
                 "the backups are of two clusters, {} and {}. Pass only the files of the cluster that you have lost. \
                  To list those of the most recent one, run: grep -l {} DIR/*.json",
@@ -123,10 +132,14 @@ impl OldCluster {
         let hash = key.public_key_hash;
         if let Some(earlier) = self.keys.remove(&hash).filter(|earlier| earlier.shared) {
             key.shared = true;
-            key.splits.get_or_insert_default().merge(earlier.splits.unwrap_or_default(), &key.public_key);
+            key.splits
+                .get_or_insert_default()
+                .merge(earlier.splits.unwrap_or_default(), &key.public_key);
         }
         let watermarks = key.enrolled.watermarks.iter();
-        let mut levels: Vec<_> = watermarks.map(|watermark| (watermark.chain, watermark.level)).collect();
+        let mut levels: Vec<_> = watermarks
+            .map(|watermark| (watermark.chain, watermark.level))
+            .collect();
         for (chain, level) in &levels {
             let signed = self.signed.entry((hash, *chain)).or_insert(*level);
             *signed = (*level).max(*signed);
@@ -150,7 +163,11 @@ impl OldCluster {
     /// Returns the keys that were enabled in the old cluster, and aren't yet in the new one.
     pub(crate) fn keys_to_activate(&self, new_cluster: &KeyReports) -> Vec<PublicKeyHash> {
         let mut keys = self.enabled();
-        keys.retain(|key| new_cluster.enrolled(*key).is_none_or(|enrolled| !enrolled.enabled));
+        keys.retain(|key| {
+            new_cluster
+                .enrolled(*key)
+                .is_none_or(|enrolled| !enrolled.enabled)
+        });
         keys
     }
 
@@ -169,7 +186,9 @@ impl OldCluster {
 
     /// Returns the keys that were enabled and shared.
     pub(crate) fn shared(&self) -> impl Iterator<Item = &ExportedKey> {
-        self.keys.values().filter(|key| key.shared && key.enrolled.enabled)
+        self.keys
+            .values()
+            .filter(|key| key.shared && key.enrolled.enabled)
     }
 
     /// Returns the highest level that a key may have signed on each chain.
@@ -182,7 +201,10 @@ impl OldCluster {
     pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>, ExitError> {
         if mutant::active(Mutant::RecoveredFromBackup) {
             first.margin = 0;
-            first.heads.values_mut().for_each(|head| *head = Level::ZERO);
+            first
+                .heads
+                .values_mut()
+                .for_each(|head| *head = Level::ZERO);
         }
         let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
         let enrollments = enabled.map(|(hash, key)| {
@@ -208,12 +230,20 @@ impl OldCluster {
                 }
             };
             let closed = self.closed(*hash, &chains, &first.heads).take(IMPORTS_MAX);
-            let imports = closed.map(|(chain, level)| ImportedWatermark { chain, kind: None, level, round: None });
+            let imports = closed.map(|(chain, level)| ImportedWatermark {
+                chain,
+                kind: None,
+                level,
+                round: None,
+            });
             Ok(Enrollment {
                 imports: imports.collect(),
                 generation: 0,
                 public_key: key.public_key.clone(),
-                policy: Policy { chains, ..key.enrolled.policy.clone() },
+                policy: Policy {
+                    chains,
+                    ..key.enrolled.policy.clone()
+                },
             })
         });
         enrollments.collect()
@@ -226,28 +256,41 @@ impl OldCluster {
         chains: &Chains,
         heads: &BTreeMap<ChainId, Level>,
     ) -> impl Iterator<Item = (ChainId, Level)> + use<> {
-        let signed = self.signed.iter().filter(|((of, _), _)| *of == key).map(|((_, chain), level)| (*chain, *level));
+        let signed = self
+            .signed
+            .iter()
+            .filter(|((of, _), _)| *of == key)
+            .map(|((_, chain), level)| (*chain, *level));
         let heads = heads.iter().map(|(chain, head)| (*chain, *head));
         let mut all = migrate::highest(signed.chain(heads));
-        all.retain(|chain, _| chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed));
+        all.retain(|chain, _| {
+            chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
+        });
         all.into_iter()
     }
 }
 
 fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>, ExitError> {
-    let own = backup.voters.iter().map(|(id, member)| (&backup.cluster_id, *id, member.clone(), false));
+    let own = backup
+        .voters
+        .iter()
+        .map(|(id, member)| (&backup.cluster_id, *id, member.clone(), false));
     let earlier = [(&backup.old_nodes, false), (&backup.stopped_nodes, true)].into_iter();
     let earlier = earlier.flat_map(|(nodes, stopped)| {
         nodes.iter().map(move |node| {
             let (address, fingerprint) = (node.address.clone(), node.fingerprint);
-            let member = Member { address, fingerprint };
+            let member = Member {
+                address,
+                fingerprint,
+            };
             (&node.cluster_id, node.id, member, stopped)
         })
     });
     let mut lost = BTreeMap::<_, LostCluster>::new();
     for (cluster, id, member, stopped) in own.chain(earlier) {
-        let cluster = <[u8; 16]>::from_hex(cluster)
-            .map_err(|_invalid| ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster")))?;
+        let cluster = <[u8; 16]>::from_hex(cluster).map_err(|_invalid| {
+            ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster"))
+        })?;
         let nodes = &mut lost.entry(cluster).or_default().nodes;
         nodes.insert(id, LostNode { member, stopped });
     }
@@ -258,8 +301,15 @@ impl FirstLevels {
     /// Checks that a key which is enrolled already does not begin below a given first level. Without a head, nothing
     /// else covers the levels since the backup.
     pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
-        let mut given = self.given.iter().filter(|(chain, _)| !self.heads.contains_key(chain));
-        let low = given.find(|(chain, level)| chains.first_level(*chain).is_some_and(|first| first < *level));
+        let mut given = self
+            .given
+            .iter()
+            .filter(|(chain, _)| !self.heads.contains_key(chain));
+        let low = given.find(|(chain, level)| {
+            chains
+                .first_level(*chain)
+                .is_some_and(|first| first < *level)
+        });
         low.map_or(Ok(()), |(chain, level)| {
             Err(ExitError::failed(format!(
                 "{key} is enrolled already, and may sign again what the old cluster has signed on \
@@ -270,7 +320,12 @@ impl FirstLevels {
 
     /// Returns the first level on a chain. `known` is the highest level of the old cluster.
     fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level, ExitError> {
-        let given = self.given.iter().filter(|(on, _)| *on == chain).map(|(_, level)| *level).max();
+        let given = self
+            .given
+            .iter()
+            .filter(|(on, _)| *on == chain)
+            .map(|(_, level)| *level)
+            .max();
         let head = self.heads.get(&chain).copied();
         if head.or(given).is_none() {
             return Err(ExitError::new(
@@ -287,7 +342,11 @@ impl FirstLevels {
 
     /// Returns the first level above `level` and the margin.
     fn above(&self, level: Level) -> Result<Level, ExitError> {
-        let above = level.get().checked_add(self.margin).and_then(Level::new).and_then(Level::next);
+        let above = level
+            .get()
+            .checked_add(self.margin)
+            .and_then(Level::new)
+            .and_then(Level::next);
         above.ok_or_else(|| ExitError::failed(format!("no level is {} above {level}", self.margin)))
     }
 }

@@ -21,8 +21,12 @@ struct TestDir {
 
 impl TestDir {
     fn new() -> Self {
-        let test_dir =
-            Self { dir: TempDir::new_in(test_kit::place_for_nodes(env!("CARGO_TARGET_TMPDIR").as_ref())).unwrap() };
+        let test_dir = Self {
+            dir: TempDir::new_in(test_kit::place_for_nodes(
+                env!("CARGO_TARGET_TMPDIR").as_ref(),
+            ))
+            .unwrap(),
+        };
         test_dir.password(PASSWORD);
         let config = "data_dir = \"data\"\n\
             [peers]\nlisten = \"127.0.0.1:0\"\naddress = \"127.0.0.1:7101\"\n\
@@ -35,7 +39,10 @@ impl TestDir {
 
     fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.dir.path().join(name);
-        File::create(&path).unwrap().write_all(text.as_bytes()).unwrap();
+        File::create(&path)
+            .unwrap()
+            .write_all(text.as_bytes())
+            .unwrap();
         path
     }
 
@@ -46,7 +53,10 @@ impl TestDir {
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.arg("--config").arg(self.dir.path().join("node.toml")).args(words);
+        command
+            .arg("--config")
+            .arg(self.dir.path().join("node.toml"))
+            .args(words);
         command.stdin(Stdio::null());
         command
     }
@@ -61,15 +71,27 @@ impl TestDir {
 
     fn import(&self, secret: &str) -> Output {
         let mut command = self.command(&["key", "import"]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        child.stdin.take().unwrap().write_all(secret.as_bytes()).unwrap();
+        child
+            .stdin
+            .take()
+            .unwrap()
+            .write_all(secret.as_bytes())
+            .unwrap();
         child.wait_with_output().unwrap()
     }
 
     /// A running node; it has said `started`.
     fn start(&self) -> (Child, BufReader<std::process::ChildStderr>, String) {
-        let mut child = self.command(&["node"]).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = self
+            .command(&["node"])
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap());
         let mut said = String::new();
         while !said.contains("started") {
@@ -80,7 +102,11 @@ impl TestDir {
 }
 
 fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 /// R32: not in arguments, not in what any command says, not in the log at its finest. R33: a
@@ -100,13 +126,23 @@ fn no_secret_is_in_arguments_output_or_logs_r32() {
     let argv = fs::read(format!("/proc/{}/cmdline", child.id())).unwrap();
     said.push_str(&String::from_utf8_lossy(&argv));
     let limits = fs::read_to_string(format!("/proc/{}/limits", child.id())).unwrap();
-    let cores = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
+    let cores = limits
+        .lines()
+        .find(|line| line.starts_with("Max core file size"))
+        .unwrap();
     assert_eq!(cores.split_whitespace().nth(4), Some("0"), "{cores}");
     let listed = test_dir.run(&["key", "list"]);
-    assert!(text(&listed).contains(&secret.public_key().to_string()), "{}", text(&listed));
+    assert!(
+        text(&listed).contains(&secret.public_key().to_string()),
+        "{}",
+        text(&listed)
+    );
     said.push_str(&text(&listed));
     let socket = test_dir.dir.path().join("data/admin.sock");
-    assert_eq!(fs::metadata(&socket).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(&socket).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
 
     let pid = i32::try_from(child.id()).unwrap();
     let pid = rustix::process::Pid::from_raw(pid).unwrap();
@@ -115,7 +151,10 @@ fn no_secret_is_in_arguments_output_or_logs_r32() {
     assert_eq!(child.wait().unwrap().code(), Some(0), "{said}");
     assert!(!socket.exists());
 
-    assert!(said.contains("quorate") && said.contains("draining"), "{said}");
+    assert!(
+        said.contains("quorate") && said.contains("draining"),
+        "{said}"
+    );
     for hidden in [PASSWORD, &**spelt, spelt.trim_start_matches("edsk")] {
         assert!(!said.contains(hidden), "a secret was told");
     }
@@ -124,12 +163,18 @@ fn no_secret_is_in_arguments_output_or_logs_r32() {
 #[test]
 fn an_invalid_configuration_exits_64() {
     let test_dir = TestDir::new();
-    test_dir.file("node.toml", "data_dir = \"data\"\nnonsense = 1\n[peers]\naddress = \"n\"\n");
+    test_dir.file(
+        "node.toml",
+        "data_dir = \"data\"\nnonsense = 1\n[peers]\naddress = \"n\"\n",
+    );
     for words in [&["config", "check"][..], &["init"], &["node"], &["status"]] {
         let output = test_dir.run(words);
         assert_eq!(output.status.code(), Some(64), "{words:?}");
         let said = text(&output);
-        assert!(said.contains("node.toml:2: nonsense") && said.contains(":4: peers.address"), "{said}");
+        assert!(
+            said.contains("node.toml:2: nonsense") && said.contains(":4: peers.address"),
+            "{said}"
+        );
     }
     assert!(!test_dir.dir.path().join("data").exists());
     assert_eq!(test_dir.code(&["frobnicate"]), Some(64));
@@ -141,15 +186,26 @@ fn an_invalid_configuration_exits_64() {
 fn an_unwritable_audit_file_exits_64_r46() {
     let test_dir = TestDir::new();
     let config = fs::read_to_string(test_dir.dir.path().join("node.toml")).unwrap();
-    test_dir.file("node.toml", &format!("audit_file = \"no/such/audit\"\n{config}"));
+    test_dir.file(
+        "node.toml",
+        &format!("audit_file = \"no/such/audit\"\n{config}"),
+    );
     for words in [&["config", "check"][..], &["node"]] {
         let output = test_dir.run(words);
-        assert_eq!(output.status.code(), Some(64), "{words:?}: {}", text(&output));
+        assert_eq!(
+            output.status.code(),
+            Some(64),
+            "{words:?}: {}",
+            text(&output)
+        );
         assert!(text(&output).contains("audit_file"), "{}", text(&output));
     }
     test_dir.file("node.toml", &format!("audit_file = \"audit\"\n{config}"));
     assert_eq!(test_dir.code(&["config", "check"]), Some(0));
-    assert!(!test_dir.dir.path().join("audit").exists(), "checking makes nothing");
+    assert!(
+        !test_dir.dir.path().join("audit").exists(),
+        "checking makes nothing"
+    );
 }
 
 #[test]
@@ -160,7 +216,10 @@ fn sighup_reopens_the_audit_file() {
     assert_eq!(test_dir.code(&["init"]), Some(0));
     let (mut child, mut log, _said) = test_dir.start();
     let audit = test_dir.dir.path().join("audit");
-    assert_eq!(fs::metadata(&audit).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(&audit).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
     fs::remove_file(&audit).unwrap();
     let pid = rustix::process::Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
@@ -186,8 +245,16 @@ fn a_node_without_a_data_dir_exits_66_r9() {
     let output = test_dir.run(&["node"]);
     assert_eq!(output.status.code(), Some(66), "{}", text(&output));
     fs::remove_dir_all(test_dir.dir.path().join("data")).unwrap();
-    let bare = test_dir.file("bare.toml", "data_dir = \"data\"\n[peers]\naddress = \"n:1\"\n");
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("node").arg("--config").arg(bare).output().unwrap();
+    let bare = test_dir.file(
+        "bare.toml",
+        "data_dir = \"data\"\n[peers]\naddress = \"n:1\"\n",
+    );
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        .arg("node")
+        .arg("--config")
+        .arg(bare)
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(66), "{}", text(&output));
     assert!(!test_dir.dir.path().join("data").exists());
 }
@@ -210,8 +277,16 @@ fn a_data_dir_is_locked_by_one_process_r40() {
     let (mut first, _log, _said) = test_dir.start();
     let output = test_dir.run(&["node"]);
     assert_eq!(output.status.code(), Some(74), "{}", text(&output));
-    assert!(text(&output).contains("another process"), "{}", text(&output));
-    assert_eq!(test_dir.code(&["status"]), Some(0), "the first one still answers");
+    assert!(
+        text(&output).contains("another process"),
+        "{}",
+        text(&output)
+    );
+    assert_eq!(
+        test_dir.code(&["status"]),
+        Some(0),
+        "the first one still answers"
+    );
     first.kill().unwrap();
     first.wait().unwrap();
     let (mut again, _log, _said) = test_dir.start();
@@ -227,7 +302,10 @@ fn a_secret_in_the_wrong_place_is_not_printed_r32() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
     let secret = secret.trim_start_matches("unencrypted:");
     let hidden = |words: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(words).output().unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+            .args(words)
+            .output()
+            .unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(!output.status.success(), "{words:?}");
         assert!(!said.contains(secret) && !said.contains(PASSWORD), "{said}");
@@ -270,7 +348,13 @@ fn a_pasted_key_may_have_several_lines() {
     ] {
         // `script` gives the command a terminal.
         let output = Command::new("timeout")
-            .args(["60", "script", "-qec", "\"$QUORATE\" -c node.toml key import", "/dev/null"])
+            .args([
+                "60",
+                "script",
+                "-qec",
+                "\"$QUORATE\" -c node.toml key import",
+                "/dev/null",
+            ])
             .env("QUORATE", env!("CARGO_BIN_EXE_quorate"))
             .current_dir(dir.dir.path())
             .stdin(File::open(dir.file("typed", &typed)).unwrap())

@@ -20,10 +20,13 @@ impl FromStr for Endpoint {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let url = reqwest::Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
+        let url =
+            reqwest::Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
         let plain = url.query().is_none() && url.fragment().is_none();
         if !matches!(url.scheme(), "http" | "https") || !url.has_host() || !plain {
-            return Err(format!("{text:?} is neither http:// nor https:// with a host and nothing after the path"));
+            return Err(format!(
+                "{text:?} is neither http:// nor https:// with a host and nothing after the path"
+            ));
         }
         Ok(Self(url.as_str().trim_end_matches('/').to_owned()))
     }
@@ -42,14 +45,26 @@ mod tests {
     #[test]
     fn an_endpoint_keeps_its_base_path() {
         let endpoint: Endpoint = "http://127.0.0.1:6732/signer/a/".parse().unwrap();
-        assert_eq!(endpoint.at("/keys/tz1"), "http://127.0.0.1:6732/signer/a/keys/tz1");
+        assert_eq!(
+            endpoint.at("/keys/tz1"),
+            "http://127.0.0.1:6732/signer/a/keys/tz1"
+        );
         let without_path: Endpoint = "https://signer.example".parse().unwrap();
-        assert_eq!(without_path.at("/authorized_keys"), "https://signer.example/authorized_keys");
+        assert_eq!(
+            without_path.at("/authorized_keys"),
+            "https://signer.example/authorized_keys"
+        );
     }
 
     #[test]
     fn only_http_urls_are_endpoints() {
-        for text in ["", "127.0.0.1:6732", "tcp://127.0.0.1:7732", "http://h/p?q=1", "http://h/#f"] {
+        for text in [
+            "",
+            "127.0.0.1:6732",
+            "tcp://127.0.0.1:7732",
+            "http://h/p?q=1",
+            "http://h/#f",
+        ] {
             let fault = text.parse::<Endpoint>().unwrap_err();
             assert!(fault.contains(&format!("{text:?}")), "{fault}");
         }

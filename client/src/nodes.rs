@@ -22,7 +22,13 @@ impl Client {
         json: Option<&str>,
     ) -> Result<(Endpoint, T), ClientError> {
         let first = self.preferred.load(Ordering::Relaxed);
-        let in_turn = self.nodes.iter().enumerate().cycle().skip(first).take(self.nodes.len());
+        let in_turn = self
+            .nodes
+            .iter()
+            .enumerate()
+            .cycle()
+            .skip(first)
+            .take(self.nodes.len());
         let mut attempts = Vec::new();
         for (number, node) in in_turn {
             let response = self.send(node.at(path), json).await;
@@ -44,7 +50,11 @@ impl Client {
                     Err(error) => Err(ClientError::invalid(node, &error)),
                 };
             }
-            let error = ClientError::ErrorResponse { node, status: status.as_u16(), message: error_text(&body) };
+            let error = ClientError::ErrorResponse {
+                node,
+                status: status.as_u16(),
+                message: error_text(&body),
+            };
             if status != StatusCode::BAD_GATEWAY {
                 return Err(error);
             }
@@ -53,7 +63,11 @@ impl Client {
         Err(ClientError::AllNodesFailed { attempts })
     }
 
-    async fn send(&self, url: String, json: Option<&str>) -> Result<(StatusCode, Bytes), reqwest::Error> {
+    async fn send(
+        &self,
+        url: String,
+        json: Option<&str>,
+    ) -> Result<(StatusCode, Bytes), reqwest::Error> {
         let request = match json {
             Some(json) => {
                 let request = self.http.post(url).body(json.to_owned());
@@ -92,7 +106,11 @@ fn error_text(body: &[u8]) -> String {
 
 /// Returns the whole chain of causes, because reqwest shows only the first.
 fn causes(error: &reqwest::Error) -> String {
-    let mut text = if error.is_timeout() { "no response in time".to_owned() } else { "no response".to_owned() };
+    let mut text = if error.is_timeout() {
+        "no response in time".to_owned()
+    } else {
+        "no response".to_owned()
+    };
     let mut source = error.source();
     while let Some(cause) = source {
         text = format!("{text}: {cause}");

@@ -78,7 +78,12 @@ impl Client {
             .no_proxy()
             .build()
             .map_err(|error| format!("the HTTP client cannot start: {error}"))?;
-        Ok(Self { http, nodes, preferred: AtomicUsize::new(0), authentication: options.authentication })
+        Ok(Self {
+            http,
+            nodes,
+            preferred: AtomicUsize::new(0),
+            authentication: options.authentication,
+        })
     }
 
     /// Signs a message, which includes its magic byte: `POST /keys/<pkh>`. Other signers may answer with a high s.
@@ -131,7 +136,10 @@ impl Client {
         let (node, body): (_, Body) = self.ask(&format!("/keys/{key}"), None).await?;
         match body.public_key.hash() == *key {
             true => Ok(body.public_key),
-            false => Err(ClientError::invalid(node, &format!("the public key is not that of {key}"))),
+            false => Err(ClientError::invalid(
+                node,
+                &format!("the public key is not that of {key}"),
+            )),
         }
     }
 
@@ -191,7 +199,10 @@ fn verified(
 ) -> Result<Signature, ClientError> {
     match Signature::parse(key.curve(), text).map(Signature::normalized) {
         Ok(signature) if is_valid(&signature) => Ok(signature),
-        Ok(_) => Err(ClientError::invalid(node, &format!("the signature is not of {}", key.hash()))),
+        Ok(_) => Err(ClientError::invalid(
+            node,
+            &format!("the signature is not of {}", key.hash()),
+        )),
         Err(error) => Err(ClientError::invalid(node, &error)),
     }
 }

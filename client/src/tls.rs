@@ -30,7 +30,9 @@ pub(crate) fn config(trusted: Option<&[u8]>) -> Result<ClientConfig, String> {
         .build()
         .map_err(|error| invalid(error.to_string()))?;
     let verifier = Arc::new(Verifier { trusted, issued });
-    let config = config.dangerous().with_custom_certificate_verifier(verifier);
+    let config = config
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
     Ok(config.with_no_client_auth())
 }
 
@@ -54,7 +56,8 @@ impl ServerCertVerifier for Verifier {
         if self.trusted.contains(certificate) {
             return Ok(ServerCertVerified::assertion());
         }
-        self.issued.verify_server_cert(certificate, others, name, ocsp, now)
+        self.issued
+            .verify_server_cert(certificate, others, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -63,7 +66,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls12_signature(message, certificate, signature)
+        self.issued
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -72,7 +76,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls13_signature(message, certificate, signature)
+        self.issued
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

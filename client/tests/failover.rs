@@ -1,7 +1,10 @@
 //! Tests the client against listeners that answer with hand-written HTTP, so that each fault really
 //! happens on a socket.
 
-#![expect(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it should be")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test ends at the first thing that is not as it should be"
+)]
 
 mod listener;
 
@@ -21,7 +24,10 @@ fn client(nodes: &[&Listener]) -> Client {
 }
 
 fn with(nodes: &[&Listener], options: Options) -> Client {
-    let endpoints: Vec<Endpoint> = nodes.iter().map(|node| node.url().parse().unwrap()).collect();
+    let endpoints: Vec<Endpoint> = nodes
+        .iter()
+        .map(|node| node.url().parse().unwrap())
+        .collect();
     Client::new(endpoints, options).unwrap()
 }
 
@@ -31,22 +37,44 @@ fn signed(secret: &SecretKey) -> Behaviour {
 }
 
 fn refusal(status: u16) -> Behaviour {
-    Behaviour::answer(status, r#"[{"kind":"temporary","id":"failure","msg":"a test error"}]"#)
+    Behaviour::answer(
+        status,
+        r#"[{"kind":"temporary","id":"failure","msg":"a test error"}]"#,
+    )
 }
 
 #[tokio::test]
 async fn a_signature_with_a_high_s_is_returned_with_the_low_one() {
     let secret = secret(Curve::P256);
-    let mut made = std::iter::repeat_with(|| test_kit::device::sign_randomly(&secret, &MESSAGE)).take(200);
+    let mut made =
+        std::iter::repeat_with(|| test_kit::device::sign_randomly(&secret, &MESSAGE)).take(200);
     let high = made.find(|it| it.clone().normalized() != *it).unwrap();
-    let node = Listener::start(Behaviour::answer(200, &format!("{{\"signature\":\"{high}\"}}"))).await;
-    assert_eq!(client(&[&node]).sign(secret.public_key(), &MESSAGE).await.unwrap(), high.normalized());
-    client(&[&node]).sign(secret.public_key(), b"another message").await.unwrap_err();
+    let node = Listener::start(Behaviour::answer(
+        200,
+        &format!("{{\"signature\":\"{high}\"}}"),
+    ))
+    .await;
+    assert_eq!(
+        client(&[&node])
+            .sign(secret.public_key(), &MESSAGE)
+            .await
+            .unwrap(),
+        high.normalized()
+    );
+    client(&[&node])
+        .sign(secret.public_key(), b"another message")
+        .await
+        .unwrap_err();
 }
 
 #[tokio::test]
 async fn every_curve_gets_a_verified_signature() {
-    for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381] {
+    for curve in [
+        Curve::Ed25519,
+        Curve::Secp256k1,
+        Curve::P256,
+        Curve::Bls12_381,
+    ] {
         let secret = secret(curve);
         let key = secret.public_key().clone();
         let node = Listener::start(signed(&secret)).await;
@@ -74,7 +102,11 @@ async fn the_client_tries_the_next_node_after_a_refused_connection() {
 #[tokio::test]
 async fn the_client_tries_the_next_node_after_a_broken_connection() {
     let secret = secret(Curve::Ed25519);
-    for half in ["", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{"] {
+    for half in [
+        "",
+        "HTTP/1.1 200 OK\r\n",
+        "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{",
+    ] {
         let broken = Listener::start(Behaviour::Write(half.to_owned())).await;
         let alive = Listener::start(signed(&secret)).await;
         let client = client(&[&broken, &alive]);
@@ -90,7 +122,10 @@ async fn a_silent_node_delays_a_request_by_one_timeout() {
     let alive = Listener::start(signed(&secret)).await;
     // The node that answers must do so within this time, also on a busy machine.
     let answer_time = Duration::from_secs(2);
-    let options = Options { response_timeout: answer_time, ..Options::default() };
+    let options = Options {
+        response_timeout: answer_time,
+        ..Options::default()
+    };
     let client = with(&[&silent, &alive], options);
     let started = tokio::time::Instant::now();
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
@@ -106,7 +141,10 @@ async fn the_client_prefers_the_node_that_replied_last() {
     let client = client(&[&leaderless, &alive]);
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
-    assert_eq!((leaderless.requests().len(), alive.requests().len()), (1, 2));
+    assert_eq!(
+        (leaderless.requests().len(), alive.requests().len()),
+        (1, 2)
+    );
 }
 
 #[tokio::test]
@@ -115,8 +153,16 @@ async fn the_client_tries_no_other_node_after_a_decision() {
     for status in [400, 401, 403, 404, 409, 413, 500, 503, 504] {
         let first = Listener::start(refusal(status)).await;
         let second = Listener::start(signed(&secret)).await;
-        let fault = client(&[&first, &second]).sign(secret.public_key(), &MESSAGE).await.unwrap_err();
-        let ClientError::ErrorResponse { status: seen, message, .. } = fault else {
+        let fault = client(&[&first, &second])
+            .sign(secret.public_key(), &MESSAGE)
+            .await
+            .unwrap_err();
+        let ClientError::ErrorResponse {
+            status: seen,
+            message,
+            ..
+        } = fault
+        else {
             panic!("{status} became {fault}");
         };
         assert_eq!((seen, message.as_str()), (status, "a test error"));
@@ -127,11 +173,19 @@ async fn the_client_tries_no_other_node_after_a_decision() {
 #[tokio::test]
 async fn a_redirect_is_not_followed() {
     let elsewhere = Listener::start(Behaviour::answer(200, "{}")).await;
-    let redirect =
-        format!("HTTP/1.1 307 Temporary Redirect\r\nlocation: {}/keys\r\ncontent-length: 0\r\n\r\n", elsewhere.url());
+    let redirect = format!(
+        "HTTP/1.1 307 Temporary Redirect\r\nlocation: {}/keys\r\ncontent-length: 0\r\n\r\n",
+        elsewhere.url()
+    );
     let node = Listener::start(Behaviour::Write(redirect)).await;
-    let fault = client(&[&node]).sign(secret(Curve::Ed25519).public_key(), &MESSAGE).await.unwrap_err();
-    assert!(matches!(fault, ClientError::ErrorResponse { status: 307, .. }), "{fault}");
+    let fault = client(&[&node])
+        .sign(secret(Curve::Ed25519).public_key(), &MESSAGE)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(fault, ClientError::ErrorResponse { status: 307, .. }),
+        "{fault}"
+    );
     assert_eq!(elsewhere.requests().len(), 0);
 }
 
@@ -140,7 +194,10 @@ async fn the_error_names_every_node_that_failed() {
     let secret = secret(Curve::Ed25519);
     let dead = Listener::start(Behaviour::CloseTheListener).await;
     let leaderless = Listener::start(refusal(502)).await;
-    let fault = client(&[&dead, &leaderless]).sign(secret.public_key(), &MESSAGE).await.unwrap_err();
+    let fault = client(&[&dead, &leaderless])
+        .sign(secret.public_key(), &MESSAGE)
+        .await
+        .unwrap_err();
     let text = fault.to_string();
     let ClientError::AllNodesFailed { attempts } = fault else {
         panic!("{fault}");
@@ -150,15 +207,24 @@ async fn the_error_names_every_node_that_failed() {
         &attempts[1],
         ClientError::ErrorResponse { status: 502, message, .. } if message == "a test error"
     ));
-    assert!(text.contains(&dead.url()) && text.contains("Connection refused"), "{text}");
+    assert!(
+        text.contains(&dead.url()) && text.contains("Connection refused"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
 async fn a_signature_by_another_key_is_never_returned() {
     let asked = secret(Curve::Ed25519);
     let node = Listener::start(signed(&secret(Curve::Ed25519))).await;
-    let fault = client(&[&node]).sign(asked.public_key(), &MESSAGE).await.unwrap_err();
-    assert!(matches!(&fault, ClientError::InvalidSignature { why, .. } if why.contains("not of tz1")), "{fault}");
+    let fault = client(&[&node])
+        .sign(asked.public_key(), &MESSAGE)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&fault, ClientError::InvalidSignature { why, .. } if why.contains("not of tz1")),
+        "{fault}"
+    );
 }
 
 #[tokio::test]
@@ -166,8 +232,14 @@ async fn an_invalid_body_is_not_a_failed_node() {
     let secret = secret(Curve::Ed25519);
     for junk in ["", "<html>", "{}", r#"{"signature":"edsigX"}"#] {
         let node = Listener::start(Behaviour::answer(200, junk)).await;
-        let fault = client(&[&node]).sign(secret.public_key(), &MESSAGE).await.unwrap_err();
-        assert!(matches!(fault, ClientError::InvalidSignature { .. }), "{junk:?} became {fault}");
+        let fault = client(&[&node])
+            .sign(secret.public_key(), &MESSAGE)
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(fault, ClientError::InvalidSignature { .. }),
+            "{junk:?} became {fault}"
+        );
     }
 }
 
@@ -177,7 +249,10 @@ async fn a_request_is_signed_with_its_key_and_bytes() {
     let operator = secret(Curve::Secp256k1);
     let operator_key = operator.public_key().clone();
     let node = Listener::start(signed(&baker)).await;
-    let options = Options { authentication: Some(operator), ..Options::default() };
+    let options = Options {
+        authentication: Some(operator),
+        ..Options::default()
+    };
     let client = with(&[&node], options);
     client.sign(baker.public_key(), &MESSAGE).await.unwrap();
 
@@ -208,7 +283,10 @@ async fn every_other_request_is_answered_and_checked() {
 
     let (client, node) = answers(format!("{{\"public_key\":\"{public_key}\"}}")).await;
     assert_eq!(client.public_key(&hash).await.unwrap(), public_key);
-    assert_eq!(node.requests()[0].line(), format!("GET /keys/{hash} HTTP/1.1"));
+    assert_eq!(
+        node.requests()[0].line(),
+        format!("GET /keys/{hash} HTTP/1.1")
+    );
     let wrong = client.public_key(&other.public_key().hash()).await;
     wrong.unwrap_err();
 
@@ -226,10 +304,20 @@ async fn every_other_request_is_answered_and_checked() {
 #[test]
 fn a_client_needs_a_node_and_valid_certificates() {
     assert!(Client::new(vec![], Options::default()).is_err());
-    for pem in ["", "junk", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
-        let options = Options { trusted_certificates: Some(pem.into()), ..Options::default() };
+    for pem in [
+        "",
+        "junk",
+        "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
+    ] {
+        let options = Options {
+            trusted_certificates: Some(pem.into()),
+            ..Options::default()
+        };
         let node = "https://127.0.0.1:1".parse().unwrap();
         let error = Client::new(vec![node], options).unwrap_err();
-        assert!(error.contains("certificates are invalid"), "{pem:?}: {error}");
+        assert!(
+            error.contains("certificates are invalid"),
+            "{pem:?}: {error}"
+        );
     }
 }

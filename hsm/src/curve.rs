@@ -15,7 +15,10 @@ const PARAMS: [(Curve, &[u8]); 5] = [
     (Curve::Ed25519, b"\x13\x0cedwards25519"),
     (Curve::Ed25519, b"\x06\x03\x2b\x65\x70"),
     // Some modules wrote this before PKCS#11 v3.0 was final.
-    (Curve::Ed25519, b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x0f\x01"),
+    (
+        Curve::Ed25519,
+        b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x0f\x01",
+    ),
 ];
 
 /// Returns the curve of a key.
@@ -28,7 +31,9 @@ pub(crate) fn of_params(params: &[u8]) -> Option<Curve> {
 pub(crate) fn params(curve: Curve) -> Result<Vec<u8>, HsmError> {
     let known = PARAMS.iter().find(|(known, _)| *known == curve);
     known.map(|(_, params)| params.to_vec()).ok_or_else(|| {
-        HsmError::unusable(format!("PKCS#11 has no keys on {curve}; use a [[keystore]] with backend = \"sealed\""))
+        HsmError::unusable(format!(
+            "PKCS#11 has no keys on {curve}; use a [[keystore]] with backend = \"sealed\""
+        ))
     })
 }
 
@@ -39,13 +44,19 @@ pub(crate) fn params(curve: Curve) -> Result<Vec<u8>, HsmError> {
 pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmError> {
     let wrapped = match value {
         [0x04, length, point @ ..] if usize::from(*length) == point.len() => point,
-        [0x03, length, 0x00, point @ ..] if usize::from(*length) == point.len().saturating_add(1) => point,
+        [0x03, length, 0x00, point @ ..]
+            if usize::from(*length) == point.len().saturating_add(1) =>
+        {
+            point
+        }
         _ => &[],
     };
     let read = |point| PublicKey::from_raw(curve, &convert_point(curve, point, true)?).ok();
     read(value).or_else(|| read(wrapped)).ok_or_else(|| {
         let length = value.len();
-        HsmError::unusable(format!("its CKA_EC_POINT ({length} bytes) is not a public key on {curve}"))
+        HsmError::unusable(format!(
+            "its CKA_EC_POINT ({length} bytes) is not a public key on {curve}"
+        ))
     })
 }
 
@@ -81,12 +92,12 @@ fn convert_point(curve: Curve, point: &[u8], compress: bool) -> Option<Vec<u8>> 
 pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmError> {
     let raw = match (curve, value.len()) {
         (_, 64) | (Curve::Ed25519 | Curve::Bls12_381, _) => value.to_vec(),
-        (Curve::P256, _) => {
-            p256::ecdsa::Signature::from_der(value).map(|signature| signature.to_bytes().to_vec()).unwrap_or_default()
-        }
-        (Curve::Secp256k1, _) => {
-            k256::ecdsa::Signature::from_der(value).map(|signature| signature.to_bytes().to_vec()).unwrap_or_default()
-        }
+        (Curve::P256, _) => p256::ecdsa::Signature::from_der(value)
+            .map(|signature| signature.to_bytes().to_vec())
+            .unwrap_or_default(),
+        (Curve::Secp256k1, _) => k256::ecdsa::Signature::from_der(value)
+            .map(|signature| signature.to_bytes().to_vec())
+            .unwrap_or_default(),
     };
     let signature = Signature::from_raw(curve, &raw).map_err(|_invalid| {
         let length = value.len();
@@ -97,7 +108,11 @@ pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmErro
 }
 
 #[cfg(test)]
-#[expect(clippy::arithmetic_side_effects, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
+#[expect(
+    clippy::arithmetic_side_effects,
+    clippy::wildcard_enum_match_arm,
+    reason = "a test may panic"
+)]
 mod tests {
     use super::*;
 
@@ -174,7 +189,11 @@ mod tests {
     }
 
     fn integer(value: &[u8]) -> Vec<u8> {
-        let digits: Vec<u8> = value.iter().copied().skip_while(|byte| *byte == 0).collect();
+        let digits: Vec<u8> = value
+            .iter()
+            .copied()
+            .skip_while(|byte| *byte == 0)
+            .collect();
         let sign: &[u8] = if digits[0] >= 0x80 { &[0] } else { &[] };
         let length = u8::try_from(sign.len() + digits.len()).unwrap();
         [&[0x02, length], sign, digits.as_slice()].concat()

@@ -38,7 +38,10 @@ pub(crate) enum HsmRequest {
     /// Logs in with the PIN in the secret part → `()`.
     Login,
     /// Finds these keys and has each sign a challenge. Keeps this many sessions → `Vec<FoundKey>`.
-    FindKeys { wanted: Vec<KeyName>, sessions: usize },
+    FindKeys {
+        wanted: Vec<KeyName>,
+        sessions: usize,
+    },
     /// Signs the digest in the secret part → `()`, secret part.
     Sign { key: PublicKeyHash },
     /// Checks the session, and now and then the device and a key → `()`.
@@ -47,9 +50,17 @@ pub(crate) enum HsmRequest {
     /// byte, that PIN, and the user PIN → `Token`.
     Initialize { module: PathBuf, label: String },
     /// Generates a key pair → `NewKey`.
-    Generate { curve: Curve, name: KeyName, copyable: bool },
+    Generate {
+        curve: Curve,
+        name: KeyName,
+        copyable: bool,
+    },
     /// Imports the secret key in the secret part. A new key gets `id` if its name has none → `NewKey`.
-    Import { public_key: PublicKey, name: KeyName, id: Vec<u8> },
+    Import {
+        public_key: PublicKey,
+        name: KeyName,
+        id: Vec<u8>,
+    },
     /// Generates the RSA key pair that a key can be wrapped for → `CopyRequest`.
     RequestCopy { id: Vec<u8> },
     /// Deletes that key pair → `()`.
@@ -57,13 +68,20 @@ pub(crate) enum HsmRequest {
     /// Wraps a key for a request → `WrappedKey`.
     Wrap { request: CopyRequest, name: KeyName },
     /// Unwraps a key → `NewKey`.
-    Unwrap { wrapped: Box<WrappedKey>, name: KeyName },
+    Unwrap {
+        wrapped: Box<WrappedKey>,
+        name: KeyName,
+    },
     /// Makes it impossible to copy a key → `NewKey`.
     Lock { name: KeyName },
     /// Looks for a sealing key → `Option<SealingMechanism>`.
     FindSealingKey { label: String },
     /// Creates a sealing key → `()`.
-    CreateSealingKey { label: String, id: Vec<u8>, kind: SealingKind },
+    CreateSealingKey {
+        label: String,
+        id: Vec<u8>,
+        kind: SealingKind,
+    },
     /// Deletes the keys with this id → `()`.
     Discard { id: Vec<u8> },
     /// Encrypts the secret part, bound to a text → `()`, secret part.
@@ -81,7 +99,11 @@ pub(crate) enum SealingKind {
 
 impl SealingKind {
     /// All kinds, the strongest first. Most TPMs have only the last one.
-    pub(crate) const ALL: [Self; 3] = [Self::Aes, Self::Rsa { bits: 3072 }, Self::Rsa { bits: 2048 }];
+    pub(crate) const ALL: [Self; 3] = [
+        Self::Aes,
+        Self::Rsa { bits: 3072 },
+        Self::Rsa { bits: 2048 },
+    ];
 }
 
 impl fmt::Display for SealingKind {

@@ -39,8 +39,9 @@ impl FromStr for Uri {
         let query = query.split('&').map(|part| (part, true));
         let mut seen = Vec::new();
         for (part, in_query) in path.chain(query).filter(|(part, _)| !part.is_empty()) {
-            let (name, value) =
-                part.split_once('=').ok_or_else(|| ParseUriError(format!("attribute `{part}` has no value")))?;
+            let (name, value) = part
+                .split_once('=')
+                .ok_or_else(|| ParseUriError(format!("attribute `{part}` has no value")))?;
             if seen.contains(&name) {
                 return Err(ParseUriError(format!("attribute `{name}` is given twice")));
             }

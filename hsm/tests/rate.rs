@@ -36,16 +36,23 @@ fn subprocess_main() {
         return;
     }
     let module = Pkcs11::new(shim_faults::softhsm().unwrap()).unwrap();
-    module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)).unwrap();
+    module
+        .initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))
+        .unwrap();
     let slot = module.get_slots_with_initialized_token().unwrap()[0];
     let login = module.open_ro_session(slot).unwrap();
-    login.login(UserType::User, Some(&AuthPin::new("1234".into()))).unwrap();
+    login
+        .login(UserType::User, Some(&AuthPin::new("1234".into())))
+        .unwrap();
     let until = Instant::now() + TIME;
     let threads: Vec<_> = (0..SESSIONS)
         .map(|_| {
             let session = module.open_ro_session(slot).unwrap();
             thread::spawn(move || {
-                let template = [Attribute::Class(ObjectClass::PRIVATE_KEY), Attribute::Id(vec![2])];
+                let template = [
+                    Attribute::Class(ObjectClass::PRIVATE_KEY),
+                    Attribute::Id(vec![2]),
+                ];
                 let key = session.find_objects(&template).unwrap()[0];
                 let mut count = 0_u64;
                 while Instant::now() < until {
@@ -72,7 +79,10 @@ async fn the_module_process_is_about_as_fast_as_the_token() {
         .output()
         .unwrap();
     let text = String::from_utf8(alone.stdout).unwrap();
-    let alone = text.split("rate ").nth(1).and_then(|rest| rest.split_whitespace().next());
+    let alone = text
+        .split("rate ")
+        .nth(1)
+        .and_then(|rest| rest.split_whitespace().next());
     let alone: f64 = alone.unwrap().parse().unwrap();
     let module = Arc::new(token.start_with(config));
     works(&module).await;

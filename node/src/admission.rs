@@ -43,7 +43,12 @@ pub struct AdmissionError {
 impl<K: Ord + Copy> Admission<K> {
     /// Allows `max` at the same time, and `max_for_one` of them for one key or address.
     pub fn new(max: usize, max_for_one: usize) -> Self {
-        Self { max, max_for_one, of_one: Arc::default(), in_progress: watch::Sender::new(0) }
+        Self {
+            max,
+            max_for_one,
+            of_one: Arc::default(),
+            in_progress: watch::Sender::new(0),
+        }
     }
 
     /// Starts a request or connection of `one`.
@@ -58,8 +63,12 @@ impl<K: Ord + Copy> Admission<K> {
             return full(self.max_for_one, true);
         }
         of_one.insert(one, count.saturating_add(1));
-        self.in_progress.send_modify(|all| *all = all.saturating_add(1));
-        Ok(Admitted { admission: self.clone(), of: one })
+        self.in_progress
+            .send_modify(|all| *all = all.saturating_add(1));
+        Ok(Admitted {
+            admission: self.clone(),
+            of: one,
+        })
     }
 
     /// Watches the number in progress. A node that drains waits for zero.

@@ -163,7 +163,13 @@ impl AuditedWatermark {
         level_round: LevelRound,
         digest: Option<Digest>,
     ) -> Self {
-        Self { key, chain, kind, level_round, digest: digest.map_or_else(String::new, |digest| digest.to_string()) }
+        Self {
+            key,
+            chain,
+            kind,
+            level_round,
+            digest: digest.map_or_else(String::new, |digest| digest.to_string()),
+        }
     }
 
     /// Returns the high watermark that an entry raises, if it is an [`Advance`](rules::command::Advance).
@@ -172,7 +178,11 @@ impl AuditedWatermark {
         match &entry.payload {
             EntryPayload::Normal(proposal) => {
                 let advance = proposal.action.advance()?;
-                Some(Self::new((advance.key, advance.chain, advance.kind), advance.level_round, Some(advance.digest)))
+                Some(Self::new(
+                    (advance.key, advance.chain, advance.kind),
+                    advance.level_round,
+                    Some(advance.digest),
+                ))
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         }
@@ -215,20 +225,27 @@ impl Auditor {
     /// nothing that it does as a leader comes before this.
     pub(crate) fn writing_vote(&self, vote: &Vote) {
         if self.is_mine(vote) && vote.committed {
-            self.emit(|| AuditEvent::BecameLeader { term: vote.leader_id.term });
+            self.emit(|| AuditEvent::BecameLeader {
+                term: vote.leader_id.term,
+            });
         }
     }
 
     /// Reports that a vote was synced. A vote for another node is reported when the reply is sent.
     pub(crate) fn vote_synced(&self, vote: &Vote) {
         if self.is_mine(vote) && !vote.committed {
-            self.emit(|| AuditEvent::Vote { term: vote.leader_id.term, candidate: vote.leader_id.voted_for });
+            self.emit(|| AuditEvent::Vote {
+                term: vote.leader_id.term,
+                candidate: vote.leader_id.voted_for,
+            });
         }
     }
 
     /// Reports that the log ends at `last`: it was truncated and synced, or opened.
     pub(crate) fn log_truncated(&self, last: Option<LogId>) {
-        self.emit(|| AuditEvent::Truncated { from: last.next_index() });
+        self.emit(|| AuditEvent::Truncated {
+            from: last.next_index(),
+        });
     }
 
     /// Reports that these entries were synced.

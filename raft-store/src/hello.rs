@@ -98,9 +98,14 @@ pub struct PeerRecord {
 pub enum PeerCheckError {
     /// The peer has another key.
     #[error("the fingerprint is {now}, it was {before}: a new node has this id")]
-    OtherKey { before: Fingerprint, now: Fingerprint },
+    OtherKey {
+        before: Fingerprint,
+        now: Fingerprint,
+    },
     /// The peer has an older copy of its data directory.
-    #[error("the boot counter is {now}, it was {before}: the data directory was restored or copied")]
+    #[error(
+        "the boot counter is {now}, it was {before}: the data directory was restored or copied"
+    )]
     OlderBoot { before: u64, now: u64 },
     /// Two processes have the same boot counter.
     #[error("two processes have boot counter {counter}: a copy of the data directory is running")]
@@ -119,7 +124,10 @@ impl PeerRecord {
     pub fn check(&mut self, hello: &Hello) -> Result<(), PeerCheckError> {
         if self.forgets_earlier_boots(hello) {
             let fingerprint = self.fingerprint;
-            *self = Self { fingerprint, ..Self::default() };
+            *self = Self {
+                fingerprint,
+                ..Self::default()
+            };
         }
         self.compare(hello)?;
         self.fingerprint = Some(hello.fingerprint);
@@ -137,7 +145,8 @@ impl PeerRecord {
         let another = self.boot.is_some_and(|boot| boot != hello.boot);
         // Its log has only the first membership.
         let is_new = hello.durable.is_none_or(|durable| durable.index == 0);
-        let accepted = mutant::active(Mutant::OlderDiskAccepted) || mutant::active(Mutant::CloneAccepted);
+        let accepted =
+            mutant::active(Mutant::OlderDiskAccepted) || mutant::active(Mutant::CloneAccepted);
         (another && accepted) || (is_new && mutant::active(Mutant::WipedDiskAccepted))
     }
 
@@ -155,10 +164,16 @@ impl PeerRecord {
             }
         }
         if let Some(before) = self.vote.filter(|before| !covers(hello.vote, *before)) {
-            return Err(PeerCheckError::OlderVote { before: before.to_string(), now: or_none(hello.vote) });
+            return Err(PeerCheckError::OlderVote {
+                before: before.to_string(),
+                now: or_none(hello.vote),
+            });
         }
         if let Some(before) = self.committed.filter(|id| !holds(hello.durable, *id)) {
-            return Err(PeerCheckError::ShorterLog { before: before.to_string(), now: or_none(hello.durable) });
+            return Err(PeerCheckError::ShorterLog {
+                before: before.to_string(),
+                now: or_none(hello.durable),
+            });
         }
         Ok(())
     }

@@ -12,11 +12,14 @@ use zeroize::Zeroizing;
 use crate::codec::{self, CodecError};
 
 /// The DER encoding of an Ed25519 `SubjectPublicKeyInfo` (RFC 8410) before the 32 bytes of the key.
-const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+const SPKI_PREFIX: [u8; 12] = [
+    0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00,
+];
 
 /// The DER encoding of an Ed25519 key in PKCS#8 v2 (RFC 8410), before the private and the public key.
-const PKCS8_PREFIX: [u8; 16] =
-    [0x30, 0x51, 0x02, 0x01, 0x01, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+const PKCS8_PREFIX: [u8; 16] = [
+    0x30, 0x51, 0x02, 0x01, 0x01, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
+];
 const PKCS8_PUBLIC_KEY: [u8; 3] = [0x81, 0x21, 0x00];
 
 /// The node's Ed25519 key for TLS connections to its peers.
@@ -49,7 +52,11 @@ impl NodeKey {
 
     pub(crate) fn from_pkcs8(pkcs8: Zeroizing<Vec<u8>>) -> Result<Self, NodeKeyError> {
         let pair = Ed25519KeyPair::from_pkcs8(&pkcs8).or(Err(NodeKeyError))?;
-        let public = pair.public_key().as_ref().try_into().or(Err(NodeKeyError))?;
+        let public = pair
+            .public_key()
+            .as_ref()
+            .try_into()
+            .or(Err(NodeKeyError))?;
         Ok(Self { pkcs8, public })
     }
 
@@ -137,7 +144,8 @@ impl Identity {
     /// Decodes the file: the private key, and whether the node is in a cluster.
     pub(crate) fn decode(frame: &[u8]) -> Result<Self, CodecError> {
         let (pkcs8, cluster) = codec::decode(frame)?;
-        let key = NodeKey::from_pkcs8(pkcs8).map_err(|error| CodecError::Body(error.to_string()))?;
+        let key =
+            NodeKey::from_pkcs8(pkcs8).map_err(|error| CodecError::Body(error.to_string()))?;
         Ok(Self { key, cluster })
     }
 
@@ -152,7 +160,10 @@ mod tests {
     use super::*;
 
     fn identity() -> Identity {
-        Identity { key: NodeKey::generate().unwrap(), cluster: ClusterState::None }
+        Identity {
+            key: NodeKey::generate().unwrap(),
+            cluster: ClusterState::None,
+        }
     }
 
     #[test]
@@ -161,7 +172,10 @@ mod tests {
         let read = Identity::decode(&identity.encode().unwrap()).unwrap();
         assert_eq!(read.fingerprint(), identity.fingerprint());
         assert_eq!(identity.key().spki().len(), 44);
-        assert_eq!(fingerprint_of(&identity.key().spki()), identity.fingerprint());
+        assert_eq!(
+            fingerprint_of(&identity.key().spki()),
+            identity.fingerprint()
+        );
     }
 
     #[test]

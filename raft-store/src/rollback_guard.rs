@@ -58,14 +58,28 @@ pub enum RollbackError {
 impl RollbackGuard {
     /// Creates the guard of an empty database.
     pub(crate) const fn new(fingerprint: Fingerprint) -> Self {
-        Self { fingerprint, boot: 0, vote: None, committed: None, mirrored: false, synced: Some(0) }
+        Self {
+            fingerprint,
+            boot: 0,
+            vote: None,
+            committed: None,
+            mirrored: false,
+            synced: Some(0),
+        }
     }
 
     /// Checks that a database has everything in the guard. `found` is its entry at the index of
     /// [`Self::committed`], if that is not purged.
-    pub fn check(&self, database: &DurableExtent, found: Option<LogId>) -> Result<(), RollbackError> {
+    pub fn check(
+        &self,
+        database: &DurableExtent,
+        found: Option<LogId>,
+    ) -> Result<(), RollbackError> {
         if let Some(guard) = self.vote.filter(|guard| !covers(database.vote, *guard)) {
-            return Err(RollbackError::Vote { guard: guard.to_string(), now: or_none(database.vote) });
+            return Err(RollbackError::Vote {
+                guard: guard.to_string(),
+                now: or_none(database.vote),
+            });
         }
         if let Some(committed) = self.committed {
             let guard = committed.to_string();

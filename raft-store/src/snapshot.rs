@@ -28,7 +28,10 @@ impl SnapshotFile {
         if path.exists() {
             disk::sync_file(&path)?;
         }
-        Ok(Self { path, published: Mutex::new(published) })
+        Ok(Self {
+            path,
+            published: Mutex::new(published),
+        })
     }
 
     /// Replaces the snapshot and syncs it, unless the published one is newer. A failed fsync ends
@@ -53,7 +56,9 @@ impl SnapshotFile {
 /// Returns everything in a snapshot file before the bytes of the state machine.
 pub(crate) fn header(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<u8>> {
     let meta = codec::encode_form(meta)?;
-    let length = u32::try_from(meta.len()).map_err(io::Error::other)?.to_le_bytes();
+    let length = u32::try_from(meta.len())
+        .map_err(io::Error::other)?
+        .to_le_bytes();
     let sum = codec::checksum_of([&[FORMAT][..], &length, &meta, bytes]).to_le_bytes();
     Ok([&[FORMAT][..], &sum, &length, &meta].concat())
 }

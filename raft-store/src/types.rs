@@ -46,7 +46,10 @@ pub struct EntryId {
 
 impl From<LogId> for EntryId {
     fn from(id: LogId) -> Self {
-        Self { term: id.leader_id.term, index: id.index }
+        Self {
+            term: id.leader_id.term,
+            index: id.index,
+        }
     }
 }
 

@@ -10,15 +10,23 @@ pub(crate) struct Worker<T> {
 
 impl<T: Send + 'static> Worker<T> {
     /// Runs `work` in a new thread. It must return once the queue is closed.
-    pub(crate) fn start(name: &str, work: impl FnOnce(mpsc::Receiver<T>) + Send + 'static) -> io::Result<Self> {
+    pub(crate) fn start(
+        name: &str,
+        work: impl FnOnce(mpsc::Receiver<T>) + Send + 'static,
+    ) -> io::Result<Self> {
         let (queue, items) = mpsc::channel();
         let thread = thread::Builder::new().name(name.to_owned());
-        Ok(Self { queue: Some(queue), thread: Some(thread.spawn(move || work(items))?) })
+        Ok(Self {
+            queue: Some(queue),
+            thread: Some(thread.spawn(move || work(items))?),
+        })
     }
 
     pub(crate) fn queue(&self, item: T) -> io::Result<()> {
         let queue = self.queue.as_ref();
-        queue.and_then(|queue| queue.send(item).ok()).ok_or_else(|| io::Error::other("the thread has ended"))
+        queue
+            .and_then(|queue| queue.send(item).ok())
+            .ok_or_else(|| io::Error::other("the thread has ended"))
     }
 }
 

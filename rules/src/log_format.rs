@@ -46,16 +46,27 @@ pub fn needed_by_command(state: &State, command: &OperatorCommand) -> u16 {
     let enrolled = command.key().and_then(|key| state.keys.get(&key));
     let adds_baker = enrolled.is_none_or(|key| !bakers.is_subset(&key.policy.clients()));
 
-    if adds_baker && bakers.len() > 1 { command.format().max(BAKERS_FORMAT) } else { command.format() }
+    if adds_baker && bakers.len() > 1 {
+        command.format().max(BAKERS_FORMAT)
+    } else {
+        command.format()
+    }
 }
 
 /// Returns why a command would be refused even with the format that it needs. Activating the format
 /// for such a command would rule out a downgrade for nothing.
-pub fn refusal_after_activation(state: &State, command: &OperatorCommand, at_s: u64) -> Option<Refusal> {
+pub fn refusal_after_activation(
+    state: &State,
+    command: &OperatorCommand,
+    at_s: u64,
+) -> Option<Refusal> {
     let mut state = state.clone();
     state.format = state.format.max(needed_by_command(&state, command));
 
-    let proposal = Proposal { at_s, action: Action::Command(command.clone()) };
+    let proposal = Proposal {
+        at_s,
+        action: Action::Command(command.clone()),
+    };
     let ApplyOutcome::Refused(refusal) = crate::apply(&mut state, &proposal) else {
         return None;
     };
@@ -65,5 +76,9 @@ pub fn refusal_after_activation(state: &State, command: &OperatorCommand, at_s: 
 fn needed_by_bakers(policy: &Policy) -> u16 {
     // The leader checks this on every heartbeat, so avoid hashing the keys.
     let keys = &policy.authorized_keys;
-    if keys.iter().any(|key| Some(key) != keys.first()) { BAKERS_FORMAT } else { INITIAL_FORMAT }
+    if keys.iter().any(|key| Some(key) != keys.first()) {
+        BAKERS_FORMAT
+    } else {
+        INITIAL_FORMAT
+    }
 }

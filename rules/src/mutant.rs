@@ -226,7 +226,9 @@ mod switch {
     /// Activates a mutant in this thread.
     pub fn activate(mutant: Mutant) -> ActiveMutant {
         ACTIVE.set(Some(mutant));
-        ActiveMutant { _not_send: PhantomData }
+        ActiveMutant {
+            _not_send: PhantomData,
+        }
     }
 
     /// A mutant that is active until this is dropped.

@@ -71,7 +71,10 @@ checked! {
 }
 
 fn is_word(text: &str, more: &str, length_max: usize) -> bool {
-    (1..=length_max).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
+    (1..=length_max).contains(&text.len())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || more.contains(c))
 }
 
 fn address(text: &str) -> Option<String> {
@@ -144,16 +147,24 @@ impl Address {
 
     /// Returns the port.
     pub fn port(&self) -> u16 {
-        self.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or_default()
+        self.rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok())
+            .unwrap_or_default()
     }
 
     /// Returns it as people type it: without the usual port.
     pub fn short(&self) -> &str {
-        if self.port() == PEERS_PORT { self.bare_host() } else { self }
+        if self.port() == PEERS_PORT {
+            self.bare_host()
+        } else {
+            self
+        }
     }
 
     /// Returns whether it can be that of another machine. Each takes `0.0.0.0` and `[::]` for itself.
     pub fn is_specific(&self) -> bool {
-        self.ip().is_none_or(|ip| !ip.to_canonical().is_unspecified())
+        self.ip()
+            .is_none_or(|ip| !ip.to_canonical().is_unspecified())
     }
 }

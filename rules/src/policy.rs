@@ -151,23 +151,34 @@ fn check(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
     check_authorized_only(key, request.authorized_only)?;
     let key = key.public_key.clone();
     Ok(match request.message.clone() {
-        SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus { key, consensus, baker }),
-        SignableMessage::Operation(operation) => {
-            PolicyDecision::Other(AllowedOther { key, subject: Subject::Operation(operation) })
-        }
+        SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus {
+            key,
+            consensus,
+            baker,
+        }),
+        SignableMessage::Operation(operation) => PolicyDecision::Other(AllowedOther {
+            key,
+            subject: Subject::Operation(operation),
+        }),
     })
 }
 
 fn check_possession(state: &State, request: &ProveRequest) -> Result<PolicyDecision, Refusal> {
-    let ProveRequest { key: hash, bls_pk, .. } = request;
+    let ProveRequest {
+        key: hash, bls_pk, ..
+    } = request;
     let key = state.keys.get(hash).ok_or(Refusal::UnknownKey)?;
     let signed = authentication::possession_authentication_message(hash, bls_pk.as_ref());
-    let possession = ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;
+    let possession =
+        ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;
     if let Requester::Client { authentication } = &request.requester {
         check_authentication(key, &signed, authentication.as_deref())?;
     }
     check_authorized_only(key, request.authorized_only)?;
-    Ok(PolicyDecision::Other(AllowedOther { key: key.public_key.clone(), subject: Subject::Possession(possession) }))
+    Ok(PolicyDecision::Other(AllowedOther {
+        key: key.public_key.clone(),
+        subject: Subject::Possession(possession),
+    }))
 }
 
 /// Checks that the client knows how a tz4 key signs. The signatures of other keys never change.
@@ -196,7 +207,9 @@ fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<()
         // A wrong first request would block the key for as long as the chain takes to get to its
         // level. The rules cannot refuse this: they also apply the logs of earlier versions, in
         // which such a key has signed.
-        (Chains::Listed(_), Some(Level::ZERO)) if key.highest(chain).is_none() => Err(Refusal::NoFirstLevel { chain }),
+        (Chains::Listed(_), Some(Level::ZERO)) if key.highest(chain).is_none() => {
+            Err(Refusal::NoFirstLevel { chain })
+        }
         (Chains::Listed(_) | Chains::Any { .. }, Some(_)) => Ok(()),
     }
 }
@@ -221,7 +234,8 @@ fn check_authentication(
         return Ok(None);
     }
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
-    let client = signer_of(&key.policy.authorized_keys, signed, text).ok_or(Refusal::BadAuthentication)?;
+    let client =
+        signer_of(&key.policy.authorized_keys, signed, text).ok_or(Refusal::BadAuthentication)?;
     Ok(Some(client.hash()))
 }
 
@@ -305,7 +319,10 @@ impl Subject {
             Self::Operation(operation) => subject(operation),
             Self::Possession(_) => PermitSubject::Possession,
             // The key only has to be enabled.
-            Self::StopOrder(_) => PermitSubject::Operation { names: BTreeSet::new(), ballots: BTreeSet::new() },
+            Self::StopOrder(_) => PermitSubject::Operation {
+                names: BTreeSet::new(),
+                ballots: BTreeSet::new(),
+            },
         }
     }
 }

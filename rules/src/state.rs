@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
-use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Signature};
+use tezos::{
+    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash,
+    Signature,
+};
 
 use crate::command::BAKERS_FORMAT;
 use crate::lost_cluster::LostCluster;
@@ -37,7 +40,13 @@ pub struct State {
 
 impl Default for State {
     fn default() -> Self {
-        Self { keys: BTreeMap::new(), format: 1, nodes: BTreeMap::new(), backup: None, lost_clusters: BTreeMap::new() }
+        Self {
+            keys: BTreeMap::new(),
+            format: 1,
+            nodes: BTreeMap::new(),
+            backup: None,
+            lost_clusters: BTreeMap::new(),
+        }
     }
 }
 
@@ -200,7 +209,11 @@ impl State {
     /// Returns whether the entries for a key must name their baker.
     #[must_use]
     pub fn tells_bakers_apart(&self, key: &PublicKeyHash) -> bool {
-        self.format >= BAKERS_FORMAT && self.keys.get(key).is_some_and(|key| key.policy.clients().len() > 1)
+        self.format >= BAKERS_FORMAT
+            && self
+                .keys
+                .get(key)
+                .is_some_and(|key| key.policy.clients().len() > 1)
     }
 }
 
@@ -230,9 +243,9 @@ impl Chains {
     /// Returns a listed chain whose first level is zero. Keys of earlier versions may have one.
     pub fn without_first_level(&self) -> Option<ChainId> {
         match self {
-            Self::Listed(first_levels) => {
-                first_levels.iter().find_map(|(chain, level)| (*level == Level::ZERO).then_some(*chain))
-            }
+            Self::Listed(first_levels) => first_levels
+                .iter()
+                .find_map(|(chain, level)| (*level == Level::ZERO).then_some(*chain)),
             Self::Any { .. } => None,
         }
     }
@@ -262,7 +275,10 @@ impl EnrolledKey {
 
     /// Returns the records of its bakers on `chain`.
     pub fn bakers_on(&self, chain: ChainId) -> impl Iterator<Item = (PublicKeyHash, &BakerRecord)> {
-        self.bakers.iter().filter(move |((on, _), _)| *on == chain).map(|((_, baker), record)| (*baker, record))
+        self.bakers
+            .iter()
+            .filter(move |((on, _), _)| *on == chain)
+            .map(|((_, baker), record)| (*baker, record))
     }
 
     /// Returns the highest watermark of all kinds on `chain`.
@@ -282,7 +298,8 @@ impl EnrolledKey {
         watermark.is_some_and(|watermark| {
             let (granted, _) = watermark.granted();
             let is_same = granted.is_none_or(|digest| digest == message.digest());
-            message.level_round() < watermark.level_round || message.level_round() == watermark.level_round && is_same
+            message.level_round() < watermark.level_round
+                || message.level_round() == watermark.level_round && is_same
         })
     }
 }

@@ -273,7 +273,9 @@ impl Facts {
             true => node.name.clone(),
             false => format!("n{}", node.id),
         };
-        self.voters().map(|node| (name(node), node.address.host())).collect()
+        self.voters()
+            .map(|node| (name(node), node.address.host()))
+            .collect()
     }
 
     /// Returns the id of the node with this name, address or id. An id need not be a member any more.
@@ -292,7 +294,9 @@ impl Facts {
 
     /// Returns whether a cluster has begun to add this node, which reaches too few of its nodes.
     pub fn is_stuck_joining(&self) -> bool {
-        let is_new = self.own().is_some_and(|own| !own.votes && own.status == NodeStatus::Joining);
+        let is_new = self
+            .own()
+            .is_some_and(|own| !own.votes && own.status == NodeStatus::Joining);
         is_new && self.may_fail.is_none() && self.bootstrap_on.is_empty()
     }
 
@@ -332,10 +336,13 @@ impl Facts {
     /// Returns the requests that no node has signed. After a command about its key, the advice in a refusal is out of
     /// date, and could undo that command. A conflict has no such advice.
     pub(crate) fn unsigned(&self) -> impl Iterator<Item = &Unsigned> {
-        self.nodes.iter().flat_map(|node| &node.facts.note.unsigned).filter(|it| {
-            let generation = self.enrolled.get(&it.asked).map(|key| key.generation);
-            generation == it.generation || it.last.reason == Reason::Conflict
-        })
+        self.nodes
+            .iter()
+            .flat_map(|node| &node.facts.note.unsigned)
+            .filter(|it| {
+                let generation = self.enrolled.get(&it.asked).map(|key| key.generation);
+                generation == it.generation || it.last.reason == Reason::Conflict
+            })
     }
 }
 
@@ -352,7 +359,10 @@ impl NodeReport {
 
     /// Returns the enabled keys that it should sign with, and cannot.
     pub fn lacks(&self) -> impl Iterator<Item = PublicKeyHash> {
-        self.can_sign.iter().filter(|(_, can)| !**can && !self.votes_only).map(|(key, _)| *key)
+        self.can_sign
+            .iter()
+            .filter(|(_, can)| !**can && !self.votes_only)
+            .map(|(key, _)| *key)
     }
 
     /// Returns with how many of the enabled keys it can sign.
@@ -360,14 +370,22 @@ impl NodeReport {
         if self.votes_only {
             return "votes only".to_owned();
         }
-        format!("{} of {}", self.can_sign.values().filter(|can| **can).count(), self.can_sign.len())
+        format!(
+            "{} of {}",
+            self.can_sign.values().filter(|can| **can).count(),
+            self.can_sign.len()
+        )
     }
 }
 
 impl Baker {
     /// Returns whether the baker has rights with this key now. If that is not known, it may.
     pub fn signs_with(&self, key: PublicKeyHash) -> bool {
-        self.keys.is_empty() || self.keys.iter().any(|it| it.hash == key && it.pending.is_none())
+        self.keys.is_empty()
+            || self
+                .keys
+                .iter()
+                .any(|it| it.hash == key && it.pending.is_none())
     }
 }
 
@@ -379,9 +397,15 @@ impl KeyFacts {
 
     /// Returns whether it should make blocks and attestations now.
     pub(crate) fn bakes(&self) -> bool {
-        let has_rights =
-            self.baker.as_ref().is_none_or(|baker| baker.signs_with(self.hash)) || self.has_attested_since();
-        self.enabled && self.policy.role != KeyRole::Companion && !self.policy.kinds.is_empty() && has_rights
+        let has_rights = self
+            .baker
+            .as_ref()
+            .is_none_or(|baker| baker.signs_with(self.hash))
+            || self.has_attested_since();
+        self.enabled
+            && self.policy.role != KeyRole::Companion
+            && !self.policy.kinds.is_empty()
+            && has_rights
     }
 
     /// Returns whether it has attested since the octez-node has last answered, which may be long ago.
@@ -394,6 +418,11 @@ impl KeyFacts {
 
     /// Returns the cycle in which it becomes active, if it is pending.
     pub(crate) fn pending(&self) -> Option<u32> {
-        self.baker.as_ref()?.keys.iter().find(|it| it.hash == self.hash && !self.has_attested_since())?.pending
+        self.baker
+            .as_ref()?
+            .keys
+            .iter()
+            .find(|it| it.hash == self.hash && !self.has_attested_since())?
+            .pending
     }
 }

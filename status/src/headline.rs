@@ -41,17 +41,39 @@ impl Headline {
     pub(crate) fn of(facts: &Facts, problems: &[Problem]) -> Self {
         let keys = || facts.enrolled.values().filter(|key| key.enabled);
         let age_s = keys().filter_map(KeyFacts::signed_s).min();
-        let within = |minutes| age_s.filter(|age_s| facts.has_leader() && *age_s < facts.minutes(minutes).max(60));
+        let within = |minutes| {
+            age_s.filter(|age_s| facts.has_leader() && *age_s < facts.minutes(minutes).max(60))
+        };
         if let Some(first) = problems.first().filter(|first| first.stops_baking()) {
             let last_signature_s = within(1);
             let (outlook, title) = bad(facts, first, last_signature_s.is_some());
-            return Self { outlook, title, reason: first.what.clone(), last_signature_s };
+            return Self {
+                outlook,
+                title,
+                reason: first.what.clone(),
+                last_signature_s,
+            };
         }
         let last_signature_s = within(5);
-        let line = |outlook, title: &str, reason| Self { outlook, title: title.to_owned(), reason, last_signature_s };
-        if let Some(first) = problems.first().filter(|_| facts.own().is_some_and(|own| own.facts.stuck.is_some())) {
-            let title = "this node is behind, so only the others know whether your baker gets signatures".to_owned();
-            return Self { outlook: Outlook::Warning, title, reason: first.what.clone(), last_signature_s: None };
+        let line = |outlook, title: &str, reason| Self {
+            outlook,
+            title: title.to_owned(),
+            reason,
+            last_signature_s,
+        };
+        if let Some(first) = problems
+            .first()
+            .filter(|_| facts.own().is_some_and(|own| own.facts.stuck.is_some()))
+        {
+            let title =
+                "this node is behind, so only the others know whether your baker gets signatures"
+                    .to_owned();
+            return Self {
+                outlook: Outlook::Warning,
+                title,
+                reason: first.what.clone(),
+                last_signature_s: None,
+            };
         }
         let waiting = keys().find_map(|key| Some(format!("{} {}", key.hash, waits(facts, key)?)));
         let first = problems.first().filter(|first| first.cost <= Cost::Later);
@@ -60,7 +82,11 @@ impl Headline {
                 (Some(waits), _) => line(Outlook::Warning, &format!("{SIGNS_NOT} yet"), waits),
                 (None, Some(age_s)) => {
                     let title = format!("no signature for {}", duration(age_s));
-                    line(Outlook::Warning, &title, "your baker has not asked for one".to_owned())
+                    line(
+                        Outlook::Warning,
+                        &title,
+                        "your baker has not asked for one".to_owned(),
+                    )
                 }
                 (None, None) => line(
                     Outlook::Warning,
@@ -69,10 +95,18 @@ impl Headline {
                 ),
             };
         };
-        let (short, last) = (format!("the last one {last} ago"), format!("the last signature was {last} ago"));
+        let (short, last) = (
+            format!("the last one {last} ago"),
+            format!("the last signature was {last} ago"),
+        );
         let but = |what, reason| line(Outlook::Warning, &format!("{SIGNS}, but {what}"), reason);
         // A pending key has no rights yet, so it misses nothing.
-        match (first, waiting.filter(|_| keys().any(|key| key.pending().is_none() && waits(facts, key).is_some()))) {
+        match (
+            first,
+            waiting.filter(|_| {
+                keys().any(|key| key.pending().is_none() && waits(facts, key).is_some())
+            }),
+        ) {
             _ if facts.has_no_spare() && !facts.settling => but("no other node may fail", last),
             (Some(_), _) => but("something needs your attention", last),
             (None, Some(waits)) => but("not with every key", waits),
@@ -82,7 +116,10 @@ impl Headline {
 }
 
 /// Returns the title for a problem that stops the heartbeats.
-#[expect(clippy::wildcard_enum_match_arm, reason = "most problems have the same effect")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most problems have the same effect"
+)]
 fn bad(facts: &Facts, first: &Problem, signs: bool) -> (Outlook, String) {
     let title = match first.code {
         Code::NoCluster | Code::Starting => return (Outlook::Warning, format!("{SIGNS_NOT} yet")),

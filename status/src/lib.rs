@@ -20,7 +20,9 @@ pub mod words;
 
 pub use diagnose::bakers::BEHIND_MAX;
 pub use diagnose::{needed_keys, unknown_to, voting_command};
-pub use facts::{Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck};
+pub use facts::{
+    Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck,
+};
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};
 pub use note::{Drill, Fault, Note, Speed, Unsigned, UnsignedRequest};

@@ -139,16 +139,27 @@ impl Speed {
 impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Setting { name, error } => write!(out, "the setting {name} has no effect now: {error}"),
+            Self::Setting { name, error } => {
+                write!(out, "the setting {name} has no effect now: {error}")
+            }
             Self::Keystore { error } | Self::OpenSigner { error } => out.write_str(error),
             Self::Certificate { path, hours: 0 } => {
-                write!(out, "the HTTPS certificate {path} has ended, so clients refuse it; renew it")
+                write!(
+                    out,
+                    "the HTTPS certificate {path} has ended, so clients refuse it; renew it"
+                )
             }
             Self::Certificate { path, hours } => {
-                write!(out, "the HTTPS certificate {path} ends in {}; renew it", duration(hours.saturating_mul(3600)))
+                write!(
+                    out,
+                    "the HTTPS certificate {path} ends in {}; renew it",
+                    duration(hours.saturating_mul(3600))
+                )
             }
             Self::AddressGone => out.write_str("the machine has a new address"),
-            Self::Other => out.write_str("a later version reports a problem; run `quorate check` there"),
+            Self::Other => {
+                out.write_str("a later version reports a problem; run `quorate check` there")
+            }
         }
     }
 }
@@ -158,7 +169,11 @@ impl fmt::Display for UnsignedRequest {
         let (ago, sender) = (duration(self.age_s), &self.sender);
         match self.count {
             1 => write!(out, "{ago} ago, from {sender}: {}", self.text),
-            count => write!(out, "{ago} ago, {count} times, last from {sender}: {}", self.text),
+            count => write!(
+                out,
+                "{ago} ago, {count} times, last from {sender}: {}",
+                self.text
+            ),
         }
     }
 }

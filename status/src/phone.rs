@@ -18,20 +18,40 @@ pub struct Phone(BTreeMap<Code, (u64, u64)>);
 impl Phone {
     /// Takes the status at a time, in milliseconds since any moment. Returns why no heartbeat may be sent.
     pub fn silence(&mut self, status: &Status, now_ms: u64) -> Option<String> {
-        let minutes_since = |then_ms| now_ms.saturating_sub(then_ms).checked_div(status.minute_ms).unwrap_or(0);
+        let minutes_since = |then_ms| {
+            now_ms
+                .saturating_sub(then_ms)
+                .checked_div(status.minute_ms)
+                .unwrap_or(0)
+        };
         let mut pause = None;
-        for problem in status.problems().into_iter().filter(|problem| problem.cost == Cost::Soon) {
+        for problem in status
+            .problems()
+            .into_iter()
+            .filter(|problem| problem.cost == Cost::Soon)
+        {
             // The others are the changing reasons why no node may fail.
-            let is_separate = matches!(problem.code, Code::Balancer | Code::KeyNeeded | Code::NewProtocol);
-            let topic = if is_separate { problem.code } else { Code::NoSpare };
+            let is_separate = matches!(
+                problem.code,
+                Code::Balancer | Code::KeyNeeded | Code::NewProtocol
+            );
+            let topic = if is_separate {
+                problem.code
+            } else {
+                Code::NoSpare
+            };
             let (first_ms, last_ms) = self.0.entry(topic).or_insert((now_ms, now_ms));
             *last_ms = now_ms;
-            if minutes_since(*first_ms).checked_sub(PATIENCE).is_some_and(|minutes| minutes % DAY < PAUSE) {
+            if minutes_since(*first_ms)
+                .checked_sub(PATIENCE)
+                .is_some_and(|minutes| minutes % DAY < PAUSE)
+            {
                 pause.get_or_insert_with(|| problem.to_string());
             }
         }
         // A node that comes back for some seconds has not mended anything.
-        self.0.retain(|_, (_, last_ms)| minutes_since(*last_ms) == 0);
+        self.0
+            .retain(|_, (_, last_ms)| minutes_since(*last_ms) == 0);
         status.not_baking.clone().or(pause)
     }
 }

@@ -27,23 +27,39 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem without advice.
     pub fn new(code: Code, cost: Cost, what: impl Into<String>) -> Self {
-        Self { code, cost, what: what.into(), next: String::new(), commands: Vec::new(), key: None }
+        Self {
+            code,
+            cost,
+            what: what.into(),
+            next: String::new(),
+            commands: Vec::new(),
+            key: None,
+        }
     }
 
     /// Adds what to do.
     #[must_use]
     pub fn next(self, next: impl Into<String>) -> Self {
-        Self { next: next.into(), ..self }
+        Self {
+            next: next.into(),
+            ..self
+        }
     }
 
     /// Adds what to do, and the command that this ends with.
     #[must_use]
     pub fn run(self, next: impl fmt::Display, command: impl Into<String>) -> Self {
-        Self { commands: vec![command.into()], ..self.next(format!("{next}:")) }
+        Self {
+            commands: vec![command.into()],
+            ..self.next(format!("{next}:"))
+        }
     }
 
     pub(crate) fn about(self, key: PublicKeyHash) -> Self {
-        Self { key: Some(key), ..self }
+        Self {
+            key: Some(key),
+            ..self
+        }
     }
 
     /// Returns whether `/baking` fails and the heartbeats stop.
@@ -69,7 +85,12 @@ impl fmt::Display for Problem {
 /// Returns the list for a terminal, with an empty line after each problem.
 pub fn numbered(problems: &[Problem]) -> String {
     let texts = (1..=problems.len()).zip(problems).map(|(number, problem)| {
-        let commands = problem.commands.iter().map(|command| format!("\n  {command}")).collect::<Vec<_>>().concat();
+        let commands = problem
+            .commands
+            .iter()
+            .map(|command| format!("\n  {command}"))
+            .collect::<Vec<_>>()
+            .concat();
         let text = format!("{}.\n{}{commands}", problem.what, problem.next);
         format!("{number}. {}\n\n", text.trim_end().replace('\n', "\n   "))
     });

@@ -70,12 +70,20 @@ impl Status {
     pub fn of(facts: Facts) -> Self {
         let all = diagnose(&facts);
         let urgent = all.iter().rev().filter(|problem| problem.stops_baking());
-        let urgent: BTreeMap<_, _> = urgent.filter_map(|problem| Some((problem.key?, problem))).collect();
-        let keys = facts.enrolled.values().map(|key| today(&facts, key, urgent.get(&key.hash).copied())).collect();
+        let urgent: BTreeMap<_, _> = urgent
+            .filter_map(|problem| Some((problem.key?, problem)))
+            .collect();
+        let keys = facts
+            .enrolled
+            .values()
+            .map(|key| today(&facts, key, urgent.get(&key.hash).copied()))
+            .collect();
         let mut problems = Vec::new();
         for alike in all.chunk_by(|one, other| (one.cost, one.code) == (other.cost, other.code)) {
             problems.extend(alike.iter().take(ALIKE_MAX).cloned());
-            if let Some((last, more @ 1..)) = problems.last_mut().zip(alike.len().checked_sub(ALIKE_MAX)) {
+            if let Some((last, more @ 1..)) =
+                problems.last_mut().zip(alike.len().checked_sub(ALIKE_MAX))
+            {
                 last.what = format!("{} (and {more} more like it)", last.what);
             }
         }
@@ -83,9 +91,16 @@ impl Status {
         unsigned.sort_by_key(|request| request.age_s);
         unsigned.truncate(UNSIGNED_MAX);
         Self {
-            warnings: problems.iter().filter(|it| it.cost <= Cost::Later).map(Problem::to_string).collect(),
+            warnings: problems
+                .iter()
+                .filter(|it| it.cost <= Cost::Later)
+                .map(Problem::to_string)
+                .collect(),
             signing: Headline::of(&facts, &problems),
-            not_baking: problems.first().filter(|it| it.stops_baking()).map(Problem::to_string),
+            not_baking: problems
+                .first()
+                .filter(|it| it.stops_baking())
+                .map(Problem::to_string),
             problems: Some(problems),
             load_balancers: load_balancers(&Vec::from_iter(facts.answering())),
             keys,
@@ -98,8 +113,16 @@ impl Status {
     /// has only texts.
     pub fn problems(&self) -> Vec<Problem> {
         self.problems.clone().unwrap_or_else(|| {
-            let now = self.not_baking.iter().map(|text| Problem::new(Code::Other, Cost::Now, text));
-            now.chain(self.warnings.iter().map(|text| Problem::new(Code::Other, Cost::Later, text))).collect()
+            let now = self
+                .not_baking
+                .iter()
+                .map(|text| Problem::new(Code::Other, Cost::Now, text));
+            now.chain(
+                self.warnings
+                    .iter()
+                    .map(|text| Problem::new(Code::Other, Cost::Later, text)),
+            )
+            .collect()
         })
     }
 
@@ -121,8 +144,14 @@ impl Status {
             let mut can_sign = self.answering().map(|node| node.can_sign.get(&key.key));
             can_sign.all(|can| can == Some(&false))
         };
-        match (self.may_fail, self.keys.iter().filter(|key| lacks(key)).count()) {
-            (None, _) => format!("no majority: this node reaches {} of {all} nodes", self.answering().count()),
+        match (
+            self.may_fail,
+            self.keys.iter().filter(|key| lacks(key)).count(),
+        ) {
+            (None, _) => format!(
+                "no majority: this node reaches {} of {all} nodes",
+                self.answering().count()
+            ),
             _ if self.has_no_key() => "no key may sign".to_owned(),
             (Some(count), 0) => format!("{count} of {all} nodes may fail now"),
             (_, keys) => format!("no node can sign with {keys} of the keys"),
@@ -141,22 +170,42 @@ impl Deref for Status {
 fn today(facts: &Facts, key: &KeyFacts, problem: Option<&Problem>) -> KeyToday {
     let (blocks, blocks_due) = key.blocks;
     let at_least = if key.is_partial { "at least " } else { "" };
-    let missed = key.missed.map(|missed| format!(", {missed} missed")).unwrap_or_default();
+    let missed = key
+        .missed
+        .map(|missed| format!(", {missed} missed"))
+        .unwrap_or_default();
     let made = match blocks_due {
         _ if !key.policy.kinds.contains(&Kind::Block) => String::new(),
         Some(due) => format!("; {blocks} of {}", count(due, "block")),
         None => format!("; {}", count(blocks, "block")),
     };
-    let counts = format!("today {at_least}{}{missed}{made}", count(key.attestations, "attestation"));
+    let counts = format!(
+        "today {at_least}{}{missed}{made}",
+        count(key.attestations, "attestation")
+    );
     let other_signer = key.other_signer.clone().map(|(finding, _)| finding);
     let text = match &other_signer {
-        Some(Finding { shown_by, level, round, signature, .. }) => {
-            let what = if shown_by.is_some() { "signature" } else { "preattestation" };
-            format!("disabled: another signer made this {what} for level {level} round {round}: {signature}")
+        Some(Finding {
+            shown_by,
+            level,
+            round,
+            signature,
+            ..
+        }) => {
+            let what = if shown_by.is_some() {
+                "signature"
+            } else {
+                "preattestation"
+            };
+            format!(
+                "disabled: another signer made this {what} for level {level} round {round}: {signature}"
+            )
         }
         None if !key.enabled => format!("disabled; {counts}"),
         None if let Some(waits) = waits(facts, key) => waits,
-        None if key.baker.is_some() && !key.bakes() => format!("its baker uses another key now; {counts}"),
+        None if key.baker.is_some() && !key.bakes() => {
+            format!("its baker uses another key now; {counts}")
+        }
         None => format!("{counts}{}", bakers::summary(key)),
     };
     KeyToday {

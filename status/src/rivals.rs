@@ -84,11 +84,15 @@ impl Rival {
                  switch it off and finish the recovery",
             ),
             Verdict::Elsewhere => (
-                format!("the cluster of the node at {at} signs with {key}, so your baker must use that one"),
+                format!(
+                    "the cluster of the node at {at} signs with {key}, so your baker must use that one"
+                ),
                 "If it needs this machine, run `quorate invite` there",
             ),
             Verdict::Warn | Verdict::Page => (
-                format!("the node at {at} says that it has {key} too, without a proof, so this cluster continues"),
+                format!(
+                    "the node at {at} says that it has {key} too, without a proof, so this cluster continues"
+                ),
                 "If both sign, you get slashed. If it is yours, switch it off. If not, block it",
             ),
             Verdict::GiveWay | Verdict::Disable => (
@@ -100,7 +104,9 @@ impl Rival {
                 "Nothing is signed here until you switch it off, even if it only votes or its device is unplugged",
             ),
             Verdict::Close => (
-                format!("the old node at {at} has stopped, and its levels of {key} are not closed here yet"),
+                format!(
+                    "the old node at {at} has stopped, and its levels of {key} are not closed here yet"
+                ),
                 "Try again",
             ),
         }
@@ -185,7 +191,13 @@ impl OldNode {
     /// Says what is wrong and what to do.
     pub fn problem(&self) -> Problem {
         let Self { id, address, .. } = self;
-        let problem = |what| Problem::new(Code::OldNode, Cost::Stake, format!("Node {id} of the lost cluster {what}"));
+        let problem = |what| {
+            Problem::new(
+                Code::OldNode,
+                Cost::Stake,
+                format!("Node {id} of the lost cluster {what}"),
+            )
+        };
         match &self.runs {
             Some(reason) => problem(format!("runs at {address} and does not stop ({reason})"))
                 .next("It signs too and you get slashed, unless you switch it off now."),

@@ -6,7 +6,10 @@ use tezos::PublicKey;
 /// Formats a duration in its largest unit.
 pub fn duration(seconds: u64) -> String {
     let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
-    match units.into_iter().find(|(unit, _)| seconds.checked_div(*unit) >= Some(2)) {
+    match units
+        .into_iter()
+        .find(|(unit, _)| seconds.checked_div(*unit) >= Some(2))
+    {
         Some((unit, name)) => format!("{} {name}", seconds.checked_div(unit).unwrap_or(0)),
         None => count(seconds, "second"),
     }
@@ -24,7 +27,12 @@ pub fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
 /// Begins a text with a capital. It must not begin with a name.
 pub fn capital(text: &str) -> String {
     let mut chars = text.chars();
-    chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).collect()
+    chars
+        .next()
+        .map(|first| first.to_ascii_uppercase())
+        .into_iter()
+        .chain(chars)
+        .collect()
 }
 
 /// Returns a number with its noun.
@@ -35,7 +43,11 @@ pub(crate) fn count(number: impl Into<u64>, noun: &str) -> String {
 
 /// Returns the firewall rule that lets the node with this address in, if the nodes all have its port.
 pub fn allow_peer(address: &Address) -> String {
-    format!("ufw allow proto tcp from {} to any port {}", address.bare_host(), address.port())
+    format!(
+        "ufw allow proto tcp from {} to any port {}",
+        address.bare_host(),
+        address.port()
+    )
 }
 
 /// What to do about a node without a signer for a key that is in a device.
@@ -44,7 +56,11 @@ pub const NEEDS_DEVICE: &str = "the key is in a device, so it cannot be sent. If
 
 /// Returns the options of `quorate key edit` that authorize exactly these keys.
 pub fn authorizing<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String {
-    Vec::from_iter(keys.into_iter().map(|key| format!("--authorized-key {key}"))).join(" ")
+    Vec::from_iter(
+        keys.into_iter()
+            .map(|key| format!("--authorized-key {key}")),
+    )
+    .join(" ")
 }
 
 /// How to run two bakers with one key.

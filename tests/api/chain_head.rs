@@ -38,15 +38,24 @@ async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
 #[tokio::test]
 async fn settings_that_never_worked_are_reported() {
     let url = redirect().await;
-    let settings = format!("octez_node = \"{url}\"\npower = {{ file = \"gone\" }}\nlog.level = \"verbose\"");
+    let settings =
+        format!("octez_node = \"{url}\"\npower = {{ file = \"gone\" }}\nlog.level = \"verbose\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
     let reported = async || {
         let log = std::fs::read_to_string(world.node(1).log()).unwrap();
         let (_, status) = world.said(1, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(1).ports().ops, &raw::get("/")).await;
-        let parts = ["setting octez_node", "use https://", "setting power", "setting log.level"];
+        let parts = [
+            "setting octez_node",
+            "use https://",
+            "setting power",
+            "setting log.level",
+        ];
         let lacks = |text: &String| !parts.iter().all(|part| text.contains(part));
-        [log, status, page.body].into_iter().find(lacks).map_or(Ok(()), Err)
+        [log, status, page.body]
+            .into_iter()
+            .find(lacks)
+            .map_or(Ok(()), Err)
     };
     wait_for("the warnings", PATIENCE, reported).await.unwrap();
     let (valid, said) = world.said(1, &["config", "check"]).await;

@@ -33,7 +33,10 @@ pub(crate) fn issue(valid_for: Duration) -> Issued {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap();
-    Issued { pem: certificate.pem(), key: key.serialize_pem() }
+    Issued {
+        pem: certificate.pem(),
+        key: key.serialize_pem(),
+    }
 }
 
 /// Replaces a symbolic link in one step, as certbot does.
@@ -50,7 +53,10 @@ fn link(dir: &Path, name: &str, text: &str) {
 /// Sends a request like a client that trusts only `issued`.
 async fn accepts(node: &NodeProcess, issued: &Issued) -> Result<(), String> {
     let url = format!("https://localhost:{}", node.ports().signer).parse()?;
-    let options = Options { trusted_certificates: Some(issued.pem.clone().into()), ..Options::default() };
+    let options = Options {
+        trusted_certificates: Some(issued.pem.clone().into()),
+        ..Options::default()
+    };
     let response = Client::new(vec![url], options)?.authorized_keys().await;
     response.map(drop).map_err(|error| error.to_string())
 }
@@ -88,14 +94,21 @@ async fn a_renewed_certificate_needs_no_restart() {
     link(&node.dir, "fullchain.pem", &new.pem);
     node.signal(Signal::HUP).unwrap();
     let status = ["cluster", "status"];
-    wait("a warning", &status, "the old HTTPS certificate stays in use").await;
+    wait(
+        "a warning",
+        &status,
+        "the old HTTPS certificate stays in use",
+    )
+    .await;
     uses(&old).await;
 
     // Without a signal.
     link(&node.dir, "privkey.pem", &new.key);
     uses(&new).await;
     wait("its end to be announced", &status, "ends in 10 days").await;
-    let metrics = raw::exchange(node.ports().ops, &raw::get("/metrics")).await.body;
+    let metrics = raw::exchange(node.ports().ops, &raw::get("/metrics"))
+        .await
+        .body;
     let name = "\nquorate_https_certificate_seconds_left ";
     let left = metrics.split(name).nth(1).unwrap().lines().next().unwrap();
     let left = Duration::from_secs(left.parse().unwrap());
@@ -145,7 +158,10 @@ async fn an_encrypted_https_key_is_named() {
         let key = format!("{start}MIHsMFcGCSqGSIb3DQEFDTBK\n-----END EC PRIVATE KEY-----\n");
         let (code, error) = node.check(key.as_bytes());
         assert_eq!(code, Some(64));
-        assert!(error.contains("is encrypted") && error.contains("openssl pkey"), "{error}");
+        assert!(
+            error.contains("is encrypted") && error.contains("openssl pkey"),
+            "{error}"
+        );
     }
 }
 

@@ -10,7 +10,8 @@ use crate::support::world::{CURVES, World, attestation, quoted};
 
 /// The header that octez sends (`src/lib_rpc_http/media_type.ml`): JSON first, then two binary
 /// formats that a signer need not support.
-const ACCEPT: &str = "accept: application/json;q=1000,application/bson;q=100,application/octet-stream;q=200\r\n";
+const ACCEPT: &str =
+    "accept: application/json;q=1000,application/bson;q=100,application/octet-stream;q=200\r\n";
 
 #[tokio::test]
 async fn octez_signer_traffic_of_2020_gets_the_expected_bytes() {
@@ -38,7 +39,10 @@ async fn probe(port: u16) {
     let bytes = b"GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n";
     let answer = raw::exchange(port, bytes).await;
     assert_eq!(answer.status, 200, "{answer:?}");
-    assert!(!answer.headers.contains_key("transfer-encoding"), "HTTP/1.0 knows no chunks");
+    assert!(
+        !answer.headers.contains_key("transfer-encoding"),
+        "HTTP/1.0 knows no chunks"
+    );
     assert_eq!(answer.body.trim(), "{}");
 }
 
@@ -48,7 +52,10 @@ async fn authorized_keys(port: u16) {
     );
     let answer = raw::exchange(port, request.as_bytes()).await;
     assert_eq!((answer.status, answer.body.trim()), (200, "{}"));
-    assert_eq!(answer.headers.get("content-type").unwrap(), "application/json");
+    assert_eq!(
+        answer.headers.get("content-type").unwrap(),
+        "application/json"
+    );
 }
 
 /// Returns a POST request without a length, in chunks of these sizes and one with the rest.
@@ -72,8 +79,14 @@ fn signature(key: &PublicKey, message: &[u8], answer: &Answer) -> String {
     let text = answer.signature();
     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
     assert!(key.verify(message, &signature).is_ok());
-    assert!(answer.headers.contains_key("content-length"), "octez wants a fixed length");
-    assert_eq!(answer.headers.get("content-type").unwrap(), "application/json");
+    assert!(
+        answer.headers.contains_key("content-length"),
+        "octez wants a fixed length"
+    );
+    assert_eq!(
+        answer.headers.get("content-type").unwrap(),
+        "application/json"
+    );
     text
 }
 
@@ -90,7 +103,9 @@ async fn every_shape_of_a_request_gets_the_same_signature() {
     let shapes = [
         format!("POST /keys/{hash} HTTP/1.0\r\ncontent-length: {length}\r\n\r\n{body}"),
         format!("POST /keys/{hash} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{body}"),
-        format!("POST /keys/{hash}?version=2 HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{upper}"),
+        format!(
+            "POST /keys/{hash}?version=2 HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{upper}"
+        ),
         format!(
             "POST /some/base/path/keys/{hash}?version=0 HTTP/1.1\r\nHOST: a\r\nCONTENT-LENGTH: {length}\r\nContent-Type: application/json; charset=utf-8\r\n\r\n{body}"
         ),
@@ -100,9 +115,15 @@ async fn every_shape_of_a_request_gets_the_same_signature() {
         ),
     ];
     let port = world.port(1);
-    let first = raw::exchange(port, &raw::post(&format!("/keys/{hash}"), &body)).await.signature();
+    let first = raw::exchange(port, &raw::post(&format!("/keys/{hash}"), &body))
+        .await
+        .signature();
     for shape in shapes {
-        assert_eq!(raw::exchange(port, shape.as_bytes()).await.signature(), first, "{shape}");
+        assert_eq!(
+            raw::exchange(port, shape.as_bytes()).await.signature(),
+            first,
+            "{shape}"
+        );
     }
 }
 

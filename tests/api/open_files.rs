@@ -27,7 +27,15 @@ async fn silent_connections_leave_a_node_its_files_r43() {
     // Lower only the node's limit, because other tests can share this process.
     let dir = directory();
     let launcher = dir.path().join("launcher");
-    fs::write(&launcher, format!("#!/bin/sh\nulimit -Sn {}\nexec {} \"$@\"\n", FILES / 2, shell(quorate()))).unwrap();
+    fs::write(
+        &launcher,
+        format!(
+            "#!/bin/sh\nulimit -Sn {}\nexec {} \"$@\"\n",
+            FILES / 2,
+            shell(quorate())
+        ),
+    )
+    .unwrap();
     fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
 
     let mut world = World::of(&[Curve::Ed25519]).await;
@@ -56,7 +64,9 @@ async fn silent_connections_leave_a_node_its_files_r43() {
     sign(&mut world, 2, &key).await;
     let written = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
-        (now != before).then_some(()).ok_or_else(|| "the old one".to_owned())
+        (now != before)
+            .then_some(())
+            .ok_or_else(|| "the old one".to_owned())
     };
     wait_for("a new guard", PATIENCE, written).await.unwrap();
     sign(&mut world, 1, &key).await;
@@ -82,7 +92,11 @@ async fn stranger(port: u16) -> TcpStream {
 fn a_node_with_too_few_files_exits_64_and_names_the_limit() {
     let directory = directory();
     let config = directory.path().join("node.toml");
-    fs::write(&config, "data_dir = \"data\"\npeers.address = \"n1:7101\"\n").unwrap();
+    fs::write(
+        &config,
+        "data_dir = \"data\"\npeers.address = \"n1:7101\"\n",
+    )
+    .unwrap();
     let limit = format!("ulimit -n {}; exec \"$0\" \"$@\"", FILES - 1);
     let mut command = Command::new("sh");
     command.args(["-c", &limit, quorate(), "node", "--config"]);

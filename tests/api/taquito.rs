@@ -33,7 +33,12 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
     let mut keys = Vec::new();
     for key in curves.map(|curve| world.key(curve)) {
         let hash = key.hash().to_string();
-        world.quorate(1, &["key", "edit", &hash, "--operation", "transaction", "--yes"]).await;
+        world
+            .quorate(
+                1,
+                &["key", "edit", &hash, "--operation", "transaction", "--yes"],
+            )
+            .await;
         keys.push(serde_json::json!({
             "public_key_hash": hash,
             "message": hex::encode(attestation(&key, level_round, 0)),
@@ -41,14 +46,25 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
         }));
     }
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
-    let urls: Vec<String> = world.cluster.nodes().iter().map(|node| node.signer_url()).collect();
+    let urls: Vec<String> = world
+        .cluster
+        .nodes()
+        .iter()
+        .map(|node| node.signer_url())
+        .collect();
     let asked = serde_json::json!({
         "urls": urls, "keys": keys, "unknown": stranger.public_key().hash(),
     });
-    let said =
-        tokio::task::spawn_blocking(move || run(directory.path(), "60", &["node", "sign.mjs"], &asked.to_string()))
-            .await
-            .unwrap();
+    let said = tokio::task::spawn_blocking(move || {
+        run(
+            directory.path(),
+            "60",
+            &["node", "sign.mjs"],
+            &asked.to_string(),
+        )
+    })
+    .await
+    .unwrap();
 
     let signed: Vec<Signed> = serde_json::from_str(&said).unwrap();
     assert_eq!(signed.len(), 6);
@@ -59,7 +75,9 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
             let signature = Signature::parse(curve, &one.signature).unwrap();
             assert!(key.verify(&message, &signature).is_ok());
         }
-        let [vote, _] = pair else { panic!("a vote and a transaction") };
+        let [vote, _] = pair else {
+            panic!("a vote and a transaction")
+        };
         let message = hex::decode(&vote.message).unwrap();
         let again = world.insist(&[1], &key, &message).await.signature();
         assert_eq!(again.to_string(), vote.signature);
@@ -79,8 +97,18 @@ fn taquito_makes_the_committed_cases() {
 /// Returns a new directory with the scripts. Node.js finds the npm packages in its parent, where
 /// they are installed once for each lock file.
 fn installed() -> TempDir {
-    let is_new = ["-e", "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)"];
-    test_kit::require("Node.js 18 or later", test_kit::command("node").args(is_new).status().unwrap().success());
+    let is_new = [
+        "-e",
+        "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)",
+    ];
+    test_kit::require(
+        "Node.js 18 or later",
+        test_kit::command("node")
+            .args(is_new)
+            .status()
+            .unwrap()
+            .success(),
+    );
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("../taquito/package-lock.json"));
     let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));
@@ -118,6 +146,10 @@ fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String
         .stdin(stdin)
         .output()
         .unwrap();
-    assert!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{command:?} failed: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }

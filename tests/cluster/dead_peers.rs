@@ -15,10 +15,20 @@ const WATCHED: Duration = Duration::from_secs(2);
 /// Returns the lines about `peer`, and about any connection or Raft message, that a node has logged.
 fn lines(world: &World, id: u64, peer: u64) -> Vec<String> {
     let log = fs::read_to_string(world.node(id).log()).unwrap();
-    let about = [&format!("peer={peer}"), "accept", "leader_watch", "openraft"];
-    let lines = log.lines().filter(|line| about.iter().any(|part| line.contains(part)));
+    let about = [
+        &format!("peer={peer}"),
+        "accept",
+        "leader_watch",
+        "openraft",
+    ];
+    let lines = log
+        .lines()
+        .filter(|line| about.iter().any(|part| line.contains(part)));
     // Every election is logged, whether or not a peer has failed.
-    lines.filter(|line| !line.contains("new leader")).map(str::to_owned).collect()
+    lines
+        .filter(|line| !line.contains("new leader"))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// How much the other nodes have logged before something happens to `peer`.
@@ -31,7 +41,10 @@ impl Before {
     fn now(world: &World, peer: u64) -> Self {
         let others = (1..=3).filter(|id| *id != peer);
         let counts = others.map(|id| (id, lines(world, id, peer).len()));
-        Self { peer, counts: counts.collect() }
+        Self {
+            peer,
+            counts: counts.collect(),
+        }
     }
 
     /// Returns what each of the other nodes has logged since.

@@ -15,7 +15,9 @@ use crate::support::world::{PATIENCE, directory, quorate};
 
 fn dev(dir: &Path, options: &[&str]) -> Command {
     let mut command = Command::new(quorate());
-    command.args(["dev", "--signer-port", "0", "--dir"]).arg(dir);
+    command
+        .args(["dev", "--signer-port", "0", "--dir"])
+        .arg(dir);
     command.args(options).stdin(Stdio::null());
     command
 }
@@ -29,7 +31,10 @@ fn demo(dir: &Path, options: &[&str]) {
     let output = dev(dir, &["--demo"]).args(options).output().unwrap();
     let text = text(&output);
     assert!(output.status.success(), "{text}");
-    assert!(text.contains("all nodes return the same signatures"), "{text}");
+    assert!(
+        text.contains("all nodes return the same signatures"),
+        "{text}"
+    );
     println!("{text}");
 }
 
@@ -46,7 +51,11 @@ impl Running {
     fn start(dir: &Path) -> Self {
         let mut process = dev(dir, &[]).stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let mut running = Self { process, lines, nodes: Vec::new() };
+        let mut running = Self {
+            process,
+            lines,
+            nodes: Vec::new(),
+        };
         for _ in 1..=3 {
             let line = running.line_with("process ");
             let pid = line.rsplit(' ').next().unwrap().parse().unwrap();
@@ -105,9 +114,11 @@ async fn the_demo_runs_after_an_interrupted_first_start() {
     let options = &["--hsm"];
     let process = dev(dir.path(), options).process_group(0).spawn().unwrap();
     let created = dir.path().join("hsm/node2/tokens");
-    wait_for("the first files", PATIENCE, || async { created.exists().then_some(()).ok_or_else(String::new) })
-        .await
-        .unwrap();
+    wait_for("the first files", PATIENCE, || async {
+        created.exists().then_some(()).ok_or_else(String::new)
+    })
+    .await
+    .unwrap();
     kill_process_group(Pid::from_child(&process), Signal::INT).unwrap();
     let output = process.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -126,7 +137,10 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
     let output = command.arg(dir.path()).output().unwrap();
     let text = text(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
-    assert!(text.contains(&format!("port {used} is not available")), "{text}");
+    assert!(
+        text.contains(&format!("port {used} is not available")),
+        "{text}"
+    );
     assert!(text.contains("--signer-port 0"), "{text}");
 }
 
@@ -149,19 +163,30 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
         assert!(text(&output).contains(expected), "{command}: {output:?}");
     }
     let documents = running.line_with(".md");
-    for document in documents.split([' ', ',']).filter(|word| word.ends_with(".md")) {
+    for document in documents
+        .split([' ', ','])
+        .filter(|word| word.ends_with(".md"))
+    {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         assert!(root.join(document).exists(), "{document}");
     }
     running.line_with("Press Ctrl-C");
 
     let in_use = dev(&dir, &["--demo"]).output().unwrap();
-    assert!(text(&in_use).contains("another `quorate dev`"), "{in_use:?}");
+    assert!(
+        text(&in_use).contains("another `quorate dev`"),
+        "{in_use:?}"
+    );
 
     kill_process(running.nodes[victim - 1], Signal::KILL).unwrap();
     running.line_with(&format!("Node {victim} ended"));
     let log = dir.join(format!("node{victim}/node.log"));
-    let starts = || std::fs::read_to_string(&log).unwrap().matches("started").count();
+    let starts = || {
+        std::fs::read_to_string(&log)
+            .unwrap()
+            .matches("started")
+            .count()
+    };
     let before = starts();
     wait_for("the node to start again", PATIENCE, || async {
         (starts() > before).then_some(()).ok_or_else(String::new)
@@ -171,7 +196,11 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
 
     let config = dir.join("node1/node.toml");
     let remove = ["cluster", "remove", "2", "3", "--yes", "--config"];
-    let removed = Command::new(quorate()).args(remove).arg(config).output().unwrap();
+    let removed = Command::new(quorate())
+        .args(remove)
+        .arg(config)
+        .output()
+        .unwrap();
     assert!(removed.status.success(), "{}", text(&removed));
     running.line_with("It stays stopped");
 

@@ -8,7 +8,9 @@ use futures_util::future::BoxFuture;
 use node::peers::peer_table::NumberedHello;
 use node::peers::pins::PinSet;
 use node::peers::tls_transport::TlsTransport;
-use node::peers::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport as _};
+use node::peers::transport::{
+    CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport as _,
+};
 use node::peers::trust::PeerTrust;
 use raft_store::codec;
 use raft_store::data_dir::DataDir;
@@ -39,7 +41,9 @@ impl Hacked {
     /// Answers with the other node's own hello, which has everything that it expects.
     fn reply(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let NumberedHello { mut hello, .. } = codec::decode(body).unwrap();
-        let ClusterState::Bound(binding) = self.dir.cluster() else { panic!("no cluster") };
+        let ClusterState::Bound(binding) = self.dir.cluster() else {
+            panic!("no cluster")
+        };
         (hello.fingerprint, hello.boot) = (self.dir.fingerprint(), self.dir.boot());
         hello.address = binding.members[&binding.me].address.clone();
         let last = json!({ "reason": "disabled", "kind": TEXT, "text": TEXT, "sender": TEXT, "count": 9, "age_s": 0 });
@@ -53,17 +57,25 @@ impl Hacked {
             "unsigned": [{ "last": last, "asked": self.key, "generation": 1, "kind": "block", "in_a_row": 9, "levels": [] }],
         });
         hello.more.insert(0, note.to_string().into_bytes());
-        hello.more.insert(1, json!({ "blind": TEXT }).to_string().into_bytes());
+        hello
+            .more
+            .insert(1, json!({ "blind": TEXT }).to_string().into_bytes());
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
-        let encode = |trust, hello| codec::encode(&(trust, NumberedHello { sequence, hello })).unwrap();
+        let encode =
+            |trust, hello| codec::encode(&(trust, NumberedHello { sequence, hello })).unwrap();
         match STAGES[usize::try_from(self.stage.load(Ordering::Relaxed)).unwrap()] {
             "note" => Ok(encode(PeerTrust::Trusted, hello)),
             "distrust" => Ok(encode(PeerTrust::Foreign(TEXT.to_owned()), hello)),
             "address" => {
                 let stand_in = format!("{}:1", "x".repeat(TEXT.len()));
                 hello.address = stand_in.parse().unwrap();
-                let mut body = codec::verify(&encode(PeerTrust::Trusted, hello)).unwrap().to_vec();
-                let at = body.windows(stand_in.len()).position(|it| it == stand_in.as_bytes()).unwrap();
+                let mut body = codec::verify(&encode(PeerTrust::Trusted, hello))
+                    .unwrap()
+                    .to_vec();
+                let at = body
+                    .windows(stand_in.len())
+                    .position(|it| it == stand_in.as_bytes())
+                    .unwrap();
                 body[at..at + TEXT.len()].copy_from_slice(TEXT.as_bytes());
                 Ok(codec::encode(&Raw(body)).unwrap())
             }
@@ -79,7 +91,9 @@ impl serde::Serialize for Raw {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeTuple as _;
         let mut tuple = to.serialize_tuple(self.0.len())?;
-        self.0.iter().try_for_each(|byte| tuple.serialize_element(byte))?;
+        self.0
+            .iter()
+            .try_for_each(|byte| tuple.serialize_element(byte))?;
         tuple.end()
     }
 }
@@ -89,13 +103,20 @@ impl PeerService for Hacked {
         Ok(())
     }
 
-    fn handle(&self, _: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+    fn handle(
+        &self,
+        _: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let body = match request.kind {
             RequestKind::Hello => self.reply(&request.message.body),
             RequestKind::Watch => return Box::pin(std::future::pending()),
             _ => Err(CallError::NotHandled(TEXT.to_owned())),
         };
-        Box::pin(std::future::ready(body.map(|body| PeerMessage { boot: self.dir.boot(), body })))
+        Box::pin(std::future::ready(body.map(|body| PeerMessage {
+            boot: self.dir.boot(),
+            body,
+        })))
     }
 
     fn meet(
@@ -103,23 +124,49 @@ impl PeerService for Hacked {
         _: (Fingerprint, Option<IpAddr>),
         _: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        Box::pin(std::future::ready(Err(CallError::NotHandled(TEXT.to_owned()))))
+        Box::pin(std::future::ready(Err(CallError::NotHandled(
+            TEXT.to_owned(),
+        ))))
     }
 }
 
 /// Returns everything that a node shows, after checking it.
 async fn outputs(world: &World, node: u64) -> String {
     let mut all = vec![std::fs::read_to_string(world.node(node).log()).unwrap()];
-    for words in ["status", "cluster status", "check", "key check", "key list", "key send --yes"] {
+    for words in [
+        "status",
+        "cluster status",
+        "check",
+        "key check",
+        "key list",
+        "key send --yes",
+    ] {
         all.push(world.said(node, &Vec::from_iter(words.split(' '))).await.1);
     }
-    for path in ["/", "/baking", "/readyz", "/metrics", "/haproxy.cfg", "/status"] {
-        let text = raw::exchange(world.node(node).ports().ops, &raw::get(path)).await.body;
-        assert!(!text.contains(if path == "/haproxy.cfg" || path == "/metrics" { MARK } else { "\n<MARK>" }), "{text}");
+    for path in [
+        "/",
+        "/baking",
+        "/readyz",
+        "/metrics",
+        "/haproxy.cfg",
+        "/status",
+    ] {
+        let text = raw::exchange(world.node(node).ports().ops, &raw::get(path))
+            .await
+            .body;
+        assert!(
+            !text.contains(if path == "/haproxy.cfg" || path == "/metrics" {
+                MARK
+            } else {
+                "\n<MARK>"
+            }),
+            "{text}"
+        );
         assert!(path != "/" || !text.contains("<MARK>"), "{text}");
         all.push(text);
     }
-    let status: Value = serde_json::from_str(&world.said(node, &["status", "--json"]).await.1).unwrap();
+    let status: Value =
+        serde_json::from_str(&world.said(node, &["status", "--json"]).await.1).unwrap();
     for problem in status["problems"].as_array().unwrap() {
         assert!(!problem["commands"].to_string().contains(MARK), "{problem}");
     }
@@ -133,14 +180,37 @@ async fn no_output_has_the_raw_text_of_a_peer() {
     let (hacked, honest) = (world.followers().await[0], world.leader().await);
     world.kill(hacked);
     let dir = DataDir::open(&world.node(hacked).data_dir(), None).unwrap();
-    let ClusterState::Bound(binding) = dir.cluster() else { panic!("no cluster") };
-    let listener = TcpListener::bind(&*binding.members[&hacked].address).await.unwrap();
+    let ClusterState::Bound(binding) = dir.cluster() else {
+        panic!("no cluster")
+    };
+    let listener = TcpListener::bind(&*binding.members[&hacked].address)
+        .await
+        .unwrap();
     let transport = TlsTransport::new(dir.identity().key(), listener).unwrap();
-    let pins = PinSet::new(binding.members.iter().map(|(id, member)| (member.fingerprint, *id)).collect());
-    let service = Arc::new(Hacked { dir, key: world.key(Curve::Ed25519).hash(), stage: 0.into(), sequence: 1.into() });
-    tokio::spawn(transport.serve(pins, Arc::<Hacked>::clone(&service)).unwrap());
-    let shown =
-        ["has no effect now: a MARK", "is not trusted: a MARK", "does not answer", "The last call failed: a MARK"];
+    let pins = PinSet::new(
+        binding
+            .members
+            .iter()
+            .map(|(id, member)| (member.fingerprint, *id))
+            .collect(),
+    );
+    let service = Arc::new(Hacked {
+        dir,
+        key: world.key(Curve::Ed25519).hash(),
+        stage: 0.into(),
+        sequence: 1.into(),
+    });
+    tokio::spawn(
+        transport
+            .serve(pins, Arc::<Hacked>::clone(&service))
+            .unwrap(),
+    );
+    let shown = [
+        "has no effect now: a MARK",
+        "is not trusted: a MARK",
+        "does not answer",
+        "The last call failed: a MARK",
+    ];
     for (stage, expected) in (0..).zip(shown) {
         service.stage.store(stage, Ordering::Relaxed);
         let look = || async {

@@ -16,7 +16,14 @@ fn run_with_mounts(dir: &Path, script: &str) -> String {
         unshare.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
         unshare
     };
-    test_kit::require("user namespaces", shell().arg("mount -t tmpfs memory /tmp").status().unwrap().success());
+    test_kit::require(
+        "user namespaces",
+        shell()
+            .arg("mount -t tmpfs memory /tmp")
+            .status()
+            .unwrap()
+            .success(),
+    );
 
     let output = shell()
         .arg(format!(
@@ -75,9 +82,18 @@ async fn a_rollback_guard_in_memory_is_refused() {
     fs::create_dir(dir.path().join("second")).unwrap();
     let settings = format!("rollback_guard_file = \"../second/guard\"\n{settings}");
     raft_store::disk::write_atomically(&config, &[settings.as_bytes()]).unwrap();
-    let text = run_with_mounts(dir.path(), "quorate config check; mount -t tmpfs memory second; quorate node 2>&1");
-    assert!(text.contains("exit 0\n") && text.contains("exit 66"), "{text}");
-    assert!(text.contains("second/guard: ") && text.contains("is in memory, so files here"), "{text}");
+    let text = run_with_mounts(
+        dir.path(),
+        "quorate config check; mount -t tmpfs memory second; quorate node 2>&1",
+    );
+    assert!(
+        text.contains("exit 0\n") && text.contains("exit 66"),
+        "{text}"
+    );
+    assert!(
+        text.contains("second/guard: ") && text.contains("is in memory, so files here"),
+        "{text}"
+    );
 }
 
 /// The layer of a container that looks from inside as if it were on a disk.
@@ -93,6 +109,9 @@ async fn a_layer_of_a_container_needs_a_setting() {
         quorate init";
     let text = run_with_mounts(dir.path(), overlay);
     let (refused, allowed) = text.split_once("exit 66").unwrap();
-    assert!(refused.contains("`data_dir_survives_reboots = true`"), "{text}");
+    assert!(
+        refused.contains("`data_dir_survives_reboots = true`"),
+        "{text}"
+    );
     assert!(allowed.contains("exit 0"), "{text}");
 }

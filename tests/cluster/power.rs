@@ -38,8 +38,15 @@ impl UpsServer {
             format!("[{name}]\ndriver = dummy-ups\nport = {name}\nmode = dummy-once\n")
         });
         fs::write(dir.join("ups.conf"), drivers.collect::<String>()).unwrap();
-        let drivers = names.iter().map(|name| Self::run(dir, "dummy-ups", &["-a", name, "-D"]));
-        Self { drivers: drivers.collect(), server: Self::run(dir, "upsd", &["-D"]), dir: dir.to_owned(), port }
+        let drivers = names
+            .iter()
+            .map(|name| Self::run(dir, "dummy-ups", &["-a", name, "-D"]));
+        Self {
+            drivers: drivers.collect(),
+            server: Self::run(dir, "upsd", &["-D"]),
+            dir: dir.to_owned(),
+            port,
+        }
     }
 
     fn run(dir: &Path, program: &str, arguments: &[&str]) -> Child {

@@ -36,13 +36,23 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
 
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
     let data = world.node(1).data_dir().display().to_string();
     let out = disk.display().to_string();
     let export = ["watermarks", "export", "--data-dir", &data, "--out", &out];
     new.runs(&export).await;
     let (backup, disk) = (only_file(&backup), only_file(&disk));
-    let recover = ["cluster", "recover", "--yes", "--first-level", "NetXdQprcVkpaWU=1", "--watermarks", &backup, &disk];
+    let recover = [
+        "cluster",
+        "recover",
+        "--yes",
+        "--first-level",
+        "NetXdQprcVkpaWU=1",
+        "--watermarks",
+        &backup,
+        &disk,
+    ];
 
     world.start(2);
     let starts = || async {
@@ -51,7 +61,10 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     };
     wait_for("node 2 to start", PATIENCE, starts).await.unwrap();
     let running = new.process.run(&recover).await.unwrap_err().to_string();
-    assert!(running.contains("node 2 at ") && running.contains("is running"), "{running}");
+    assert!(
+        running.contains("node 2 at ") && running.contains("is running"),
+        "{running}"
+    );
     world.kill(2);
 
     refuses_without_keys(&new, &recover, &disk).await;
@@ -60,13 +73,21 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
 
     let output = new.runs(&recover).await;
     println!("{output}");
-    assert!(output.contains("signs on any chain from level 121"), "{output}");
+    assert!(
+        output.contains("signs on any chain from level 121"),
+        "{output}"
+    );
     let again = new.runs(&recover).await;
     assert!(again.contains("is already enrolled"), "{again}");
     let client = new.client();
     let below = insist(&client, &world.checker, &key, &sign(120)).await;
-    assert!(format!("{below:?}").contains("from level 121 on"), "{below:?}");
-    insist(&client, &world.checker, &key, &sign(121)).await.signature();
+    assert!(
+        format!("{below:?}").contains("from level 121 on"),
+        "{below:?}"
+    );
+    insist(&client, &world.checker, &key, &sign(121))
+        .await
+        .signature();
 }
 
 #[tokio::test]
@@ -74,7 +95,8 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
     let mut recover = vec!["cluster", "recover", "--yes", "--watermarks"];
     let mut files = Vec::new();
     for id in 1..=3 {
@@ -84,22 +106,30 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
         let out = world.dir().join(format!("disk{id}"));
         let data = world.node(id).data_dir().display().to_string();
         let to = out.display().to_string();
-        new.runs(&["watermarks", "export", "--data-dir", &data, "--out", &to]).await;
+        new.runs(&["watermarks", "export", "--data-dir", &data, "--out", &to])
+            .await;
         files.push(only_file(&out));
     }
     recover.extend(files.iter().map(String::as_str));
     let refused = new.process.run(&recover).await.unwrap_err().to_string();
-    assert!(refused.contains("2 of 3 old disks are available"), "{refused}");
+    assert!(
+        refused.contains("2 of 3 old disks are available"),
+        "{refused}"
+    );
 }
 
 /// A key that was enrolled too low must not sign again what the old cluster signed. It is disabled afterwards.
 async fn refuses_a_low_key(new: &NewNode, recover: &[&str], key: &PublicKey) {
     let (public, hash) = (key.to_string(), key.hash().to_string());
-    new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"]).await;
+    new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
+        .await;
     let refused = new.process.run(recover).await.unwrap_err().to_string();
     assert!(refused.contains("may sign again"), "{refused}");
     let status = new.runs(&["cluster", "status"]).await;
-    assert!(!status.contains("lost cluster"), "it has committed: {status}");
+    assert!(
+        !status.contains("lost cluster"),
+        "it has committed: {status}"
+    );
     new.runs(&["key", "disable", &hash, "--yes"]).await;
 }
 

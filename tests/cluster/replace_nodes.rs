@@ -21,7 +21,9 @@ use tokio::task::JoinHandle;
 
 use crate::support::checker::Checker;
 use crate::support::new_node::{NewNode, configure};
-use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, insist, level_round, more, rounds};
+use crate::support::world::{
+    Outcome, PATIENCE, World, ask, attestation, insist, level_round, more, rounds,
+};
 
 /// Returns a client that tries these nodes in this order.
 fn client(urls: &[String]) -> Client {
@@ -55,8 +57,10 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     world.kill(3);
     // The first replacement never starts, so it is replaced too.
     let never = configure(4, world.dir()).run(&["init"]).await.unwrap();
-    let change =
-        OperatorCommand::ChangeNodes { join: vec![never.parse::<MemberSpec>().unwrap().member()], leave: [3].into() };
+    let change = OperatorCommand::ChangeNodes {
+        join: vec![never.parse::<MemberSpec>().unwrap().member()],
+        leave: [3].into(),
+    };
     let socket = world.node(1).data_dir().join("admin.sock");
     let admin = AdminClient::new(&socket, PATIENCE).unwrap();
     admin.propose(change).await.unwrap();
@@ -82,9 +86,13 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let same = insist(&others, &world.checker, &key, &signed).await;
     assert_eq!(same.signature(), first);
     let other = attestation(&key, level_round(1, 0), 1);
-    insist(&others, &world.checker, &key, &other).await.conflict();
+    insist(&others, &world.checker, &key, &other)
+        .await
+        .conflict();
     let next = attestation(&key, level_round(2, 0), 0);
-    insist(&others, &world.checker, &key, &next).await.signature();
+    insist(&others, &world.checker, &key, &next)
+        .await
+        .signature();
 
     world.start(3);
     let old = world.cluster.node(3).unwrap();
@@ -123,9 +131,16 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
         new.push(new_node(&world, id).await);
     }
     let urls = new.iter().map(|node| node.process.signer_url());
-    let urls: Vec<_> = urls.chain((1..=3).map(|id| world.node(id).signer_url())).collect();
+    let urls: Vec<_> = urls
+        .chain((1..=3).map(|id| world.node(id).signer_url()))
+        .collect();
     let seen = (Arc::clone(&world.checker), key.clone());
-    let baking = tokio::spawn(bake(client(&urls), seen, Arc::clone(&signed), Arc::clone(&stop)));
+    let baking = tokio::spawn(bake(
+        client(&urls),
+        seen,
+        Arc::clone(&signed),
+        Arc::clone(&stop),
+    ));
     more(&signed, 20).await;
 
     // The leader first.
@@ -153,19 +168,33 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
     let one = NewNode::start(11, world.dir(), &keys, &[]).await;
-    one.runs(&["cluster", "bootstrap", "--single", &one.member]).await;
+    one.runs(&["cluster", "bootstrap", "--single", &one.member])
+        .await;
     let public = key.to_string();
     let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
     one.runs(&enroll).await;
     let signed = attestation(&key, level_round(1, 0), 0);
     let alone = client(&[one.process.signer_url()]);
-    let first = insist(&alone, &world.checker, &key, &signed).await.signature();
-    let refused = one.process.run(&["cluster", "remove", "1", "--yes"]).await.unwrap_err().to_string();
-    assert!(refused.contains("the cluster would have 0 nodes"), "{refused}");
+    let first = insist(&alone, &world.checker, &key, &signed)
+        .await
+        .signature();
+    let refused = one
+        .process
+        .run(&["cluster", "remove", "1", "--yes"])
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refused.contains("the cluster would have 0 nodes"),
+        "{refused}"
+    );
 
     let join = [one.member.clone()];
     let mut new = Vec::new();
-    for (id, end) in [(12, "1 of 3 nodes may fail now"), (14, "2 of 5 nodes may fail now")] {
+    for (id, end) in [
+        (12, "1 of 3 nodes may fail now"),
+        (14, "2 of 5 nodes may fail now"),
+    ] {
         for id in id..id + 2 {
             new.push(NewNode::start(id, world.dir(), &keys, &join).await);
         }
@@ -181,13 +210,17 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     new[0].process.kill().unwrap();
     new[1].process.kill().unwrap();
     let next = attestation(&key, level_round(2, 0), 0);
-    insist(&alone, &world.checker, &key, &next).await.signature();
+    insist(&alone, &world.checker, &key, &next)
+        .await
+        .signature();
     let output = one.runs(&["cluster", "remove", "2", "3", "--yes"]).await;
     assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
     let output = one.runs(&["cluster", "remove", "4", "5", "--yes"]).await;
     assert!(output.ends_with("0 of 1 nodes may fail now"), "{output}");
     let other = attestation(&key, level_round(2, 0), 1);
-    insist(&alone, &world.checker, &key, &other).await.conflict();
+    insist(&alone, &world.checker, &key, &other)
+        .await
+        .conflict();
 }
 
 /// The nodes of a cluster whose members change.
@@ -201,7 +234,11 @@ struct Fleet {
 
 impl Fleet {
     fn node(&mut self, id: u64) -> &mut NodeProcess {
-        let mut new = self.new.iter_mut().map(|new| &mut new.process).filter(|node| node.id() == id);
+        let mut new = self
+            .new
+            .iter_mut()
+            .map(|new| &mut new.process)
+            .filter(|node| node.id() == id);
         match new.next() {
             Some(node) => node,
             None => self.world.cluster.node(id).unwrap(),
@@ -214,7 +251,11 @@ impl Fleet {
     }
 
     /// Starts to send a command to a node, which may be killed meanwhile.
-    async fn start_command(&self, id: u64, command: OperatorCommand) -> JoinHandle<Result<Committed, ExitError>> {
+    async fn start_command(
+        &self,
+        id: u64,
+        command: OperatorCommand,
+    ) -> JoinHandle<Result<Committed, ExitError>> {
         let admin = self.admin(id);
         let (started, has_started) = oneshot::channel();
         let sent = tokio::spawn(async move {
@@ -238,7 +279,11 @@ impl Fleet {
     /// Waits until the node `id` reports that `node` has a status, or is no longer listed.
     async fn wait_until(&self, id: u64, node: u64, wanted: Option<NodeStatus>) -> Status {
         let reported = || async {
-            let status = self.admin(id).status().await.map_err(|error| error.to_string())?;
+            let status = self
+                .admin(id)
+                .status()
+                .await
+                .map_err(|error| error.to_string())?;
             let found = status.nodes.iter().find(|report| report.id == node);
             match found.map(|report| report.status) == wanted {
                 true => Ok(status),
@@ -285,16 +330,24 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
     });
     let bakers: Vec<_> = bakers.collect();
     let keys = world.node(1).data_dir().join("keys");
-    let mut fleet = Fleet { world, new: Vec::new(), urls };
+    let mut fleet = Fleet {
+        world,
+        new: Vec::new(),
+        urls,
+    };
     let mut voters = vec![1, 2, 3];
     let mut id = 3;
     for step in [None, Some(NodeStatus::Joining), Some(NodeStatus::Voter)] {
         for victim in ["the leader", "a follower", "the new node", "the old node"] {
             id += 1;
-            let status = fleet.wait_until(voters[0], voters[1], Some(NodeStatus::Voter)).await;
+            let status = fleet
+                .wait_until(voters[0], voters[1], Some(NodeStatus::Voter))
+                .await;
             let leader = status.leader.unwrap_or(voters[0]);
             let followers: Vec<u64> = voters.iter().copied().filter(|id| *id != leader).collect();
-            let [old, watcher] = followers[..] else { panic!("the leader {leader} is not one of {voters:?}") };
+            let [old, watcher] = followers[..] else {
+                panic!("the leader {leader} is not one of {voters:?}")
+            };
             let new = NewNode::start(id, fleet.world.dir(), &keys, &members(&status)).await;
             let command = OperatorCommand::ChangeNodes {
                 join: vec![new.member.parse::<MemberSpec>().unwrap().member()],
@@ -319,7 +372,9 @@ async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
             fleet.node(killed).start().unwrap();
             let survivor = if killed == watcher { leader } else { watcher };
             fleet.repeat_command(survivor, &command).await;
-            fleet.wait_until(survivor, id, Some(NodeStatus::Voter)).await;
+            fleet
+                .wait_until(survivor, id, Some(NodeStatus::Voter))
+                .await;
             fleet.wait_until(survivor, old, None).await;
             let ended = fleet.node(old).wait_ended(PATIENCE).await.unwrap();
             assert_eq!(ended.code(), Some(66), "node {old}");

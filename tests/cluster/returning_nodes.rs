@@ -30,7 +30,9 @@ async fn lose(world: &mut World) -> String {
     world.insist(&[1, 2, 3], &key, &first).await.signature();
     let out = world.dir().join("backup");
     let to = out.display().to_string();
-    world.quorate(2, &["watermarks", "export", "--out", &to]).await;
+    world
+        .quorate(2, &["watermarks", "export", "--out", &to])
+        .await;
     let last = attestation(&key, level_round(LAST, 0), 0);
     world.insist(&[1, 2, 3], &key, &last).await.signature();
     (1..=3).for_each(|id| world.kill(id));
@@ -40,10 +42,12 @@ async fn lose(world: &mut World) -> String {
 
 /// Recovers the keys on a new node, from level 101 on.
 async fn recover(new: &NewNode, backup: &str) -> String {
-    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
     let first = "NetXdQprcVkpaWU=1";
     let recover = ["cluster", "recover", "--yes", "--first-level", first];
-    new.runs(&[&recover[..], &["--watermarks", backup]].concat()).await
+    new.runs(&[&recover[..], &["--watermarks", backup]].concat())
+        .await
 }
 
 async fn status(new: &NewNode) -> Status {
@@ -57,9 +61,12 @@ async fn missing(new: &NewNode, count: usize) -> Status {
         let status = status(new).await;
         let found = status.old_nodes.len();
         let fits = found == count;
-        fits.then_some(status).ok_or_else(|| format!("{found} are missing"))
+        fits.then_some(status)
+            .ok_or_else(|| format!("{found} are missing"))
     };
-    wait_for("the nodes of the lost cluster", PATIENCE, look).await.unwrap()
+    wait_for("the nodes of the lost cluster", PATIENCE, look)
+        .await
+        .unwrap()
 }
 
 /// Asks the old nodes for a message that the new cluster may have signed otherwise, until each of
@@ -72,14 +79,16 @@ async fn stop_without_a_signature(world: &mut World, mut running: Vec<u64>) {
         assert!(Instant::now() < deadline, "{running:?} still run");
         let outcome = world.ask(&running, &key, &message).await;
         assert!(!matches!(outcome, Outcome::Signed(_)), "an old node signed");
-        running.retain(|id| match world.cluster.node(*id).unwrap().check_running() {
-            Ok(()) => true,
-            Err(ended) => {
-                let ended = ended.to_string();
-                assert!(ended.contains("exit status: 66"), "{ended}");
-                false
-            }
-        });
+        running.retain(
+            |id| match world.cluster.node(*id).unwrap().check_running() {
+                Ok(()) => true,
+                Err(ended) => {
+                    let ended = ended.to_string();
+                    assert!(ended.contains("exit status: 66"), "{ended}");
+                    false
+                }
+            },
+        );
     }
 }
 
@@ -143,7 +152,12 @@ async fn an_old_node_asks_the_new_node_at_a_peers_address_r39() {
     // The disk of the first machine is gone.
     let address = missing(&new, 1).await.old_nodes[0].address.clone();
     assert_eq!(*address, format!("127.0.0.1:{first}"));
-    let wrong = new.process.run(&["cluster", "forget", "n9:7101", "--yes"]).await.unwrap_err().to_string();
+    let wrong = new
+        .process
+        .run(&["cluster", "forget", "n9:7101", "--yes"])
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(wrong.contains(&*address), "{wrong}");
     new.runs(&["cluster", "forget", &address, "--yes"]).await;
     missing(&new, 0).await;
@@ -163,7 +177,10 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
 #[ignore = "needs earlier releases"]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
     let earlier = release_build("4fcf674");
-    let plan = Plan { program: earlier, ..plan(&[Curve::Ed25519]) };
+    let plan = Plan {
+        program: earlier,
+        ..plan(&[Curve::Ed25519])
+    };
     let mut world = World::create(plan, |_node| {}).await;
     let keys = world.node(1).data_dir().join("keys");
     is_shown(&mut world, &keys).await;
@@ -174,7 +191,10 @@ async fn an_old_node_of_an_earlier_version_is_shown_r39() {
 #[ignore = "needs earlier releases"]
 async fn an_old_node_of_an_earlier_version_stops_r39() {
     for commit in ["31c1fa0", "9c812f83"] {
-        let plan = Plan { program: release_build(commit), ..plan(&[Curve::Ed25519]) };
+        let plan = Plan {
+            program: release_build(commit),
+            ..plan(&[Curve::Ed25519])
+        };
         stop_and_hand_over(World::create(plan, |_node| {}).await).await;
     }
 }
@@ -222,7 +242,10 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
     }
     let log = lines().split_off(before);
     assert_eq!(log.matches("says that it has").count(), 1, "{log}");
-    assert!(!log.contains("peer connection") && !log.contains("peer port"), "{log}");
+    assert!(
+        !log.contains("peer connection") && !log.contains("peer port"),
+        "{log}"
+    );
 }
 
 async fn is_shown(world: &mut World, keys: &Path) {

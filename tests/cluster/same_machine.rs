@@ -29,8 +29,12 @@ async fn created(dir: &Path) -> NewNode {
 
 /// Runs a command, and returns its exit code and its output.
 fn run(node: &NodeProcess, command: &[&str]) -> (Option<i32>, String) {
-    let quorate =
-        Command::new(quorate()).args(command).arg("--config").arg(node.config()).stdin(Stdio::null()).output();
+    let quorate = Command::new(quorate())
+        .args(command)
+        .arg("--config")
+        .arg(node.config())
+        .stdin(Stdio::null())
+        .output();
     said(quorate.unwrap())
 }
 
@@ -45,7 +49,11 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     while let Some(path) = files.get(next).cloned() {
         next += 1;
         if path.is_dir() {
-            files.extend(fs::read_dir(&path).unwrap().map(|file| file.unwrap().path()));
+            files.extend(
+                fs::read_dir(&path)
+                    .unwrap()
+                    .map(|file| file.unwrap().path()),
+            );
         }
     }
     files
@@ -58,21 +66,34 @@ async fn a_machine_gets_a_new_node_and_keeps_the_old_data() {
     let mut node = created(dir.path()).await;
     let data = node.process.data_dir();
     let (code, text) = run(&node.process, &["init"]);
-    assert!(code == Some(66) && text.contains("`quorate init --again`"), "{text}");
+    assert!(
+        code == Some(66) && text.contains("`quorate init --again`"),
+        "{text}"
+    );
 
     node.process.start().unwrap();
-    node.runs(&["cluster", "bootstrap", "--single", &node.member]).await;
+    node.runs(&["cluster", "bootstrap", "--single", &node.member])
+        .await;
     let (code, text) = run(&node.process, &["init", "--again"]);
-    assert!(code == Some(74) && text.contains("stop that first"), "{text}");
+    assert!(
+        code == Some(74) && text.contains("stop that first"),
+        "{text}"
+    );
     node.process.kill().unwrap();
 
     let identity = fs::read(data.join("identity")).unwrap();
     let again = ["init", "--again", "--join", &node.member];
     let (code, text) = run(&node.process, &again);
-    assert!(code == Some(64) && text.contains("use `--yes`"), "a healthy node left its cluster: {text}");
+    assert!(
+        code == Some(64) && text.contains("use `--yes`"),
+        "a healthy node left its cluster: {text}"
+    );
     let (code, text) = run(&node.process, &[&again[..], &["--yes"]].concat());
     let old = data.join("old-node-1");
-    assert!(code == Some(0) && text.contains(old.to_str().unwrap()), "{text}");
+    assert!(
+        code == Some(0) && text.contains(old.to_str().unwrap()),
+        "{text}"
+    );
     assert!(!text.lines().any(|line| line == node.member), "{text}");
     assert_eq!(fs::read(old.join("identity")).unwrap(), identity);
     assert!(old.join("db").is_dir() && !old.join("keys").exists());
@@ -126,13 +147,18 @@ async fn a_wrong_line_at_the_first_bootstrap_can_be_corrected() {
                 return;
             }
         };
-        tokio::time::timeout(crate::support::world::PATIENCE, ready()).await.unwrap();
+        tokio::time::timeout(crate::support::world::PATIENCE, ready())
+            .await
+            .unwrap();
     }
 }
 
 fn bootstrap(members: &[String]) -> Vec<&str> {
     let members = members.iter().map(String::as_str);
-    ["cluster", "bootstrap"].into_iter().chain(members).collect()
+    ["cluster", "bootstrap"]
+        .into_iter()
+        .chain(members)
+        .collect()
 }
 
 /// In /tmp, because another user may not reach the build.
@@ -165,17 +191,26 @@ async fn commands_of_root_leave_no_files_of_root() {
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     let mut node = created(dir.path()).await;
     node.process.start().unwrap();
-    node.runs(&["cluster", "bootstrap", "--single", &node.member]).await;
+    node.runs(&["cluster", "bootstrap", "--single", &node.member])
+        .await;
     node.runs(&["key", "generate", "ed25519"]).await;
     for file in files(&data) {
         // A file of the database may be gone.
-        let owner = file.symlink_metadata().map(|found| (found.uid(), found.gid())).unwrap_or((OTHER_USER, OTHER_USER));
+        let owner = file
+            .symlink_metadata()
+            .map(|found| (found.uid(), found.gid()))
+            .unwrap_or((OTHER_USER, OTHER_USER));
         assert_eq!(owner, (OTHER_USER, OTHER_USER), "{}", file.display());
     }
 
     for command in ["status", "node", "key generate p256"] {
         let run = Command::new("setpriv")
-            .args(["--reuid=65533", "--regid=65533", "--clear-groups", "/proc/self/fd/0"])
+            .args([
+                "--reuid=65533",
+                "--regid=65533",
+                "--clear-groups",
+                "/proc/self/fd/0",
+            ])
             .args(command.split(' '))
             .arg("--config")
             .arg(node.process.config())
@@ -185,6 +220,9 @@ async fn commands_of_root_leave_no_files_of_root() {
             .output();
         let (code, text) = said(run.unwrap());
         assert_ne!(code, Some(0), "{command}: {text}");
-        assert!(text.contains("belongs to another user; run this command with `sudo`"), "{command}: {text}");
+        assert!(
+            text.contains("belongs to another user; run this command with `sudo`"),
+            "{command}: {text}"
+        );
     }
 }

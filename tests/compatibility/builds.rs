@@ -5,14 +5,21 @@ use std::path::PathBuf;
 
 /// Returns the releases from which a running cluster can be upgraded, oldest first.
 pub(crate) fn rolling_upgrade_builds() -> Vec<PathBuf> {
-    set_by_make("QUORATE_UPGRADES_FROM").split_whitespace().map(release_build).collect()
+    set_by_make("QUORATE_UPGRADES_FROM")
+        .split_whitespace()
+        .map(release_build)
+        .collect()
 }
 
 /// Returns the binary of a commit, spelled as in the Makefile's `RELEASES`.
 pub(crate) fn release_build(commit: &str) -> PathBuf {
     let builds = set_by_make("QUORATE_EARLIER_BUILDS");
     let name = format!("quorate-{commit}");
-    let Some(build) = builds.lines().map(PathBuf::from).find(|path| path.ends_with(&name)) else {
+    let Some(build) = builds
+        .lines()
+        .map(PathBuf::from)
+        .find(|path| path.ends_with(&name))
+    else {
         panic!("{commit} is missing from RELEASES in the Makefile");
     };
 
@@ -21,5 +28,8 @@ pub(crate) fn release_build(commit: &str) -> PathBuf {
 }
 
 fn set_by_make(variable: &str) -> String {
-    test_kit::require_some("the earlier releases that `make test-all` builds", env::var(variable).ok())
+    test_kit::require_some(
+        "the earlier releases that `make test-all` builds",
+        env::var(variable).ok(),
+    )
 }

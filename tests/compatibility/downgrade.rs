@@ -19,7 +19,14 @@ use crate::support::world::{PATIENCE, World, attestation, more, plan, quorate};
 const RELEASE_0_7_0: &str = "9c812f83";
 
 async fn cluster_of(program: &Path) -> World {
-    World::create(Plan { program: program.to_owned(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await
+    World::create(
+        Plan {
+            program: program.to_owned(),
+            ..plan(&[Curve::Ed25519])
+        },
+        |_node| {},
+    )
+    .await
 }
 
 /// Starts a node that must exit with code 65, and returns what it logged.
@@ -36,9 +43,15 @@ async fn refusal(world: &mut World, id: u64, program: &Path) -> String {
 }
 
 fn stored_files(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let entries = fs::read_dir(data_dir).unwrap().chain(fs::read_dir(data_dir.join("db")).unwrap());
-    let files = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
-    files.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    let entries = fs::read_dir(data_dir)
+        .unwrap()
+        .chain(fs::read_dir(data_dir.join("db")).unwrap());
+    let files = entries
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_file());
+    files
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
 }
 
 #[tokio::test]
@@ -49,7 +62,12 @@ async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
     let signed = Arc::<AtomicUsize>::default();
     let done = Arc::<AtomicBool>::default();
     let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
-    let baker = tokio::spawn(bake(world.client(&[1, 2, 3]), seen, Arc::clone(&signed), Arc::clone(&done)));
+    let baker = tokio::spawn(bake(
+        world.client(&[1, 2, 3]),
+        seen,
+        Arc::clone(&signed),
+        Arc::clone(&done),
+    ));
 
     for program in [Path::new(quorate()), &earlier, Path::new(quorate())] {
         for id in 1..=3 {
@@ -74,7 +92,10 @@ async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
     let before = stored_files(&data_dir);
     let log = refusal(&mut world, 1, &earlier).await;
     assert!(log.contains("rollback-guard: format 2 is unknown"), "{log}");
-    assert!(stored_files(&data_dir) == before, "the refusal changed the data directory");
+    assert!(
+        stored_files(&data_dir) == before,
+        "the refusal changed the data directory"
+    );
 
     // The runbook's fix: start the newer version, and stop it cleanly.
     world.cluster.node(1).unwrap().program = quorate().into();
@@ -101,7 +122,10 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
         world.ready().await;
         let key = world.key(Curve::Ed25519);
         let level_round = world.next_level_round();
-        world.insist(&[1], &key, &attestation(&key, level_round, 0)).await.signature();
+        world
+            .insist(&[1], &key, &attestation(&key, level_round, 0))
+            .await
+            .signature();
         world.marked(1, &key, Kind::Attestation, level_round).await;
         shut_down(&mut world, 1).await;
 

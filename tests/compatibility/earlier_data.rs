@@ -25,18 +25,31 @@ fn unpack(release: &Path, dir: &Path) {
         let file = dir.join(format!("node{id}/node.toml"));
         let old = Config::load(&file).unwrap().peers_listen.port();
         let text = fs::read_to_string(&file).unwrap();
-        fs::write(&file, text.replace(&old.to_string(), &ports.peers.to_string())).unwrap();
+        fs::write(
+            &file,
+            text.replace(&old.to_string(), &ports.peers.to_string()),
+        )
+        .unwrap();
     }
 }
 
 #[tokio::test]
 async fn the_data_of_the_oldest_release_signs_on_r34() {
-    start_from(&releases().into_iter().find(|release| release.ends_with(OLDEST_RELEASE)).unwrap()).await;
+    start_from(
+        &releases()
+            .into_iter()
+            .find(|release| release.ends_with(OLDEST_RELEASE))
+            .unwrap(),
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn the_data_of_every_later_release_signs_on_r34() {
-    for release in releases().iter().filter(|release| !release.ends_with(OLDEST_RELEASE)) {
+    for release in releases()
+        .iter()
+        .filter(|release| !release.ends_with(OLDEST_RELEASE))
+    {
         start_from(release).await;
     }
 }
@@ -49,7 +62,13 @@ async fn start_from(release: &Path) {
     for (node, peer) in [(1, 2), (1, 3), (2, 3)] {
         let address = format!("127.0.0.1:{}", world.node(peer).ports().peers);
         let words = ["cluster", "address", &peer.to_string(), &address];
-        let set = || async { world.node(node).run(&words).await.map_err(|error| error.to_string()) };
+        let set = || async {
+            world
+                .node(node)
+                .run(&words)
+                .await
+                .map_err(|error| error.to_string())
+        };
         wait_for("a node to start", PATIENCE, set).await.unwrap();
     }
     world.ready().await;
@@ -97,10 +116,15 @@ async fn keeps_its_watermarks(world: &World, (file, backup): &(PathBuf, Value)) 
         let before = key.get("marks").or_else(|| key.get("watermarks")).unwrap();
         for before in before.as_array().unwrap() {
             let number = |name: &str| u32::try_from(before[name].as_u64().unwrap()).unwrap();
-            let at = |level, round| LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap());
+            let at = |level, round| {
+                LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap())
+            };
             let same = |now: &&WatermarkReport| {
                 (now.chain.to_string().as_str(), now.kind.name())
-                    == (before["chain"].as_str().unwrap(), before["kind"].as_str().unwrap())
+                    == (
+                        before["chain"].as_str().unwrap(),
+                        before["kind"].as_str().unwrap(),
+                    )
             };
             let now = now.iter().find(same).unwrap();
             assert!(LevelRound::new(now.level, now.round) >= at(number("level"), number("round")));
@@ -116,14 +140,21 @@ async fn signs_on(world: &World) {
     for report in world.cluster.key_reports(3).await.unwrap() {
         let key = report.public_key;
         let watermarks = report.enrolled.unwrap().watermarks;
-        let last = |found: &&WatermarkReport| (found.chain, found.kind) == (CHAIN, Kind::Attestation);
+        let last =
+            |found: &&WatermarkReport| (found.chain, found.kind) == (CHAIN, Kind::Attestation);
         let last = watermarks.iter().find(last).unwrap();
         let at = LevelRound::new(last.level, last.round);
         let message = attestation(&key, at, 0);
         let again = world.insist(&[1, 2, 3], &key, &message).await.signature();
         assert_eq!(*last.signature.as_ref().unwrap_or(&again), again);
-        world.insist(&[2, 3, 1], &key, &attestation(&key, at, 1)).await.conflict();
+        world
+            .insist(&[2, 3, 1], &key, &attestation(&key, at, 1))
+            .await
+            .conflict();
         let next = LevelRound::new(last.level.next().unwrap(), Round::ZERO);
-        world.insist(&[3, 1, 2], &key, &attestation(&key, next, 0)).await.signature();
+        world
+            .insist(&[3, 1, 2], &key, &attestation(&key, next, 0))
+            .await
+            .signature();
     }
 }

@@ -39,7 +39,11 @@ snapshots.every_entries = 100"#;
 
 #[tokio::test]
 async fn every_released_field_route_and_metric_exists_r34() {
-    let plan = Plan { signatures: "recorded", settings: SETTINGS, ..plan(&CURVES) };
+    let plan = Plan {
+        signatures: "recorded",
+        settings: SETTINGS,
+        ..plan(&CURVES)
+    };
     let world = World::create(plan, use_https).await;
     let mut found = Outputs::new();
     for curve in CURVES {
@@ -51,12 +55,19 @@ async fn every_released_field_route_and_metric_exists_r34() {
     }
     // The first of two authorized keys counts as a baker of what was signed.
     let key = world.key(Curve::Ed25519).hash().to_string();
-    let [one, two] = [Curve::Secp256k1, Curve::P256].map(|curve| format!("--authorized-key={}", world.key(curve)));
-    world.quorate(1, &["key", "edit", &key, "--yes", &one]).await;
-    world.quorate(1, &["key", "edit", &key, "--yes", &one, &two]).await;
+    let [one, two] = [Curve::Secp256k1, Curve::P256]
+        .map(|curve| format!("--authorized-key={}", world.key(curve)));
+    world
+        .quorate(1, &["key", "edit", &key, "--yes", &one])
+        .await;
+    world
+        .quorate(1, &["key", "edit", &key, "--yes", &one, &two])
+        .await;
     commands(&world, &mut found).await;
     routes(&world, &mut found).await;
-    world.quorate(1, &["key", "edit", &key, "--yes", "--authorized-key=none"]).await;
+    world
+        .quorate(1, &["key", "edit", &key, "--yes", "--authorized-key=none"])
+        .await;
     for node in world.cluster.nodes() {
         let audit = fs::read_to_string(node.dir.join("../audit.jsonl")).unwrap();
         for line in audit.lines() {
@@ -71,7 +82,9 @@ async fn every_released_field_route_and_metric_exists_r34() {
         let missing = text.lines().filter(|line| {
             let (name, kind) = line.rsplit_once(' ').unwrap();
             // The value may be missing in one of the runs.
-            found.get(name).is_none_or(|now| now != kind && now != "null" && kind != "null")
+            found
+                .get(name)
+                .is_none_or(|now| now != kind && now != "null" && kind != "null")
         });
         let missing: Vec<&str> = missing.collect();
         assert!(missing.is_empty(), "{} had {missing:#?}", release.display());
@@ -81,7 +94,11 @@ async fn every_released_field_route_and_metric_exists_r34() {
         // Whether there is a warning depends on the moment.
         found.retain(|name, _| !name.ends_with(".warnings[]") && !name.contains(".problems[]"));
         let lines = found.iter().map(|(name, kind)| format!("{name} {kind}\n"));
-        fs::write(Path::new(&folder).join("outputs.txt"), lines.collect::<String>()).unwrap();
+        fs::write(
+            Path::new(&folder).join("outputs.txt"),
+            lines.collect::<String>(),
+        )
+        .unwrap();
         pack(&world, Path::new(&folder)).await;
     }
 }
@@ -89,27 +106,43 @@ async fn every_released_field_route_and_metric_exists_r34() {
 /// Checks that `docs/reference.md` has everything that the program shows, and no other metric or problem.
 fn check_reference(found: &Outputs) {
     let section = |title: &str| {
-        let (_, rest) = include_str!("../../docs/reference.md").split_once(&format!("\n## {title}\n")).unwrap();
-        let words = rest.split("\n## ").next().unwrap().split('`').skip(1).step_by(2);
+        let (_, rest) = include_str!("../../docs/reference.md")
+            .split_once(&format!("\n## {title}\n"))
+            .unwrap();
+        let words = rest
+            .split("\n## ")
+            .next()
+            .unwrap()
+            .split('`')
+            .skip(1)
+            .step_by(2);
         words.map(str::to_owned).collect::<BTreeSet<_>>()
     };
-    let [routes, metrics, json, events] = ["Routes", "Metrics", "JSON", "Audit events"].map(section);
+    let [routes, metrics, json, events] =
+        ["Routes", "Metrics", "JSON", "Audit events"].map(section);
     let mut missing = BTreeSet::new();
-    let mut needs =
-        |listed: &BTreeSet<String>, name: &str| missing.extend((!listed.contains(name)).then(|| name.to_owned()));
+    let mut needs = |listed: &BTreeSet<String>, name: &str| {
+        missing.extend((!listed.contains(name)).then(|| name.to_owned()))
+    };
     let mut scraped = BTreeSet::new();
     for name in found.keys() {
         let (source, path) = name.split_once(": ").unwrap_or((name, ""));
         if name.starts_with("quorate_") {
             let metric = name.split('{').next().unwrap();
-            let base = ["_bucket", "_count", "_sum"].iter().find_map(|end| metric.strip_suffix(end)).unwrap_or(metric);
+            let base = ["_bucket", "_count", "_sum"]
+                .iter()
+                .find_map(|end| metric.strip_suffix(end))
+                .unwrap_or(metric);
             needs(&metrics, base);
             scraped.insert(base);
             continue;
         } else if let Some(event) = source.strip_prefix("audit ") {
             needs(&events, event);
         } else if source.starts_with("GET ") {
-            needs(&routes, &source.split(' ').take(2).collect::<Vec<_>>().join(" "));
+            needs(
+                &routes,
+                &source.split(' ').take(2).collect::<Vec<_>>().join(" "),
+            );
         }
         let field = path.rsplit('.').next().unwrap().trim_end_matches("[]");
         if path.starts_with('.') && field.starts_with(char::is_alphabetic) {
@@ -117,18 +150,35 @@ fn check_reference(found: &Outputs) {
         }
     }
     assert!(missing.is_empty(), "docs/reference.md lacks {missing:?}");
-    let invented: Vec<_> =
-        metrics.iter().filter(|it| it.starts_with("quorate_") && !scraped.contains(it.as_str())).collect();
+    let invented: Vec<_> = metrics
+        .iter()
+        .filter(|it| it.starts_with("quorate_") && !scraped.contains(it.as_str()))
+        .collect();
     assert!(invented.is_empty(), "no node has {invented:?}");
     let codes = status::Code::ALL.iter().map(|code| code.name().to_owned());
     assert_eq!(section("Problems"), codes.collect());
-    let exits = [Exit::Failed, Exit::Config, Exit::Damaged, Exit::Identity, Exit::Io, Exit::Password];
-    assert_eq!(section("Exit codes"), exits.iter().map(|exit| exit.code().to_string()).collect());
+    let exits = [
+        Exit::Failed,
+        Exit::Config,
+        Exit::Damaged,
+        Exit::Identity,
+        Exit::Io,
+        Exit::Password,
+    ];
+    assert_eq!(
+        section("Exit codes"),
+        exits.iter().map(|exit| exit.code().to_string()).collect()
+    );
     let limits = include_str!("../../docs/reference.md").replace(',', "");
-    for (limit, name) in
-        [(KEYS_MAX, "KEYS_MAX"), (CHAINS_MAX, "CHAINS_MAX"), (AUTHORIZED_KEYS_MAX, "AUTHORIZED_KEYS_MAX")]
-    {
-        assert!(limits.contains(&format!("| {limit} | `{name}` |")), "{name} is {limit}");
+    for (limit, name) in [
+        (KEYS_MAX, "KEYS_MAX"),
+        (CHAINS_MAX, "CHAINS_MAX"),
+        (AUTHORIZED_KEYS_MAX, "AUTHORIZED_KEYS_MAX"),
+    ] {
+        assert!(
+            limits.contains(&format!("| {limit} | `{name}` |")),
+            "{name} is {limit}"
+        );
     }
     assert!(limits.contains(&format!("entries up to {} ", rules::command::FORMAT)));
 }
@@ -164,7 +214,11 @@ async fn commands(world: &World, found: &mut Outputs) {
         let words = command.split(' ');
         let words = words.map(|word| if word == "KEY" { key.as_str() } else { word });
         let text = world.quorate(1, &Vec::from_iter(words)).await;
-        fields(&format!("{command}: "), &serde_json::from_str(&text).unwrap(), found);
+        fields(
+            &format!("{command}: "),
+            &serde_json::from_str(&text).unwrap(),
+            found,
+        );
     }
 }
 
@@ -191,7 +245,9 @@ async fn routes(world: &World, found: &mut Outputs) {
     ] {
         let response = http.get(format!("{url}{path}")).send().await.unwrap();
         let status = response.status().as_u16();
-        let path = path.replace(&tz1.to_string(), "KEY").replace(&tz4.to_string(), "KEY");
+        let path = path
+            .replace(&tz1.to_string(), "KEY")
+            .replace(&tz4.to_string(), "KEY");
         // Some reply with 503 if this node is not the leader.
         assert_ne!(status, 404, "{path}");
         found.insert(format!("GET {path}"), "route".to_owned());
@@ -230,7 +286,9 @@ fn fields(at: &str, value: &Value, found: &mut Outputs) {
             "object"
         }
     };
-    let known = found.entry(at.to_owned()).or_insert_with(|| kind.to_owned());
+    let known = found
+        .entry(at.to_owned())
+        .or_insert_with(|| kind.to_owned());
     if known == "null" {
         kind.clone_into(known);
     }
@@ -268,17 +326,37 @@ async fn pack(world: &World, folder: &Path) {
         sign(level).await;
     }
     let backup = world.dir().join("backup").display().to_string();
-    world.quorate(1, &["watermarks", "export", "--out", &backup]).await;
+    world
+        .quorate(1, &["watermarks", "export", "--out", &backup])
+        .await;
     let last = sign(41);
     for node in world.cluster.nodes() {
         node.signal(Signal::KILL).unwrap();
     }
     last.await;
     let mut tar = Command::new("tar");
-    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--exclude=*.log.txt"]);
+    tar.args([
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "--exclude=*.log.txt",
+    ]);
     // Nothing reads these, and they have the paths of this machine.
-    let unused = ["node.log", "LOG*", "OPTIONS*", "LOCK", "reserve", "admin.sock", "audit.jsonl"];
+    let unused = [
+        "node.log",
+        "LOG*",
+        "OPTIONS*",
+        "LOCK",
+        "reserve",
+        "admin.sock",
+        "audit.jsonl",
+    ];
     tar.args(unused.map(|name| format!("--exclude={name}")));
-    tar.arg("-czf").arg(folder.join("data.tar.gz")).arg("-C").arg(world.dir()).arg(".");
+    tar.arg("-czf")
+        .arg(folder.join("data.tar.gz"))
+        .arg("-C")
+        .arg(world.dir())
+        .arg(".");
     assert!(tar.status().unwrap().success());
 }

@@ -14,7 +14,10 @@ use crate::support::world::{directory, quorate};
 #[ignore = "needs earlier releases"]
 fn keys_from_0_6_0_and_0_7_0_open_with_ordinary_password_files() {
     let generated = Code::random().unwrap().to_string();
-    let utf16: Vec<u8> = "\u{feff}offline for years\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16: Vec<u8> = "\u{feff}offline for years\r\n"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
 
     for password_file in [
         b"offline for years".as_slice(),
@@ -53,17 +56,35 @@ fn assert_opens(commit: &str, password_file: &[u8]) {
 
     let split = |program: &Path, options: &[&str]| -> Value {
         let output = Command::new(program)
-            .args(["key", "split", "--nodes", "1,2,3", "--password-file", "password", "--json"])
+            .args([
+                "key",
+                "split",
+                "--nodes",
+                "1,2,3",
+                "--password-file",
+                "password",
+                "--json",
+            ])
             .args(options)
             .current_dir(dir.path())
             .output()
             .unwrap();
-        assert!(output.status.success(), "key from {commit}, password {}: {output:?}", password_file.escape_ascii());
+        assert!(
+            output.status.success(),
+            "key from {commit}, password {}: {output:?}",
+            password_file.escape_ascii()
+        );
         serde_json::from_slice(&output.stdout).unwrap()
     };
     let original = split(&release_build(commit), &[]);
-    let reopened = split(quorate().as_ref(), &["--key", "split/whole.key", "--out", "again"]);
+    let reopened = split(
+        quorate().as_ref(),
+        &["--key", "split/whole.key", "--out", "again"],
+    );
 
-    assert_eq!(reopened["public_key"].as_str().unwrap(), original["public_key"]);
+    assert_eq!(
+        reopened["public_key"].as_str().unwrap(),
+        original["public_key"]
+    );
     assert!(dir.path().join("again/node-1.share").exists());
 }

@@ -56,12 +56,17 @@ async fn the_container_files_are_valid_and_fit_the_node() {
     let services = &compose["services"];
     let pod = &kubernetes[0]["spec"]["template"]["spec"];
 
-    for script in [&services["n1"]["command"][0], &pod["initContainers"][0]["args"][0]] {
+    for script in [
+        &services["n1"]["command"][0],
+        &pod["initContainers"][0]["args"][0],
+    ] {
         let script = script.as_str().unwrap().replace("$$", "$");
         let writes = script.split_inclusive("\nEND\n").next().unwrap();
         let file = dir.path().join("node.toml");
         let writes = writes.replace("/etc/quorate/node.toml", &file.display().to_string());
-        run(Command::new("sh").args(["-euc", &writes]).env("HOSTNAME", "n1"));
+        run(Command::new("sh")
+            .args(["-euc", &writes])
+            .env("HOSTNAME", "n1"));
         let config = Config::load(&file).unwrap();
         let ports = (config.signer.listen.port(), config.ops_listen.port());
         assert_eq!(ports, (6732, 7201));
@@ -77,8 +82,15 @@ async fn the_container_files_are_valid_and_fit_the_node() {
     assert!(image.contains(&format!("USER {user}:{user}\n")), "{user}");
 
     // HAProxy gets deploy/haproxy.cfg with other addresses.
-    let sed = services["haproxy"]["command"][2].as_str().unwrap().split(" /haproxy.cfg").next().unwrap();
-    let haproxy = run(Command::new("sh").args(["-c", &format!("{sed} haproxy.cfg")]).current_dir(&deploy));
+    let sed = services["haproxy"]["command"][2]
+        .as_str()
+        .unwrap()
+        .split(" /haproxy.cfg")
+        .next()
+        .unwrap();
+    let haproxy = run(Command::new("sh")
+        .args(["-c", &format!("{sed} haproxy.cfg")])
+        .current_dir(&deploy));
     assert!(haproxy.contains("bind :6732\n"), "{haproxy}");
     for node in ["n1", "n2", "n3"] {
         let address = services[node]["networks"]["default"]["ipv4_address"].as_str();
@@ -86,17 +98,34 @@ async fn the_container_files_are_valid_and_fit_the_node() {
         assert!(haproxy.contains(&server), "{haproxy}");
     }
 
-    let prometheus = compose["configs"]["prometheus"]["content"].as_str().unwrap();
+    let prometheus = compose["configs"]["prometheus"]["content"]
+        .as_str()
+        .unwrap();
     fs::write(dir.path().join("prometheus.yml"), prometheus).unwrap();
-    fs::copy(deploy.join("quorate.rules.yaml"), dir.path().join("quorate.rules.yaml")).unwrap();
-    run(test_kit::command("promtool").args(["check", "config", "prometheus.yml"]).current_dir(&dir));
+    fs::copy(
+        deploy.join("quorate.rules.yaml"),
+        dir.path().join("quorate.rules.yaml"),
+    )
+    .unwrap();
+    run(test_kit::command("promtool")
+        .args(["check", "config", "prometheus.yml"])
+        .current_dir(&dir));
 
     let world = World::of(&[Curve::Ed25519]).await;
     for probe in ["readinessProbe", "livenessProbe"] {
         let probe = &pod["containers"][0][probe]["httpGet"];
         assert_eq!(probe["port"], 7201);
-        let url = format!("{}{}", world.node(1).ops_url(), probe["path"].as_str().unwrap());
-        let answer = node::http_client::builder().build().unwrap().get(&url).send().await;
+        let url = format!(
+            "{}{}",
+            world.node(1).ops_url(),
+            probe["path"].as_str().unwrap()
+        );
+        let answer = node::http_client::builder()
+            .build()
+            .unwrap()
+            .get(&url)
+            .send()
+            .await;
         assert!(answer.unwrap().status().is_success(), "{url}");
     }
 }

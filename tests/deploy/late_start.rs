@@ -50,7 +50,9 @@ impl Machine {
             let state = self.run(&format!("systemctl show {properties} quorate"));
             (state == expected).then_some(()).ok_or(state)
         };
-        wait_for("the node to stay off", PATIENCE, stopped).await.unwrap();
+        wait_for("the node to stay off", PATIENCE, stopped)
+            .await
+            .unwrap();
     }
 }
 
@@ -98,8 +100,11 @@ async fn a_node_starts_alone_after_a_power_cut() {
     assert_eq!(log.matches("waiting to start").count(), 3, "{log}");
     // Until now, the audit file was below its volume.
     machine.run(&format!("{MOUNT}mount logs /var/log/quorate"));
-    let reopened = async || machine.try_run("journalctl -u quorate | grep 'reopened the audit file'");
-    wait_for("the audit file", PATIENCE, reopened).await.unwrap();
+    let reopened =
+        async || machine.try_run("journalctl -u quorate | grep 'reopened the audit file'");
+    wait_for("the audit file", PATIENCE, reopened)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -119,9 +124,13 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     let restarts = async || {
         let restarts = machine.run("systemctl show --property=NRestarts --value quorate");
         let restarts: u32 = restarts.parse().unwrap();
-        (restarts > 10).then_some(()).ok_or_else(|| restarts.to_string())
+        (restarts > 10)
+            .then_some(())
+            .ok_or_else(|| restarts.to_string())
     };
-    wait_for("more than 10 restarts", PATIENCE, restarts).await.unwrap();
+    wait_for("more than 10 restarts", PATIENCE, restarts)
+        .await
+        .unwrap();
     machine.run("mkdir /mnt/keys; echo secret >/mnt/keys/password");
     machine.shows("").await;
     let generate = "systemd-run --quiet --pipe --wait --uid=quorate \
@@ -129,9 +138,21 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     machine.run(generate);
 
     let causes = [
-        (64, "echo nonsense = 1 >>/etc/quorate/node.toml", "sed -i '$ d' /etc/quorate/node.toml"),
-        (65, "mv /var/lib/quorate/boot /mnt/", "mv /mnt/boot /var/lib/quorate/"),
-        (77, "echo wrong >/mnt/keys/password", "echo secret >/mnt/keys/password"),
+        (
+            64,
+            "echo nonsense = 1 >>/etc/quorate/node.toml",
+            "sed -i '$ d' /etc/quorate/node.toml",
+        ),
+        (
+            65,
+            "mv /var/lib/quorate/boot /mnt/",
+            "mv /mnt/boot /var/lib/quorate/",
+        ),
+        (
+            77,
+            "echo wrong >/mnt/keys/password",
+            "echo secret >/mnt/keys/password",
+        ),
     ];
     for (code, cause, remedy) in causes {
         machine.run(&format!("{cause}; systemctl restart quorate || true"));

@@ -21,7 +21,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use crate::support::raw;
-use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, level_round, more, post, rounds};
+use crate::support::world::{
+    Outcome, PATIENCE, World, ask, attestation, level_round, more, post, rounds,
+};
 
 /// How often the leader is killed.
 const KILLS: usize = 3;
@@ -73,7 +75,10 @@ impl LoadBalancer {
             replace("    user haproxy\n    group haproxy\n", "");
             for (id, node) in (1..).zip(nodes) {
                 let ops = world.node(id).ports().ops;
-                replace(&format!("{node} check port 7201"), &format!("{node} check port {ops}"));
+                replace(
+                    &format!("{node} check port 7201"),
+                    &format!("{node} check port {ops}"),
+                );
             }
         } else {
             // Debian's nginx.conf includes this file in the same way.
@@ -89,16 +94,25 @@ impl LoadBalancer {
         let log = File::create(config.with_extension("log")).unwrap();
         let mut command = command(program);
         let process = command.args(arguments).arg(&config).stdout(log).spawn();
-        let balancer = Self { _process: Process(process.unwrap()), port, url: format!("http://127.0.0.1:{port}") };
+        let balancer = Self {
+            _process: Process(process.unwrap()),
+            port,
+            url: format!("http://127.0.0.1:{port}"),
+        };
         let answers = || async { balancer.get().await.map(drop) };
-        wait_for("the load balancer", PATIENCE, answers).await.unwrap();
+        wait_for("the load balancer", PATIENCE, answers)
+            .await
+            .unwrap();
         balancer
     }
 
     /// Sends a request that any node can answer. Returns the status.
     async fn get(&self) -> Result<StatusCode, String> {
         let http = node::http_client::builder().timeout(PATIENCE);
-        let request = http.build().unwrap().get(format!("{}/authorized_keys", self.url));
+        let request = http
+            .build()
+            .unwrap()
+            .get(format!("{}/authorized_keys", self.url));
         let answer = request.send().await.map_err(|error| error.to_string())?;
         Ok(answer.status())
     }
@@ -115,7 +129,10 @@ impl LoadBalancer {
 
     /// Returns a client that waits longer than the load balancer, so no answer is missed.
     fn client(&self) -> Client {
-        let options = Options { response_timeout: PATIENCE, ..Options::default() };
+        let options = Options {
+            response_timeout: PATIENCE,
+            ..Options::default()
+        };
         Client::new(vec![self.url.parse().unwrap()], options).unwrap()
     }
 }
@@ -244,7 +261,10 @@ async fn cable(node: String, is_cut: watch::Receiver<bool>) -> String {
 }
 
 async fn the_next_request_works_after_all_nodes_failed(program: &str) {
-    let (world, cut) = (World::of(&[Curve::Ed25519]).await, watch::Sender::new(false));
+    let (world, cut) = (
+        World::of(&[Curve::Ed25519]).await,
+        watch::Sender::new(false),
+    );
     let cables = addresses(&world).into_iter();
     let cables = join_all(cables.map(|node| cable(node, cut.subscribe()))).await;
     let balancer = LoadBalancer::start(&world, program, &cables, None).await;
@@ -377,7 +397,12 @@ async fn late_names_are_found(program: &str) {
     assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
     drop(silent);
     let dns = command("dnsmasq")
-        .args(["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"])
+        .args([
+            "--no-daemon",
+            "--conf-file=/dev/null",
+            "--no-resolv",
+            "--no-hosts",
+        ])
         .args(["--bind-interfaces", "--listen-address=127.0.0.1"])
         .arg("--address=/quorate.test/127.0.0.1")
         .arg(format!("--port={port}"))

@@ -23,15 +23,25 @@ fn systemd_accepts_the_units_and_their_sandbox() {
     let dir = directory();
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let mut units = Vec::new();
-    for name in ["quorate.service", "quorate-backup.service", "quorate-backup.timer"] {
+    for name in [
+        "quorate.service",
+        "quorate-backup.service",
+        "quorate-backup.timer",
+    ] {
         let text = fs::read_to_string(deploy.join(name)).unwrap();
         // systemd checks that the program exists, and the manual page.
-        let text = text.replace("/usr/bin/quorate", &format!("{:?}", quorate())).replace("Documentation=man:", "#");
+        let text = text
+            .replace("/usr/bin/quorate", &format!("{:?}", quorate()))
+            .replace("Documentation=man:", "#");
         let unit = dir.path().join(name);
         fs::write(&unit, text).unwrap();
         units.push(unit);
     }
-    let verified = test_kit::command("systemd-analyze").arg("verify").args(&units).output().unwrap();
+    let verified = test_kit::command("systemd-analyze")
+        .arg("verify")
+        .args(&units)
+        .output()
+        .unwrap();
     let errors = String::from_utf8_lossy(&verified.stderr);
     assert!(verified.status.success() && errors.is_empty(), "{errors}");
     let security = test_kit::command("systemd-analyze")
@@ -60,13 +70,24 @@ impl Reported {
         node.run(&["init"]).await.unwrap();
         node.env("NOTIFY_SOCKET", socket.display().to_string());
         node.env("WATCHDOG_USEC", "400000");
-        Self { systemd: UnixDatagram::bind(&socket).unwrap(), node, _dir: dir }
+        Self {
+            systemd: UnixDatagram::bind(&socket).unwrap(),
+            node,
+            _dir: dir,
+        }
     }
 
     /// Waits until the node serves commands.
     async fn responds(&self) {
-        let run = async || self.node.run(&["status"]).await.map_err(|error| error.to_string());
-        wait_for("the node to respond", PATIENCE, run).await.unwrap();
+        let run = async || {
+            self.node
+                .run(&["status"])
+                .await
+                .map_err(|error| error.to_string())
+        };
+        wait_for("the node to respond", PATIENCE, run)
+            .await
+            .unwrap();
     }
 
     /// Waits for a report with this text.

@@ -30,7 +30,10 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
 
     write(&keys);
     let (done, said) = world.said(2, &apply).await;
-    assert!(!done && said.contains("1025 keys are more than the maximum, 1024"), "{said}");
+    assert!(
+        !done && said.contains("1025 keys are more than the maximum, 1024"),
+        "{said}"
+    );
     assert!(said.contains("nothing was changed"), "{said}");
     assert_eq!(enrolled(&world).await, 1);
 
@@ -42,6 +45,11 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
 }
 
 async fn enrolled(world: &World) -> usize {
-    let reports = world.cluster.key_reports(world.leader().await).await.unwrap().into_iter();
+    let reports = world
+        .cluster
+        .key_reports(world.leader().await)
+        .await
+        .unwrap()
+        .into_iter();
     reports.filter(|report| report.enrolled.is_some()).count()
 }

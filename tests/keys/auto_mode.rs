@@ -21,18 +21,40 @@ async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
     let enrolled = imported(&world, Curve::P256).await;
     let applied = imported(&world, Curve::Ed25519).await;
     world.kill(3);
-    world.insist(&[1], &existing, &attestation(&existing, level_round(1, 0), 0)).await.signature();
+    world
+        .insist(
+            &[1],
+            &existing,
+            &attestation(&existing, level_round(1, 0), 0),
+        )
+        .await
+        .signature();
 
     enroll(&world, &enrolled).await;
     let file = world.dir().join("keys.toml");
     let declare = |key| format!("[[key]]\npublic_key = \"{key}\"\nchains = {{ {CHAIN} = 7 }}\n");
-    fs::write(&file, [&existing, &enrolled, &applied].map(declare).concat()).unwrap();
-    world.quorate(2, &["key", "apply", file.to_str().unwrap(), "--yes"]).await;
+    fs::write(
+        &file,
+        [&existing, &enrolled, &applied].map(declare).concat(),
+    )
+    .unwrap();
+    world
+        .quorate(2, &["key", "apply", file.to_str().unwrap(), "--yes"])
+        .await;
 
-    assert_eq!(report(&world, &existing).await.policy.signatures, SignatureMode::Recorded);
+    assert_eq!(
+        report(&world, &existing).await.policy.signatures,
+        SignatureMode::Recorded
+    );
     for key in [&enrolled, &applied] {
-        assert_eq!(report(&world, key).await.policy.signatures, SignatureMode::Auto);
-        world.insist(&[1], key, &attestation(key, level_round(7, 0), 0)).await.signature();
+        assert_eq!(
+            report(&world, key).await.policy.signatures,
+            SignatureMode::Auto
+        );
+        world
+            .insist(&[1], key, &attestation(key, level_round(7, 0), 0))
+            .await
+            .signature();
     }
 }
 
@@ -40,14 +62,33 @@ async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
 async fn a_recovered_key_stays_automatic_r39() {
     let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
     let backups = world.dir().join("backups");
-    world.quorate(1, &["watermarks", "export", "--out", backups.to_str().unwrap()]).await;
-    let backup = fs::read_dir(backups).unwrap().next().unwrap().unwrap().path();
+    world
+        .quorate(
+            1,
+            &["watermarks", "export", "--out", backups.to_str().unwrap()],
+        )
+        .await;
+    let backup = fs::read_dir(backups)
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
     (1..=3).for_each(|id| world.kill(id));
 
     let new = NewNode::start(11, world.dir(), &world.node(1).data_dir().join("keys"), &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
     let first_level = format!("--first-level={CHAIN}=500");
-    new.runs(&["cluster", "recover", "--yes", &first_level, "--watermarks", backup.to_str().unwrap()]).await;
+    new.runs(&[
+        "cluster",
+        "recover",
+        "--yes",
+        &first_level,
+        "--watermarks",
+        backup.to_str().unwrap(),
+    ])
+    .await;
 
     let list = new.runs(&["key", "list", "--json"]).await;
     assert!(list.contains(r#""auto_signatures":"#), "{list}");
@@ -61,7 +102,13 @@ async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
 
     let [first, second] = Baker::two(&world, Curve::Ed25519).await;
     first.ask(Kind::Attestation, (1, 0), 0).await.signature();
-    assert!(second.ask(Kind::Preattestation, (1, 1), 1).await.conflict().contains("waits for baker"));
+    assert!(
+        second
+            .ask(Kind::Preattestation, (1, 1), 1)
+            .await
+            .conflict()
+            .contains("waits for baker")
+    );
     shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
 
     enroll(&world, &imported(&world, Curve::P256).await).await;
@@ -73,30 +120,64 @@ async fn a_refused_command_activates_no_log_format_r36() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::P256).await.to_string();
 
-    let (succeeded, output) =
-        world.said(1, &["key", "enroll", &key, "--any-chain-from=0", "--generation=5", "--yes"]).await;
+    let (succeeded, output) = world
+        .said(
+            1,
+            &[
+                "key",
+                "enroll",
+                &key,
+                "--any-chain-from=0",
+                "--generation=5",
+                "--yes",
+            ],
+        )
+        .await;
     assert!(!succeeded && output.contains("refused"), "{output}");
     shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
 }
 
 #[tokio::test]
 async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36() {
-    let mut world = World::with(&[Curve::Ed25519], "recorded", "times.operator_deadline_ms = 4000").await;
+    let mut world = World::with(
+        &[Curve::Ed25519],
+        "recorded",
+        "times.operator_deadline_ms = 4000",
+    )
+    .await;
     let existing = world.key(Curve::Ed25519);
     let key = imported(&world, Curve::P256).await;
     world.kill(3);
     world.kill(1);
     world.start(1);
-    world.insist(&[1], &existing, &attestation(&existing, level_round(1, 0), 0)).await.signature();
+    world
+        .insist(
+            &[1],
+            &existing,
+            &attestation(&existing, level_round(1, 0), 0),
+        )
+        .await
+        .signature();
 
     enroll(&world, &key).await;
-    assert_eq!(report(&world, &key).await.policy.signatures, SignatureMode::Recorded);
+    assert_eq!(
+        report(&world, &key).await.policy.signatures,
+        SignatureMode::Recorded
+    );
 
     let hash = key.hash().to_string();
-    let authorize = || format!("--authorized-key={}", SecretKey::generate(Curve::Ed25519).unwrap().public_key());
+    let authorize = || {
+        format!(
+            "--authorized-key={}",
+            SecretKey::generate(Curve::Ed25519).unwrap().public_key()
+        )
+    };
     let add_bakers = ["key", "edit", &hash, &authorize(), &authorize(), "--yes"];
     let (succeeded, output) = world.said(1, &add_bakers).await;
-    assert!(!succeeded && output.contains("node 3 is unreachable"), "{output}");
+    assert!(
+        !succeeded && output.contains("node 3 is unreachable"),
+        "{output}"
+    );
     shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
 
     world.start(3);
@@ -108,13 +189,26 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
-    let plan = Plan { signatures: "auto", tokens: vec![1, 2, 3], ..plan(&[Curve::Ed25519]) };
+    let plan = Plan {
+        signatures: "auto",
+        tokens: vec![1, 2, 3],
+        ..plan(&[Curve::Ed25519])
+    };
     let mut world = World::create(plan, |_node| {}).await;
     let secret = SecretKey::generate(Curve::P256).unwrap();
     let key = secret.public_key();
     let file = world.dir().join("secret");
     fs::write(&file, &*secret.reveal()).unwrap();
-    let import = |keystore| ["key", "import", "--file", file.to_str().unwrap(), "--keystore", keystore];
+    let import = |keystore| {
+        [
+            "key",
+            "import",
+            "--file",
+            file.to_str().unwrap(),
+            "--keystore",
+            keystore,
+        ]
+    };
     for id in 1..=3 {
         world.quorate(id, &import("1")).await;
     }
@@ -124,7 +218,13 @@ async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
     sign_until(&world, key, &level, SignatureMode::Deterministic).await;
     for id in 1..=3 {
         world.quorate(id, &import("2")).await;
-        fs::remove_file(world.node(id).data_dir().join(format!("keys/{}.key", key.hash()))).unwrap();
+        fs::remove_file(
+            world
+                .node(id)
+                .data_dir()
+                .join(format!("keys/{}.key", key.hash())),
+        )
+        .unwrap();
         world.kill(id);
         world.start(id);
         world.ready().await;
@@ -137,24 +237,56 @@ async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
 /// Signs new levels until one is granted in `mode`. Every node must return the same signature for each.
 async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: SignatureMode) {
     let sign = || async {
-        let message = attestation(key, level_round(level.fetch_add(1, Ordering::Relaxed), 0), 0);
+        let message = attestation(
+            key,
+            level_round(level.fetch_add(1, Ordering::Relaxed), 0),
+            0,
+        );
         let signature = world.insist(&[1], key, &message).await.signature();
         for id in [2, 3] {
-            assert_eq!(world.insist(&[id], key, &message).await.signature(), signature);
+            assert_eq!(
+                world.insist(&[id], key, &message).await.signature(),
+                signature
+            );
         }
 
         let watermarks = report(world, key).await.watermarks;
-        let is_recorded = watermarks.iter().any(|watermark| watermark.signature.is_some());
-        if is_recorded == (mode == SignatureMode::Recorded) { Ok(()) } else { Err(format!("{watermarks:?}")) }
+        let is_recorded = watermarks
+            .iter()
+            .any(|watermark| watermark.signature.is_some());
+        if is_recorded == (mode == SignatureMode::Recorded) {
+            Ok(())
+        } else {
+            Err(format!("{watermarks:?}"))
+        }
     };
-    wait_for(&format!("a signature in mode {mode:?}"), PATIENCE, sign).await.unwrap();
+    wait_for(&format!("a signature in mode {mode:?}"), PATIENCE, sign)
+        .await
+        .unwrap();
 }
 
 async fn enroll(world: &World, key: &PublicKey) {
-    world.quorate(1, &["key", "enroll", &key.to_string(), "--any-chain-from", "0", "--yes"]).await;
+    world
+        .quorate(
+            1,
+            &[
+                "key",
+                "enroll",
+                &key.to_string(),
+                "--any-chain-from",
+                "0",
+                "--yes",
+            ],
+        )
+        .await;
 }
 
 async fn report(world: &World, key: &PublicKey) -> KeyPolicyReport {
     let reports = world.cluster.key_reports(1).await.unwrap();
-    reports.into_iter().find(|report| report.public_key == *key).unwrap().enrolled.unwrap()
+    reports
+        .into_iter()
+        .find(|report| report.public_key == *key)
+        .unwrap()
+        .enrolled
+        .unwrap()
 }

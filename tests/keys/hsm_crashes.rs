@@ -24,7 +24,12 @@ enum Point {
     AfterRecord,
 }
 
-const POINTS: [Point; 4] = [Point::BeforeTheToken, Point::AfterTheToken, Point::BeforeRecord, Point::AfterRecord];
+const POINTS: [Point; 4] = [
+    Point::BeforeTheToken,
+    Point::AfterTheToken,
+    Point::BeforeRecord,
+    Point::AfterRecord,
+];
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
@@ -43,7 +48,14 @@ async fn one_signature_is_released_with_tokens_and_key_files_r31() {
 
 /// The arguments that set a key to `deterministic` signatures.
 fn deterministic(hash: &str) -> [&str; 6] {
-    ["key", "edit", hash, "--signatures", "deterministic", "--yes"]
+    [
+        "key",
+        "edit",
+        hash,
+        "--signatures",
+        "deterministic",
+        "--yes",
+    ]
 }
 
 /// A token would sign a retry differently. So a key in the token of any node cannot be
@@ -56,7 +68,13 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
     for curve in CURVES {
         let key = world.key(curve);
         let (hash, public_key) = (key.hash().to_string(), key.to_string());
-        let enroll = ["key", "enroll", &public_key, "--signatures", "deterministic"];
+        let enroll = [
+            "key",
+            "enroll",
+            &public_key,
+            "--signatures",
+            "deterministic",
+        ];
         let enroll = [&enroll[..], &["--any-chain-from", "0", "--yes"]].concat();
         for asked in [1, 2] {
             for words in [&deterministic(&hash)[..], &enroll] {
@@ -75,7 +93,10 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
 async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
     let mut shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
     let world = &mut shimmed.world;
-    let hashes: Vec<String> = CURVES.iter().map(|curve| world.key(*curve).hash().to_string()).collect();
+    let hashes: Vec<String> = CURVES
+        .iter()
+        .map(|curve| world.key(*curve).hash().to_string())
+        .collect();
     // The nodes do not know the keys of a missing token.
     world.pull(1, true);
     let (done, said) = world.said(1, &["key", "reload"]).await;
@@ -96,7 +117,9 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
                 false => Err(said),
             }
         };
-        wait_for("the reason of node 1", PATIENCE, compared).await.unwrap();
+        wait_for("the reason of node 1", PATIENCE, compared)
+            .await
+            .unwrap();
     }
     let elsewhere = wait_for("a leader that can sign", PATIENCE, || async {
         match world.leader().await {
@@ -156,7 +179,9 @@ async fn die_at(
 ) -> raw::Sent {
     let faults = shimmed.faults(leader);
     let world = &mut shimmed.world;
-    let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config()).unwrap().contains("pkcs11");
+    let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config())
+        .unwrap()
+        .contains("pkcs11");
     let before = faults.calls("C_Sign");
     let act = match point {
         Point::BeforeTheToken => Some(FaultAction::Hang),
@@ -168,18 +193,26 @@ async fn die_at(
     }
     let sent = raw::send(world.port(leader), &post(key, message)).await;
     if has_token && act.is_some() {
-        wait_for("the token to be asked", PATIENCE, async || faults.used("point") == 1).await.unwrap();
+        wait_for("the token to be asked", PATIENCE, async || {
+            faults.used("point") == 1
+        })
+        .await
+        .unwrap();
     }
     let signed = async || faults.calls("C_Sign") > before;
     match point {
         Point::AfterTheToken if has_token => {
             signal(world, &[leader], Signal::STOP);
-            wait_for("the token to have signed", PATIENCE, signed).await.unwrap();
+            wait_for("the token to have signed", PATIENCE, signed)
+                .await
+                .unwrap();
         }
         Point::BeforeRecord if has_token => {
             let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
             signal(world, &others, Signal::STOP);
-            wait_for("the token to have signed", PATIENCE, signed).await.unwrap();
+            wait_for("the token to have signed", PATIENCE, signed)
+                .await
+                .unwrap();
             // The leader has no majority, so it can commit nothing, however long this takes.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             world.kill(leader);
@@ -203,15 +236,25 @@ fn signal(world: &mut World, nodes: &[u64], signal: Signal) {
 async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: LevelRound) {
     let other = if leader == 1 { 2 } else { 1 };
     let look = || async {
-        let reports = world.cluster.key_reports(other).await.map_err(|fault| fault.to_string())?;
+        let reports = world
+            .cluster
+            .key_reports(other)
+            .await
+            .map_err(|fault| fault.to_string())?;
         let report = reports.into_iter().find(|report| report.public_key == *key);
-        let watermarks = report.and_then(|report| report.enrolled).map(|key| key.watermarks);
+        let watermarks = report
+            .and_then(|report| report.enrolled)
+            .map(|key| key.watermarks);
         let recorded = watermarks.iter().flatten().any(|watermark| {
             (watermark.chain, watermark.kind) == (CHAIN, Kind::Attestation)
                 && LevelRound::new(watermark.level, watermark.round) == level_round
                 && watermark.signature.is_some()
         });
-        if recorded { Ok(()) } else { Err(format!("{watermarks:?}")) }
+        if recorded {
+            Ok(())
+        } else {
+            Err(format!("{watermarks:?}"))
+        }
     };
     wait_for("the record", PATIENCE, look).await.unwrap();
 }

@@ -25,7 +25,10 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
     let keys: Vec<PublicKey> = CURVES.iter().map(|curve| world.key(*curve)).collect();
     let leader = world.leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
-    let (stop, signed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (stop, signed) = (
+        Arc::new(AtomicBool::new(false)),
+        Arc::new(AtomicUsize::new(0)),
+    );
     let mut bakers = JoinSet::new();
     for key in keys.clone() {
         let (client, checker) = (world.client(&[follower]), Arc::clone(&world.checker));
@@ -67,7 +70,10 @@ async fn a_request_gets_an_answer_while_its_token_hangs_r30() {
     let a_follower = |leader| if leader == 1 { 2 } else { 1 };
     let met = shimmed.meet("hang", &hang, &key, a_follower).await;
     met.outcome.signature();
-    println!("answered after {:?} while the leader's token hung", met.took);
+    println!(
+        "answered after {:?} while the leader's token hung",
+        met.took
+    );
     let (leader, faults) = (met.leader, shimmed.faults(met.leader));
     // The new process hangs too, because each key signs a challenge.
     assert_ne!(shimmed.world.leader().await, leader);
@@ -84,12 +90,21 @@ async fn one_module_failure_only_delays_a_request_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let failures = [
         ("crash", FaultAction::Crash),
-        ("session", FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into())),
-        ("login", FaultAction::Return("CKR_USER_NOT_LOGGED_IN".into())),
+        (
+            "session",
+            FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()),
+        ),
+        (
+            "login",
+            FaultAction::Return("CKR_USER_NOT_LOGGED_IN".into()),
+        ),
         ("device", FaultAction::Return("CKR_DEVICE_ERROR".into())),
         ("removed", FaultAction::Return("CKR_DEVICE_REMOVED".into())),
         ("general", FaultAction::Return("CKR_GENERAL_ERROR".into())),
-        ("ambiguous", FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into())),
+        (
+            "ambiguous",
+            FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into()),
+        ),
     ];
     for (name, action) in failures {
         for curve in CURVES {
@@ -152,7 +167,11 @@ async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
             shimmed.world.kill(3);
         }
     }
-    assert_eq!(faults.calls("C_Login"), before + 1, "one try in three starts");
+    assert_eq!(
+        faults.calls("C_Login"),
+        before + 1,
+        "one try in three starts"
+    );
     std::fs::write(&pin, right).unwrap();
     shimmed.world.can_sign(3, &[key]).await;
     assert_eq!(faults.calls("C_Login"), before + 2);
@@ -165,7 +184,11 @@ async fn wait_for_pin_error(world: &World, start: usize) {
     wait_for("the error in the log", PATIENCE, || async {
         let text = std::fs::read_to_string(&log).unwrap_or_default();
         let count = text.matches("cannot sign").count();
-        if count > start { Ok(()) } else { Err(format!("logged {count} times")) }
+        if count > start {
+            Ok(())
+        } else {
+            Err(format!("logged {count} times"))
+        }
     })
     .await
     .unwrap();
@@ -203,7 +226,10 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
 #[ignore = "needs SoftHSM"]
 async fn a_restart_of_all_tokens_loses_no_request_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
-    let (key, level_round) = (shimmed.world.key(Curve::P256), shimmed.world.next_level_round());
+    let (key, level_round) = (
+        shimmed.world.key(Curve::P256),
+        shimmed.world.next_level_round(),
+    );
     let world = &shimmed.world;
     for id in 1..=3 {
         world.pull(id, true);
@@ -211,7 +237,9 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
     wait_for("the loss of all tokens", PATIENCE, || async {
         let status = world.cluster.status(1).await;
         let nodes = status.map_err(|fault| fault.to_string())?.facts.nodes;
-        let able = nodes.iter().filter(|node| node.can_sign.get(&key.hash()) == Some(&true));
+        let able = nodes
+            .iter()
+            .filter(|node| node.can_sign.get(&key.hash()) == Some(&true));
         match able.count() {
             0 => Ok(()),
             some => Err(format!("{some} nodes can sign")),
@@ -248,7 +276,11 @@ async fn a_request_fails_with_a_reason_if_no_token_is_left() {
         assert!(asked.elapsed() < ANSWERED_WITHIN, "{outcome:?}");
         match outcome {
             // Another error comes first while the node still tries to open the token.
-            Outcome::Refused(500, words) if words.contains("was not found") || words.contains("CKR_") => Ok(words),
+            Outcome::Refused(500, words)
+                if words.contains("was not found") || words.contains("CKR_") =>
+            {
+                Ok(words)
+            }
             other => Err(format!("{other:?}")),
         }
     });

@@ -17,7 +17,8 @@ const REMOTE: [&str; 4] = ["C_Sign", "C_Decrypt", "C_GenerateRandom", "C_Login"]
 impl Shimmed {
     fn take_away(&self, id: u64, action: &FaultAction) {
         for function in REMOTE {
-            self.faults(id).add(function, &FaultRule::new(function, action.clone()));
+            self.faults(id)
+                .add(function, &FaultRule::new(function, action.clone()));
         }
     }
 
@@ -28,7 +29,10 @@ impl Shimmed {
         while blocks.tick().await.into_std() < started + time {
             let message = attestation(&key, self.world.next_level_round(), 0);
             let outcome = self.world.ask(&[1, 2, 3], &key, &message).await;
-            assert!(!matches!(outcome, Outcome::Signed(_)), "the HSM is not away");
+            assert!(
+                !matches!(outcome, Outcome::Signed(_)),
+                "the HSM is not away"
+            );
         }
     }
 }
@@ -38,9 +42,11 @@ impl Shimmed {
 async fn every_key_signs_again_after_all_hsms_were_away_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let keys = shimmed.world.cluster.keys().to_vec();
-    for (code, seconds, restart) in
-        [("CKR_DEVICE_ERROR", 3, false), ("CKR_FUNCTION_FAILED", 60, false), ("CKR_USER_TYPE_INVALID", 3, true)]
-    {
+    for (code, seconds, restart) in [
+        ("CKR_DEVICE_ERROR", 3, false),
+        ("CKR_FUNCTION_FAILED", 60, false),
+        ("CKR_USER_TYPE_INVALID", 3, true),
+    ] {
         for id in 1..=3 {
             if restart {
                 shimmed.world.kill(id);
@@ -57,19 +63,30 @@ async fn every_key_signs_again_after_all_hsms_were_away_r28() {
             let holds = logins.iter().all(|count| *count > 3) && said.contains(code);
             holds.then_some(()).ok_or(said)
         };
-        wait_for("more logins than a new PIN gets", PATIENCE, tried).await.unwrap();
+        wait_for("more logins than a new PIN gets", PATIENCE, tried)
+            .await
+            .unwrap();
         for id in 1..=3 {
-            REMOTE.iter().for_each(|name| shimmed.faults(id).remove(name));
+            REMOTE
+                .iter()
+                .for_each(|name| shimmed.faults(id).remove(name));
         }
         let back = Instant::now();
         for id in 1..=3 {
             shimmed.world.can_sign(id, &keys).await;
         }
-        println!("{code}: all nodes can sign {:.1?} after the HSM is back", back.elapsed());
+        println!(
+            "{code}: all nodes can sign {:.1?} after the HSM is back",
+            back.elapsed()
+        );
         shimmed.wait_for_hellos().await;
         for key in &keys {
             let message = attestation(key, shimmed.world.next_level_round(), 0);
-            shimmed.world.insist(&[1, 2, 3], key, &message).await.signature();
+            shimmed
+                .world
+                .insist(&[1, 2, 3], key, &message)
+                .await
+                .signature();
         }
     }
     shimmed.check_rules();
@@ -86,14 +103,24 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     let faults = shimmed.faults(follower);
     let next_check = async || {
         let before = faults.calls("C_GenerateRandom");
-        let checked = async || (faults.calls("C_GenerateRandom") > before).then_some(()).ok_or_else(String::new);
+        let checked = async || {
+            (faults.calls("C_GenerateRandom") > before)
+                .then_some(())
+                .ok_or_else(String::new)
+        };
         wait_for("a check", PATIENCE, checked).await.unwrap();
         Instant::now()
     };
     let (first, second) = (next_check().await, next_check().await);
     let calls: Vec<_> = faults.log().into_iter().map(|call| call.function).collect();
-    let between = calls.rsplit(|call| call == "C_GenerateRandom").nth(1).unwrap();
-    println!("an idle node calls C_GenerateRandom and {between:?} in {:.1?}", second - first);
+    let between = calls
+        .rsplit(|call| call == "C_GenerateRandom")
+        .nth(1)
+        .unwrap();
+    println!(
+        "an idle node calls C_GenerateRandom and {between:?} in {:.1?}",
+        second - first
+    );
     // On a busy machine, a check may be so late that the node connects again.
     let connected = between.iter().any(|call| call == "C_Login");
     assert!(connected || between.len() <= 5, "{between:?}");
@@ -103,15 +130,23 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     let hung = Instant::now();
     // The sealed key is in memory.
     reports(world, follower, "quorate_keys_usable 1").await;
-    println!("the metric shows a hanging HSM after {:.1?}", hung.elapsed());
+    println!(
+        "the metric shows a hanging HSM after {:.1?}",
+        hung.elapsed()
+    );
     assert!(hung.elapsed() < Duration::from_secs(10));
     let shown = async || {
         let (_, status) = world.said(leader, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(leader).ports().ops, &raw::get("/")).await;
         let lacks = |text: &String| {
-            !text.lines().any(|it| it.contains(&format!("n{follower} (")) && it.contains(") cannot sign"))
+            !text
+                .lines()
+                .any(|it| it.contains(&format!("n{follower} (")) && it.contains(") cannot sign"))
         };
-        [status, page.body].into_iter().find(lacks).map_or(Ok(()), Err)
+        [status, page.body]
+            .into_iter()
+            .find(lacks)
+            .map_or(Ok(()), Err)
     };
     wait_for("the warning", PATIENCE, shown).await.unwrap();
 }

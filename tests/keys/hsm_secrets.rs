@@ -25,7 +25,11 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
         let from_variable = text.replace("pin_file = \"pin\"", "pin_variable = \"TOKEN_PIN\"");
         assert_ne!(text, from_variable);
         std::fs::write(&config, from_variable).unwrap();
-        world.cluster.node(id).unwrap().env("TOKEN_PIN", pin.clone());
+        world
+            .cluster
+            .node(id)
+            .unwrap()
+            .env("TOKEN_PIN", pin.clone());
         std::fs::remove_file(dir.join("pin")).unwrap();
         world.start(id);
         pins.push(pin);
@@ -63,7 +67,8 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
 }
 
 fn holds(bytes: &[u8], pins: &[String]) -> bool {
-    pins.iter().any(|pin| contains(bytes, pin.as_bytes()) || contains(bytes, hex::encode(pin).as_bytes()))
+    pins.iter()
+        .any(|pin| contains(bytes, pin.as_bytes()) || contains(bytes, hex::encode(pin).as_bytes()))
 }
 
 fn proc(process: u32, file: &str) -> Vec<u8> {
@@ -78,7 +83,10 @@ fn children_of(process: u32) -> Vec<u32> {
         list.unwrap_or_default()
     });
     let words: String = lists.collect::<Vec<_>>().join(" ");
-    words.split_whitespace().map(|pid| pid.parse().unwrap()).collect()
+    words
+        .split_whitespace()
+        .map(|pid| pid.parse().unwrap())
+        .collect()
 }
 
 fn files(dir: &std::path::Path) -> Vec<PathBuf> {

@@ -42,8 +42,11 @@ async fn three_nodes_with_hsms_get_four_keys() {
 
     let copied = fs::read_to_string(ceremony.dir.join("key")).unwrap();
     let reports = world.cluster.key_reports(1).await.unwrap();
-    let copied =
-        reports.into_iter().find(|report| report.public_key_hash.to_string() == copied.trim()).unwrap().public_key;
+    let copied = reports
+        .into_iter()
+        .find(|report| report.public_key_hash.to_string() == copied.trim())
+        .unwrap()
+        .public_key;
     assert_eq!(copied.curve(), Curve::P256);
     let companion = ceremony.companion.public_key().clone();
     let mut keys = vec![copied, companion.clone()];
@@ -79,7 +82,10 @@ fn node(world: &World, id: u64) -> &NodeProcess {
 /// Checks that no PIN and no secret was printed, and that no secret is on the disk (R32).
 fn check_secrets(world: &World, ceremony: &Ceremony) {
     let output = ceremony.output();
-    assert!(!output.contains(PASSWORD) && !output.contains(PIN), "{output}");
+    assert!(
+        !output.contains(PASSWORD) && !output.contains(PIN),
+        "{output}"
+    );
     let mut all = Vec::new();
     files(world.dir(), &mut all);
     for path in all {
@@ -88,7 +94,11 @@ fn check_secrets(world: &World, ceremony: &Ceremony) {
             let spelt = secret.reveal();
             let raw = secret.to_raw();
             let there = |part: &[u8]| test_kit::contains(&bytes, part);
-            assert!(!there(spelt.as_bytes()) && !there(raw.as_slice()), "{} holds the secret {name}", path.display());
+            assert!(
+                !there(spelt.as_bytes()) && !there(raw.as_slice()),
+                "{} holds the secret {name}",
+                path.display()
+            );
         }
     }
 }
@@ -105,10 +115,17 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
     world.kill(2);
     world.start(2);
     able(world, 2, keys, [true, false, true, true]).await;
-    let compared =
-        Command::new(quorate()).args(["key", "check", "--config"]).arg(node(world, 2).config()).output().await.unwrap();
+    let compared = Command::new(quorate())
+        .args(["key", "check", "--config"])
+        .arg(node(world, 2).config())
+        .output()
+        .await
+        .unwrap();
     let rows = String::from_utf8_lossy(&compared.stdout);
-    assert!(!compared.status.success() && rows.contains("node 2 cannot sign"), "{rows}");
+    assert!(
+        !compared.status.success() && rows.contains("node 2 cannot sign"),
+        "{rows}"
+    );
     // Every node shows the reason.
     let compared = || async {
         let (_done, said) = world.said(1, &["key", "check"]).await;
@@ -118,7 +135,9 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
             false => Err(said),
         }
     };
-    wait_for("the reason of node 2", PATIENCE, compared).await.unwrap();
+    wait_for("the reason of node 2", PATIENCE, compared)
+        .await
+        .unwrap();
 }
 
 /// Checks that a node opens the sealed keys when its HSM starts late (R28).
@@ -132,12 +151,21 @@ async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
     let log = node(world, 3).log();
     let tried = || async {
         let said = fs::read_to_string(&log).unwrap_or_default();
-        match said.matches("cannot open the sealed keys; trying again").count() {
+        match said
+            .matches("cannot open the sealed keys; trying again")
+            .count()
+        {
             0 => Err("the node has not tried yet".to_owned()),
             _ => Ok(()),
         }
     };
-    wait_for("the first attempt to open the sealed files", PATIENCE, tried).await.unwrap();
+    wait_for(
+        "the first attempt to open the sealed files",
+        PATIENCE,
+        tried,
+    )
+    .await
+    .unwrap();
     able(world, 3, keys, [false; 4]).await;
     fs::rename(&away, &tokens).unwrap();
     able(world, 3, keys, [true; 4]).await;
@@ -146,15 +174,23 @@ async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
 /// Waits until a node reports for each key whether it can sign.
 async fn able(world: &World, id: u64, keys: &[PublicKey], wanted: [bool; 4]) {
     let look = || async {
-        let status = world.cluster.status(id).await.map_err(|fault| fault.to_string())?;
+        let status = world
+            .cluster
+            .status(id)
+            .await
+            .map_err(|fault| fault.to_string())?;
         let own = status.nodes.iter().find(|node| node.id == id).unwrap();
-        let able: Vec<bool> =
-            keys.iter().map(|key| own.can_sign.get(&key.hash()).copied().unwrap_or_default()).collect();
+        let able: Vec<bool> = keys
+            .iter()
+            .map(|key| own.can_sign.get(&key.hash()).copied().unwrap_or_default())
+            .collect();
         // A node that has not opened its state reports no keys.
         match able == wanted && own.can_sign.len() == 5 {
             true => Ok(()),
             false => Err(format!("node {id} can sign: {able:?}")),
         }
     };
-    wait_for("the keys of the node", PATIENCE, look).await.unwrap();
+    wait_for("the keys of the node", PATIENCE, look)
+        .await
+        .unwrap();
 }

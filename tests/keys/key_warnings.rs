@@ -22,64 +22,129 @@ fn says(said: &str, part: &str) {
 #[tokio::test]
 async fn a_tz4_key_needs_its_companion_key() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let [one, companion, other] = [(); 3].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap().public_key().clone());
+    let [one, companion, other] = [(); 3].map(|()| {
+        SecretKey::generate(Curve::Bls12_381)
+            .unwrap()
+            .public_key()
+            .clone()
+    });
     let wallet = directory();
     let marks = json!([{ "delegate": one.hash(), "highwatermark": { "round": 0, "level": 9 } }]);
     let marks = json!({ "blocks": [], "preattestations": marks, "attestations": marks });
-    fs::write(wallet.path().join(format!("{CHAIN:.13}_highwatermarks")), marks.to_string()).unwrap();
+    fs::write(
+        wallet.path().join(format!("{CHAIN:.13}_highwatermarks")),
+        marks.to_string(),
+    )
+    .unwrap();
     // Of several copies, the highest counts.
     let file = wallet.path().join(format!("{CHAIN:.13}_highwatermarks"));
     fs::rename(&file, file.with_extension("1")).unwrap();
     fs::write(&file, marks.to_string().replace(":9", ":8")).unwrap();
     a_minute_passes(wallet.path());
-    let enroll = format!("enroll --watermarks octez-baker:{} {one}", wallet.path().display());
+    let enroll = format!(
+        "enroll --watermarks octez-baker:{} {one}",
+        wallet.path().display()
+    );
     let missing = "WARNING: no companion key";
     says(&key(&world, &enroll).await, missing);
-    says(&key(&world, &format!("{enroll} {other} --yes")).await, "have no high watermark of");
-    says(&key(&world, &format!("{enroll} --companion {one} --yes")).await, "named twice");
+    says(
+        &key(&world, &format!("{enroll} {other} --yes")).await,
+        "have no high watermark of",
+    );
+    says(
+        &key(&world, &format!("{enroll} --companion {one} --yes")).await,
+        "named twice",
+    );
     let said = key(&world, &format!("{enroll} --companion {companion} --yes")).await;
     assert_eq!(said.matches("from level 9").count(), 2, "{said}");
     assert!(!said.contains("WARNING"), "{said}");
 
     for file in [file.with_extension("1"), file] {
-        fs::File::open(file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        fs::File::open(file)
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH)
+            .unwrap();
     }
-    says(&key(&world, &enroll).await, "this baker has signed nothing for");
+    says(
+        &key(&world, &enroll).await,
+        "this baker has signed nothing for",
+    );
 
     // Nothing is enrolled if one of two keys is refused.
     let second = format!("enroll --chain {CHAIN}=9 {other}");
-    says(&key(&world, &format!("{second} --companion {companion} --yes")).await, "nothing was changed");
+    says(
+        &key(&world, &format!("{second} --companion {companion} --yes")).await,
+        "nothing was changed",
+    );
     says(&key(&world, &second).await, missing);
-    says(&key(&world, &format!("disable {}", companion.hash())).await, missing);
+    says(
+        &key(&world, &format!("disable {}", companion.hash())).await,
+        missing,
+    );
 }
 
 #[tokio::test]
 async fn an_edit_shows_what_a_baker_loses() {
     let world = World::of(&[Curve::Ed25519]).await;
-    let (first, second) = (world.key(Curve::Ed25519), imported(&world, Curve::P256).await);
+    let (first, second) = (
+        world.key(Curve::Ed25519),
+        imported(&world, Curve::P256).await,
+    );
     let hash = second.hash();
     let chains = format!("--chain {CHAIN}=3 --chain {CHAIN}=9 --chain {CHAIN}=7 --chain mainnet=5");
-    let said = key(&world, &format!("enroll {hash} {chains} --operation reveal --yes")).await;
+    let said = key(
+        &world,
+        &format!("enroll {hash} {chains} --operation reveal --yes"),
+    )
+    .await;
     says(&said, &format!("{CHAIN} from level 9"));
-    let (_, vote) = said.split_once("vote and stake, run `quorate key ").unwrap();
-    let said = key(&world, &format!("{} --yes", vote.split('`').next().unwrap())).await;
-    assert!(said.ends_with("yay, nay, pass\n") && said.starts_with("done"), "{said}");
+    let (_, vote) = said
+        .split_once("vote and stake, run `quorate key ")
+        .unwrap();
+    let said = key(
+        &world,
+        &format!("{} --yes", vote.split('`').next().unwrap()),
+    )
+    .await;
+    assert!(
+        said.ends_with("yay, nay, pass\n") && said.starts_with("done"),
+        "{said}"
+    );
     let edit = async |options: &str| key(&world, &format!("edit {hash} {options}")).await;
-    says(&edit("--operation stake").await, "--operation reveal --operation ballot");
+    says(
+        &edit("--operation stake").await,
+        "--operation reveal --operation ballot",
+    );
 
     let at = level_round(9, 0);
-    world.insist(&[1], &second, &attestation(&second, at, 0)).await.signature();
+    world
+        .insist(&[1], &second, &attestation(&second, at, 0))
+        .await
+        .signature();
     world.marked(1, &second, Kind::Attestation, at).await;
-    says(&edit("--chain mainnet=5").await, &format!("has signed on {CHAIN} in the last hour"));
+    says(
+        &edit("--chain mainnet=5").await,
+        &format!("has signed on {CHAIN} in the last hour"),
+    );
     let said = edit(&format!("--chain {CHAIN}=9")).await;
     says(&said, "takes away `--chain NetXdQprcVkpaWU=5`");
     assert!(!said.contains("last hour"), "{said}");
 
     let said = edit(&format!("--authorized-key {first} --yes")).await;
     says(&said, &format!("authorized keys, but not {}", first.hash()));
-    says(&key(&world, &format!("enroll {hash} {chains}")).await, &format!("--authorized-key {first}`, because"));
+    says(
+        &key(&world, &format!("enroll {hash} {chains}")).await,
+        &format!("--authorized-key {first}`, because"),
+    );
     says(&edit("--ballot none").await, "cannot vote");
     let other = format!("edit {} --authorized-key", first.hash());
-    says(&key(&world, &format!("{other} {second}")).await, "different authorized keys");
-    assert!(!key(&world, &format!("{other} unencrypted:{first}")).await.contains("WARNING"));
+    says(
+        &key(&world, &format!("{other} {second}")).await,
+        "different authorized keys",
+    );
+    assert!(
+        !key(&world, &format!("{other} unencrypted:{first}"))
+            .await
+            .contains("WARNING")
+    );
 }

@@ -22,7 +22,9 @@ pub(crate) async fn imported(world: &World, curve: Curve) -> PublicKey {
     let file = world.dir().join("secret");
     fs::write(&file, &*secret.reveal()).unwrap();
     for id in 1..=3 {
-        world.quorate(id, &["key", "import", "--file", file.to_str().unwrap()]).await;
+        world
+            .quorate(id, &["key", "import", "--file", file.to_str().unwrap()])
+            .await;
     }
     secret.public_key().clone()
 }
@@ -74,25 +76,48 @@ async fn move_watermarks_and_back(is_recorded: bool) {
     for kind in ["block", "preattestation", "attestation"] {
         let watermark = json!({ "level": 500, "round": 1, "hash": "24".repeat(32) });
         let file = json!({ CHAIN.to_string(): { &hash: watermark } });
-        fs::write(old.join(format!("{kind}_high_watermarks")), file.to_string()).unwrap();
+        fs::write(
+            old.join(format!("{kind}_high_watermarks")),
+            file.to_string(),
+        )
+        .unwrap();
     }
     fs::write(old.join("authorized_keys"), "[]").unwrap();
     let (public_key, files) = (key.to_string(), format!("octez:{}", old.display()));
-    let mut enroll = vec!["key", "enroll", &public_key, "--watermarks", &files, "--yes"];
+    let mut enroll = vec![
+        "key",
+        "enroll",
+        &public_key,
+        "--watermarks",
+        &files,
+        "--yes",
+    ];
     enroll.extend(is_recorded.then_some("--signatures=recorded"));
     let said = refused(&world, &enroll).await;
     assert_eq!(said.matches("the old signer may still run").count(), 3);
     a_minute_passes(old);
     let (_, said) = world.said(1, &enroll).await;
     assert!(said.contains("add `--authorized-keys-file"), "{said}");
-    assert!(world.quorate(1, &enroll).await.contains("nothing to change"));
+    assert!(
+        world
+            .quorate(1, &enroll)
+            .await
+            .contains("nothing to change")
+    );
     attest(&world, &key, 500, 1).await.conflict();
     attest(&world, &key, 500, 2).await.signature();
     let last = attest(&world, &key, 501, 0).await.signature();
 
     world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
     let out = old.to_str().unwrap();
-    let export = ["watermarks", "export", &hash, "--format=octez", "--out", out];
+    let export = [
+        "watermarks",
+        "export",
+        &hash,
+        "--format=octez",
+        "--out",
+        out,
+    ];
     world.quorate(1, &export).await;
     let vote = octez_mark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
@@ -126,12 +151,29 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
     let locked = serve(Router::new().fallback(StatusCode::UNAUTHORIZED)).await;
     let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let enroll = async |old: &str| {
-        world.said(1, &["key", "enroll", &hash, "--chain", &chain, "--yes", "--old-signer", old]).await
+        world
+            .said(
+                1,
+                &[
+                    "key",
+                    "enroll",
+                    &hash,
+                    "--chain",
+                    &chain,
+                    "--yes",
+                    "--old-signer",
+                    old,
+                ],
+            )
+            .await
     };
     for (old, expected) in [
         (format!("{has}/a"), "still answers with"),
         (format!("{has}/a/{hash}"), "still answers with"),
-        (format!("{has}/a/").replace("//", "//me:hunter2@"), "still answers with"),
+        (
+            format!("{has}/a/").replace("//", "//me:hunter2@"),
+            "still answers with",
+        ),
         (locked, "does not say which keys it has"),
         (hangs.local_addr().unwrap().to_string(), "cannot tell"),
     ] {
@@ -160,7 +202,10 @@ pub(crate) fn octez_node(header: Value, sync_state: &str) -> String {
     let node = MockOctezNode::start(CHAIN, 500);
     node.facts().unstubbed_status = Some(404);
     node.stub("head/header", header);
-    node.stub("is_bootstrapped", json!({ "bootstrapped": true, "sync_state": sync_state }));
+    node.stub(
+        "is_bootstrapped",
+        json!({ "bootstrapped": true, "sync_state": sync_state }),
+    );
     node.url
 }
 
@@ -203,7 +248,9 @@ async fn a_key_without_watermarks_starts_above_the_head() {
         assert!(said.contains(expected), "{said}");
     }
     let head = format!("{CHAIN}={synced}");
-    world.quorate(1, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
+    world
+        .quorate(1, &["key", "enroll", &hash, "--head", &head, "--yes"])
+        .await;
     let words = attest(&world, &key, 529, 0).await.conflict();
     assert!(words.contains("530"), "{words}");
     attest(&world, &key, 530, 0).await.signature();
@@ -217,14 +264,25 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
     let key = world.key(Curve::P256);
     for _ in 0..5 {
         let at = world.next_level_round();
-        let signature = world.insist(&[1], &key, &attestation(&key, at, 0)).await.signature();
+        let signature = world
+            .insist(&[1], &key, &attestation(&key, at, 0))
+            .await
+            .signature();
         for id in 1..=3 {
             let text = world.quorate(id, &["watermarks", "export"]).await;
             let watermarks: WatermarkExport = serde_json::from_str(&text).unwrap();
             assert!(watermarks.confirmed);
-            let [one] = &watermarks.keys[..] else { panic!("{text}") };
-            let [watermark] = &one.enrolled.watermarks[..] else { panic!("{text}") };
-            assert_eq!((watermark.level, watermark.round), (at.level, at.round), "node {id}");
+            let [one] = &watermarks.keys[..] else {
+                panic!("{text}")
+            };
+            let [watermark] = &one.enrolled.watermarks[..] else {
+                panic!("{text}")
+            };
+            assert_eq!(
+                (watermark.level, watermark.round),
+                (at.level, at.round),
+                "node {id}"
+            );
             assert_eq!(watermark.signature.as_ref(), Some(&signature), "node {id}");
         }
     }
@@ -233,7 +291,9 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
     let said = refused(&world, &octez).await;
     assert!(said.contains("still enabled"), "{said}");
     assert!(!Path::new(&out).exists());
-    world.quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"]).await;
+    world
+        .quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"])
+        .await;
     world.quorate(3, &octez).await;
     let vote = octez_mark(Path::new(&out), "attestation_high_watermarks", &key);
     assert_eq!(vote["level"], 5);

@@ -62,7 +62,10 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     assert_eq!(first.exit, 0, "{first:?}");
     assert!(first.err.contains("created the sealing key"), "{first:?}");
     let path = node.sealed(&secret);
-    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
     let before = read(&path);
     let again = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
@@ -75,7 +78,10 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let mut altered = text.into_bytes();
     altered[digit] = if altered[digit] == b'0' { b'1' } else { b'0' };
     fs::remove_file(&path).unwrap();
-    node.write(path.to_str().unwrap(), std::str::from_utf8(&altered).unwrap());
+    node.write(
+        path.to_str().unwrap(),
+        std::str::from_utf8(&altered).unwrap(),
+    );
     let refused = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
     assert!(refused.err.contains("move it away"), "{refused:?}");
@@ -106,12 +112,15 @@ async fn a_failed_seal_keeps_the_old_sealed_file() {
 #[ignore = "needs SoftHSM"]
 async fn simultaneous_first_seals_create_one_sealing_key() {
     let node = StoppedNode::new().await;
-    let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256].map(|curve| SecretKey::generate(curve).unwrap());
+    let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256]
+        .map(|curve| SecretKey::generate(curve).unwrap());
     let [one, two, three] = secrets.each_ref().map(spelt);
     let seal = |input| node.run(&["key", "seal"], input);
     let all: [CommandOutput; 3] = tokio::join!(seal(&one), seal(&two), seal(&three)).into();
     assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
-    let made = all.iter().filter(|said| said.err.contains("created the sealing key"));
+    let made = all
+        .iter()
+        .filter(|said| said.err.contains("created the sealing key"));
     assert_eq!(made.count(), 1, "{all:?}");
     // With two keys of that name, this would fail.
     let again = node.run(&["key", "seal"], &one).await;
@@ -179,10 +188,22 @@ async fn a_replaced_copy_request_gets_no_key() {
     let fingerprint = own.err.lines().next().unwrap();
     let fingerprint = fingerprint.strip_prefix("fingerprint ").unwrap();
     let by_phone = fingerprint.to_uppercase().replace('-', " ");
-    let send = ["key", "copy", "send", &key, "--keystore", "2", "--fingerprint", &by_phone];
+    let send = [
+        "key",
+        "copy",
+        "send",
+        &key,
+        "--keystore",
+        "2",
+        "--fingerprint",
+        &by_phone,
+    ];
     let refused = node.run(&send, &other.out).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
-    assert!(refused.out.is_empty() && refused.err.contains("nothing was sent"), "{refused:?}");
+    assert!(
+        refused.out.is_empty() && refused.err.contains("nothing was sent"),
+        "{refused:?}"
+    );
     let passes = other.err.split_whitespace().nth(1).unwrap();
     assert!(!refused.err.contains(passes), "{refused:?}");
     let sent = node.run(&send, &own.out).await;
@@ -195,13 +216,33 @@ async fn token_options_are_an_error_without_a_token() {
     let node = StoppedNode::new().await;
     let secret = spelt(&SecretKey::generate(Curve::Bls12_381).unwrap());
     for (words, exit, says) in [
-        (&["key", "generate", "p256", "--copyable"][..], 64, "--keystore"),
-        (&["key", "generate", "p256", "--keystore", "3"], 64, "key seal"),
-        (&["key", "generate", "bls12-381", "--keystore", "2"], 1, "sealed"),
+        (
+            &["key", "generate", "p256", "--copyable"][..],
+            64,
+            "--keystore",
+        ),
+        (
+            &["key", "generate", "p256", "--keystore", "3"],
+            64,
+            "key seal",
+        ),
+        (
+            &["key", "generate", "bls12-381", "--keystore", "2"],
+            1,
+            "sealed",
+        ),
         (&["key", "import", "--keystore", "2"], 1, "sealed"),
-        (&["key", "generate", "p256", "--keystore", "9"], 64, "number 9"),
+        (
+            &["key", "generate", "p256", "--keystore", "9"],
+            64,
+            "number 9",
+        ),
         (&["key", "copy", "request"], 64, "--keystore"),
-        (&["key", "seal", "--keystore", "1"], 64, "backend = \"sealed\""),
+        (
+            &["key", "seal", "--keystore", "1"],
+            64,
+            "backend = \"sealed\"",
+        ),
     ] {
         let refused = node.run(words, &secret).await;
         assert_eq!(refused.exit, exit, "{words:?}: {refused:?}");
@@ -216,7 +257,8 @@ async fn token_options_are_an_error_without_a_token() {
 async fn a_sealed_file_of_format_2_opens_r34() {
     let mut node = StoppedNode::new().await;
     let no_aes = FaultAction::Return("CKR_FUNCTION_FAILED".into());
-    node.shim().add("no-aes", &FaultRule::new("C_GenerateKey", no_aes));
+    node.shim()
+        .add("no-aes", &FaultRule::new("C_GenerateKey", no_aes));
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let key = secret.public_key();
     let text = secret.reveal();
@@ -241,7 +283,8 @@ async fn a_sealed_file_of_format_2_opens_r34() {
     // The command replaces only a file that opens.
     let again = node.run(&["key", "seal"], &text).await;
     assert_eq!(again.exit, 0, "{again:?}");
-    let written: serde_json::Value = serde_json::from_slice(&fs::read(node.sealed(&secret)).unwrap()).unwrap();
+    let written: serde_json::Value =
+        serde_json::from_slice(&fs::read(node.sealed(&secret)).unwrap()).unwrap();
     golden["ciphertext"] = written["ciphertext"].clone();
     assert_eq!(written, golden);
 }

@@ -36,9 +36,17 @@ impl Baker {
     pub(crate) fn unauthorized_pair(world: &World, curve: Curve) -> [Self; 2] {
         [[1, 2, 3], [3, 2, 1]].map(|ids| {
             let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-            let (request_key, nodes) =
-                (secret.public_key().clone(), ids.map(|id| world.node(id).signer_url().parse().unwrap()));
-            let client = Client::new(nodes.into(), Options { authentication: Some(secret), ..Options::default() });
+            let (request_key, nodes) = (
+                secret.public_key().clone(),
+                ids.map(|id| world.node(id).signer_url().parse().unwrap()),
+            );
+            let client = Client::new(
+                nodes.into(),
+                Options {
+                    authentication: Some(secret),
+                    ..Options::default()
+                },
+            );
             Self {
                 request_key,
                 key: world.key(curve),
@@ -51,14 +59,28 @@ impl Baker {
     /// Authorizes exactly these bakers, with a command on node 1.
     pub(crate) async fn authorize(world: &World, bakers: &[&Self]) {
         let hash = bakers[0].key.hash().to_string();
-        let options: Vec<_> = bakers.iter().map(|baker| format!("--authorized-key={}", baker.request_key)).collect();
+        let options: Vec<_> = bakers
+            .iter()
+            .map(|baker| format!("--authorized-key={}", baker.request_key))
+            .collect();
         let mut command = vec!["key", "edit", &hash, "--yes"];
         command.extend(options.iter().map(String::as_str));
         world.quorate(1, &command).await;
     }
 
-    pub(crate) async fn ask(&self, kind: Kind, (level, round): (u32, u32), payload: u64) -> Outcome {
-        let message = consensus(self.key.curve(), kind, CHAIN, level_round(level, round), payload);
+    pub(crate) async fn ask(
+        &self,
+        kind: Kind,
+        (level, round): (u32, u32),
+        payload: u64,
+    ) -> Outcome {
+        let message = consensus(
+            self.key.curve(),
+            kind,
+            CHAIN,
+            level_round(level, round),
+            payload,
+        );
         insist(&self.client, &self.checker, &self.key, &message).await
     }
 
@@ -73,8 +95,14 @@ impl Baker {
 /// Waits until a page of a node has a text, and returns the page.
 pub(crate) async fn shows(world: &World, id: u64, path: &str, text: &str) -> String {
     let look = || async {
-        let body = raw::exchange(world.node(id).ports().ops, &raw::get(path)).await.body;
-        if body.contains(text) { Ok(body) } else { Err(body) }
+        let body = raw::exchange(world.node(id).ports().ops, &raw::get(path))
+            .await
+            .body;
+        if body.contains(text) {
+            Ok(body)
+        } else {
+            Err(body)
+        }
     };
     wait_for(text, PATIENCE, look).await.unwrap()
 }
@@ -89,14 +117,18 @@ async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
 #[tokio::test]
 async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
     for signatures in ["deterministic", "recorded"] {
-        let ((mut world, bakers), mut random) = (start(signatures).await, ChaCha8Rng::seed_from_u64(1));
+        let ((mut world, bakers), mut random) =
+            (start(signatures).await, ChaCha8Rng::seed_from_u64(1));
         let (mut leaders, mut killed) = (BTreeSet::new(), 0);
         for level in 1..=40 {
             for round in 0..random.random_range(1..=3) {
                 let leader = world.leader().await;
                 leaders.insert(leader);
                 let mut tasks = Vec::from_iter(
-                    bakers.iter().zip(0..).map(|(it, block)| tokio::spawn(it.clone().bake((level, round), block))),
+                    bakers
+                        .iter()
+                        .zip(0..)
+                        .map(|(it, block)| tokio::spawn(it.clone().bake((level, round), block))),
                 );
                 sleep(Duration::from_micros(random.random_range(0..20_000))).await;
                 let victim = tasks.remove(random.random_range(0..2));
@@ -115,7 +147,13 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
         }
         assert!(leaders.len() > 1 && killed > 0, "{leaders:?} {killed}");
         for id in 1..=3 {
-            shows(&world, id, "/metrics", "quorate_refusals_total{reason=\"conflict\"} 0").await;
+            shows(
+                &world,
+                id,
+                "/metrics",
+                "quorate_refusals_total{reason=\"conflict\"} 0",
+            )
+            .await;
         }
     }
 }
@@ -123,14 +161,26 @@ async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
 #[tokio::test]
 async fn a_new_leader_knows_who_may_be_locked_r47() {
     let (mut world, [a, b]) = start("recorded").await;
-    assert_eq!(a.ask(Attestation, (1, 0), 0).await.signature(), b.ask(Attestation, (1, 0), 0).await.signature());
+    assert_eq!(
+        a.ask(Attestation, (1, 0), 0).await.signature(),
+        b.ask(Attestation, (1, 0), 0).await.signature()
+    );
     b.ask(Preattestation, (1, 1), 1).await.conflict();
     let (leader, follower) = (world.leader().await, world.followers().await[0]);
     world.kill(leader);
     a.ask(Preattestation, (1, 1), 1).await.signature();
     let text = b.ask(Preattestation, (1, 2), 2).await.conflict();
-    assert!(text.contains(&format!("waits for baker {}", a.request_key.hash())), "{text}");
-    let advice = text.split('`').nth(1).unwrap().split(' ').skip(1).chain(["--yes"]);
+    assert!(
+        text.contains(&format!("waits for baker {}", a.request_key.hash())),
+        "{text}"
+    );
+    let advice = text
+        .split('`')
+        .nth(1)
+        .unwrap()
+        .split(' ')
+        .skip(1)
+        .chain(["--yes"]);
     world.quorate(follower, &Vec::from_iter(advice)).await;
     b.ask(Preattestation, (1, 2), 2).await.signature();
 }
@@ -140,22 +190,39 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
     let (world, [a, b]) = start("deterministic").await;
     a.clone().bake((1, 0), 0).await.signature();
     b.clone().bake((1, 0), 1).await.signature();
-    assert!(b.ask(Block, (1, 0), 1).await.conflict().ends_with("went to your other baker; nothing to do"));
+    assert!(
+        b.ask(Block, (1, 0), 1)
+            .await
+            .conflict()
+            .ends_with("went to your other baker; nothing to do")
+    );
     for id in 1..=3 {
         shows(&world, id, "/", "2 of 2 bakers ask").await;
         let status = world.cluster.status(id).await.unwrap();
-        assert!(status.unsigned.is_empty() && status.not_baking.is_none(), "{status:?}");
+        assert!(
+            status.unsigned.is_empty() && status.not_baking.is_none(),
+            "{status:?}"
+        );
     }
     for level in [60, 61] {
         a.clone().bake((level, 0), 0).await.signature();
     }
     for id in 1..=3 {
         shows(&world, id, "/", "Start it before the next cycle begins").await;
-        let gauge = format!("quorate_baker_level{{key=\"{}\",baker=\"{}\"}} 1\n", b.key.hash(), b.request_key.hash());
+        let gauge = format!(
+            "quorate_baker_level{{key=\"{}\",baker=\"{}\"}} 1\n",
+            b.key.hash(),
+            b.request_key.hash()
+        );
         shows(&world, id, "/metrics", &gauge).await;
         assert_eq!(world.cluster.status(id).await.unwrap().not_baking, None);
     }
     // A second machine with the same request key.
-    assert!(a.ask(Block, (61, 0), 1).await.conflict().contains("already signed with different data"));
+    assert!(
+        a.ask(Block, (61, 0), 1)
+            .await
+            .conflict()
+            .contains("already signed with different data")
+    );
     shows(&world, 2, "/baking", "has refused a second block").await;
 }

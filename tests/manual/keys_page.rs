@@ -25,8 +25,7 @@ systemd-run -q -p Type=forking swtpm socket --daemon --tpm2 --tpmstate dir=/tpm 
 	--flags not-need-init,startup-clear
 systemctl start dbus tpm2-abrmd
 "#;
-const MANAGER: &str =
-    "[Service]\nType=dbus\nBusName=com.intel.tss2.Tabrmd\nUser=tss\nExecStart=tpm2-abrmd --tcti=swtpm:host=127.0.0.1\n";
+const MANAGER: &str = "[Service]\nType=dbus\nBusName=com.intel.tss2.Tabrmd\nUser=tss\nExecStart=tpm2-abrmd --tcti=swtpm:host=127.0.0.1\n";
 const DEVICE: &str = "SYSTEMD_TPM2_DEVICE=tabrmd:bus_type=system";
 
 /// The packages are installed, and the reader types a PIN.
@@ -36,38 +35,55 @@ systemd-ask-password() { echo "typed-${#1}"; }
 "#;
 
 fn step(words: &str) -> &'static str {
-    block_after(concat!(include_str!("../../docs/keys.md"), include_str!("../../docs/hsm.md")), words)
+    block_after(
+        concat!(
+            include_str!("../../docs/keys.md"),
+            include_str!("../../docs/hsm.md")
+        ),
+        words,
+    )
 }
 
 async fn installed() -> Machine {
     let mut machine = Machine::new(NODE);
     machine.write("shell", &format!("{SHELL}export {DEVICE}"));
     machine.write("etc/machine-id", &format!("{:032}\n", 1));
-    machine.write("etc/systemd/system.conf", &format!("[Manager]\nManagerEnvironment={DEVICE}\n"));
+    machine.write(
+        "etc/systemd/system.conf",
+        &format!("[Manager]\nManagerEnvironment={DEVICE}\n"),
+    );
     machine.write("etc/systemd/system/tpm2-abrmd.service", MANAGER);
     machine.boot("basic.target").await;
     machine.run(INSTALL);
     let member = machine.run("quorate init && systemctl start quorate");
-    machine.quorate(&format!("cluster bootstrap --single {member}")).await;
+    machine
+        .quorate(&format!("cluster bootstrap --single {member}"))
+        .await;
     machine
 }
 
 impl Machine {
     /// Pastes a new secret key into a command.
     fn store(&self, curve: Curve, command: &str) {
-        self.paste(&format!("echo {} | {command}", *SecretKey::generate(curve).unwrap().reveal()));
+        self.paste(&format!(
+            "echo {} | {command}",
+            *SecretKey::generate(curve).unwrap().reveal()
+        ));
     }
 
     /// Checks that the node has this number of keys, and signs with each after a restart.
     async fn signs_with(&self, count: usize) {
         let keys = self.paste("quorate key list --json | grep -oE '(ed|sp|p2|BL)pk[[:alnum:]]{50,}' | sort -u | xargs");
         assert_eq!(keys.split(' ').count(), count, "{keys}");
-        self.quorate(&format!("key enroll {keys} --chain {CHAIN}=1 --yes")).await;
+        self.quorate(&format!("key enroll {keys} --chain {CHAIN}=1 --yes"))
+            .await;
         self.paste("systemctl restart quorate");
         self.quorate("key check").await;
         for key in keys.split(' ').map(|key| key.parse::<PublicKey>().unwrap()) {
             let (message, hash) = (quoted(&attestation(&key, level_round(1, 0), 0)), key.hash());
-            self.paste(&format!("curl -s --fail-with-body --retry 5 --json '{message}' 127.0.0.1:6732/keys/{hash}"));
+            self.paste(&format!(
+                "curl -s --fail-with-body --retry 5 --json '{message}' 127.0.0.1:6732/keys/{hash}"
+            ));
         }
     }
 }
@@ -80,10 +96,15 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     let create = step("### 1. Create the password");
     let give = step("### 2. Re-encrypt");
     // Without a TPM, nothing changes.
-    machine.refuses(&format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"), "/dev/tpmrm0");
+    machine.refuses(
+        &format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"),
+        "/dev/tpmrm0",
+    );
     machine.paste("systemctl is-active quorate");
     machine.paste(create);
-    machine.try_paste(&give.replace("systemctl daemon-reload", "false")).unwrap_err();
+    machine
+        .try_paste(&give.replace("systemctl daemon-reload", "false"))
+        .unwrap_err();
     machine.paste(&[create, give, step("### 3. Delete")].concat());
     machine.store(Curve::Ed25519, "quorate key import");
     machine.signs_with(2).await;
@@ -97,11 +118,17 @@ async fn key_files_are_locked_to_the_tpm_r32() {
 #[ignore = "needs root and systemd-nspawn"]
 async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
     let machine = installed().await;
-    for words in ["### 1. Store the PIN", "**For a TPM", "### 3. Create a token", "### 4. Add"] {
+    for words in [
+        "### 1. Store the PIN",
+        "**For a TPM",
+        "### 3. Create a token",
+        "### 4. Add",
+    ] {
         machine.paste(step(words));
     }
     machine.store(Curve::Bls12_381, step("## Seal"));
-    machine.paste("grep rsa-oaep /var/lib/quorate/sealed/* && quorate key generate p256 --keystore 2");
+    machine
+        .paste("grep rsa-oaep /var/lib/quorate/sealed/* && quorate key generate p256 --keystore 2");
     machine.paste("openssl ecparam -genkey -noout -name prime256v1 -out $HSM/key.pem");
     machine.paste(step("## Import a tz3"));
     machine.signs_with(3).await;
@@ -111,7 +138,13 @@ async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
 #[ignore = "needs root and systemd-nspawn"]
 async fn an_hsm_gets_keys_in_every_way_of_the_page() {
     let machine = installed().await;
-    for words in ["### 1. Store the PIN", "**For SoftHSM", "### 3. Create a token", "### 4. Add", "### 1. Generate"] {
+    for words in [
+        "### 1. Store the PIN",
+        "**For SoftHSM",
+        "### 3. Create a token",
+        "### 4. Add",
+        "### 1. Generate",
+    ] {
         machine.paste(step(words));
     }
     machine.store(Curve::Bls12_381, step("## Seal"));
@@ -121,9 +154,13 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
         "as_node softhsm2-util --init-token --free --label other --so-pin 1234 --pin $(cat $HSM/pin) &&
         sed 's/^token = .*/token = \"other\"/' /etc/quorate/node.toml >/other.toml",
     );
-    let elsewhere = |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
+    let elsewhere =
+        |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
     let said = elsewhere("### 2. Request");
-    machine.paste(&format!("FINGERPRINT={}", said.split_whitespace().nth(1).unwrap()));
+    machine.paste(&format!(
+        "FINGERPRINT={}",
+        said.split_whitespace().nth(1).unwrap()
+    ));
     machine.paste(step("### 3. Wrap"));
     elsewhere("### 4. Store the copy");
     machine.paste(step("### 5. Lock"));
@@ -136,5 +173,9 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
         sed -i 's/^pin_file.*/pin_credential = \"pin\"/' /etc/quorate/node.toml",
     );
     machine.signs_with(3).await;
-    assert_eq!(machine.paste("ls /var/lib/quorate/rejected-pins/*.worked | wc -l"), "2", "one for each token");
+    assert_eq!(
+        machine.paste("ls /var/lib/quorate/rejected-pins/*.worked | wc -l"),
+        "2",
+        "one for each token"
+    );
 }

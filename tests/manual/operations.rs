@@ -26,7 +26,10 @@ impl Page {
     fn starting_at(text: &str, heading: &str) -> Self {
         let (_, section) = text.split_once(heading).unwrap();
         let blocks = shell_blocks(section).into_iter().map(str::to_owned);
-        Self { blocks: blocks.collect(), variables: BTreeMap::new() }
+        Self {
+            blocks: blocks.collect(),
+            variables: BTreeMap::new(),
+        }
     }
 
     fn set(&mut self, name: &'static str, value: impl Into<String>) {
@@ -48,7 +51,11 @@ impl Page {
         shell.args(["-euc", block]).env_clear();
         shell.envs(&self.variables);
         shell.env("PATH", format!("{program}:{path}"));
-        let output = shell.stdin(std::process::Stdio::null()).output().await.unwrap();
+        let output = shell
+            .stdin(std::process::Stdio::null())
+            .output()
+            .await
+            .unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "{block}: {text}");
         println!("{text}");
@@ -64,7 +71,10 @@ async fn the_commands_of_the_operations_page_work() {
     let mut page = Page::starting_at(OPERATIONS, "## Change membership manually");
     page.set("YES", "--yes");
     page.set("NODE_TOML", world.node(1).config().display().to_string());
-    page.set("MEMBER", world.cluster.status(1).await.unwrap().facts.member);
+    page.set(
+        "MEMBER",
+        world.cluster.status(1).await.unwrap().facts.member,
+    );
     let status = page.run("cluster status").await;
     assert!(status.ends_with("1 of 3 nodes may fail now\n"), "{status}");
 
@@ -72,12 +82,21 @@ async fn the_commands_of_the_operations_page_work() {
     world.kill(3);
     let new = configure(4, world.dir());
     page.set("NEW_TOML", new.config().display().to_string());
-    let member = page.run(" init --join").await.lines().next().unwrap().to_owned();
+    let member = page
+        .run(" init --join")
+        .await
+        .lines()
+        .next()
+        .unwrap()
+        .to_owned();
     page.set("NEW_MEMBER", member.clone());
     page.set("OLD_ID", "3");
     let four = NewNode::start_with_keys(new, member, &keys).await;
     let replaced = page.run("cluster replace").await;
-    assert!(replaced.ends_with("1 of 3 nodes may fail now\n"), "{replaced}");
+    assert!(
+        replaced.ends_with("1 of 3 nodes may fail now\n"),
+        "{replaced}"
+    );
 
     // Back up the watermarks.
     let mut page = Page::starting_at(RECOVERY, "## Recover manually");
@@ -95,7 +114,8 @@ async fn the_commands_of_the_operations_page_work() {
     page.set("OLD_DISK", world.node(1).data_dir().display().to_string());
     page.run("--data-dir").await;
     let new = NewNode::start(5, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
     page.set("NEW_TOML", new.process.config().display().to_string());
     let chain = crate::support::world::CHAIN;
     let head = octez_node(header("now"), "synced");
@@ -103,5 +123,7 @@ async fn the_commands_of_the_operations_page_work() {
     let recovered = page.run("cluster recover").await;
     assert!(recovered.contains("enrolled: "), "{recovered}");
     let next = attestation(&key, level_round(601, 0), 0);
-    insist(&new.client(), &world.checker, &key, &next).await.signature();
+    insist(&new.client(), &world.checker, &key, &next)
+        .await
+        .signature();
 }

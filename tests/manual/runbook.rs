@@ -11,8 +11,16 @@ const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
 const EXITS: &str = include_str!("../../node/src/exit.rs");
 
 /// Commands that prompt, change the cluster or need a baker host. The test only reads their help.
-const NOT_RUN: [&str; 8] =
-    ["check", "cluster replace", "erase", "invite", "key add", "key import", "key send", "setup"];
+const NOT_RUN: [&str; 8] = [
+    "check",
+    "cluster replace",
+    "erase",
+    "invite",
+    "key add",
+    "key import",
+    "key send",
+    "setup",
+];
 
 /// Returns the code spans of a Markdown text.
 fn code_spans(text: &str) -> impl Iterator<Item = &str> {
@@ -22,20 +30,31 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
 /// Returns the lines that list the problem codes and the alerts of each symptom. Both lines must be present, even if
 /// they say "none", and an explanation must follow.
 fn symptoms() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let sections = PAGE.split("\n### ").skip(1).filter(|section| !section.starts_with("Exit code "));
+    let sections = PAGE
+        .split("\n### ")
+        .skip(1)
+        .filter(|section| !section.starts_with("Exit code "));
     sections.map(|section| {
         let mut lines = section.lines().skip(1).filter(|line| !line.is_empty());
         let codes = lines.next().unwrap_or_default();
         let alerts = lines.next().unwrap_or_default();
-        assert!(codes.starts_with("- Problem code") && alerts.starts_with("- Alert"), "no code or alert: {section}");
-        assert!(lines.next().is_some_and(|line| !line.starts_with('#')), "no explanation: {section}");
+        assert!(
+            codes.starts_with("- Problem code") && alerts.starts_with("- Alert"),
+            "no code or alert: {section}"
+        );
+        assert!(
+            lines.next().is_some_and(|line| !line.starts_with('#')),
+            "no explanation: {section}"
+        );
         (codes, alerts)
     })
 }
 
 #[test]
 fn the_runbook_defines_every_problem_code_once() {
-    let mut defined: Vec<_> = symptoms().flat_map(|(codes, _)| code_spans(codes)).collect();
+    let mut defined: Vec<_> = symptoms()
+        .flat_map(|(codes, _)| code_spans(codes))
+        .collect();
     let mut codes: Vec<_> = status::Code::ALL.iter().map(|code| code.name()).collect();
     defined.sort_unstable();
     codes.sort_unstable();
@@ -44,7 +63,11 @@ fn the_runbook_defines_every_problem_code_once() {
 
 #[test]
 fn the_runbook_has_every_alert_and_exit_code() {
-    let alerts: BTreeSet<_> = RULES.split("- alert: ").skip(1).map(|rule| rule.lines().next().unwrap()).collect();
+    let alerts: BTreeSet<_> = RULES
+        .split("- alert: ")
+        .skip(1)
+        .map(|rule| rule.lines().next().unwrap())
+        .collect();
     let explained: BTreeSet<_> = symptoms().flat_map(|(_, line)| code_spans(line)).collect();
     assert_eq!(explained, alerts);
     // Lines like `Self::Io => 74,`.
@@ -65,7 +88,9 @@ fn the_runbook_has_every_alert_and_exit_code() {
 async fn the_commands_of_the_runbook_work() {
     let world = World::of(&[Curve::Ed25519]).await;
     let texts = [PAGE, RULES].into_iter();
-    let commands = texts.flat_map(code_spans).filter_map(|command| command.strip_prefix("quorate "));
+    let commands = texts
+        .flat_map(code_spans)
+        .filter_map(|command| command.strip_prefix("quorate "));
     let mut commands: Vec<_> = commands.collect();
     commands.sort_unstable();
     commands.dedup();
@@ -77,8 +102,14 @@ async fn the_commands_of_the_runbook_work() {
             words.retain(|word| word.starts_with(char::is_lowercase));
             words.push("--help");
             let help = world.quorate(1, &words).await;
-            for option in command.split_whitespace().filter(|word| word.starts_with("--")) {
-                assert!(help.contains(option), "`quorate {command}` has no option {option}");
+            for option in command
+                .split_whitespace()
+                .filter(|word| word.starts_with("--"))
+            {
+                assert!(
+                    help.contains(option),
+                    "`quorate {command}` has no option {option}"
+                );
             }
         } else {
             println!("{}", world.quorate(1, &words).await);

@@ -8,7 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::checker::Checker;
-use crate::support::world::{CURVES, Outcome, World, attestation, insist, level_round, more, post, rounds};
+use crate::support::world::{
+    CURVES, Outcome, World, attestation, insist, level_round, more, post, rounds,
+};
 
 const TASKS: u64 = 100;
 
@@ -26,7 +28,11 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
         let mut tasks = JoinSet::new();
         for task in 0..TASKS {
             let client = world.client(&[task % 3 + 1]);
-            let (checker, barrier, key) = (Arc::clone(&world.checker), Arc::clone(&barrier), key.clone());
+            let (checker, barrier, key) = (
+                Arc::clone(&world.checker),
+                Arc::clone(&barrier),
+                key.clone(),
+            );
             tasks.spawn(async move {
                 let message = attestation(&key, level_round, task);
                 barrier.wait().await;
@@ -34,8 +40,14 @@ async fn one_of_100_conflicting_messages_is_signed_r3() {
             });
         }
         let outcomes = tasks.join_all().await;
-        let signed = outcomes.iter().filter(|one| matches!(one, Outcome::Signed(_))).count();
-        let refused = outcomes.iter().filter(|one| matches!(one, Outcome::Refused(409, _))).count();
+        let signed = outcomes
+            .iter()
+            .filter(|one| matches!(one, Outcome::Signed(_)))
+            .count();
+        let refused = outcomes
+            .iter()
+            .filter(|one| matches!(one, Outcome::Refused(409, _)))
+            .count();
         assert_eq!((signed, refused), (1, 99), "at {level_round}: {outcomes:?}");
     }
     assert_eq!(world.checker.places(), 20);
@@ -56,7 +68,10 @@ async fn simultaneous_conflicting_messages_get_one_signature_r3() {
                 let level = (level + u32::try_from(task).unwrap()) % 10 + 1;
                 let message = attestation(&key, level_round(level, 0), task);
                 let outcome = insist(&client, &checker, &key, &message).await;
-                assert!(matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)), "{outcome:?}");
+                assert!(
+                    matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)),
+                    "{outcome:?}"
+                );
             }
         });
     }
@@ -89,13 +104,18 @@ async fn deaths_at_every_step(world: &mut World, key: &PublicKey) {
     let start = Instant::now();
     for _ in 0..10 {
         let message = attestation(key, world.next_level_round(), 0);
-        insist(&client, &world.checker, key, &message).await.signature();
+        insist(&client, &world.checker, key, &message)
+            .await
+            .signature();
     }
     let step_length = start.elapsed() / 10 / 8;
     let mut answered = 0;
     for step in 0..12_u32 {
         let level_round = world.next_level_round();
-        let (mine, rival) = (attestation(key, level_round, 0), attestation(key, level_round, 1));
+        let (mine, rival) = (
+            attestation(key, level_round, 0),
+            attestation(key, level_round, 1),
+        );
         let leader = world.leader().await;
         let sent = crate::support::raw::send(world.port(leader), &post(key, &mine)).await;
         // This does not wait for anything. Each round kills the leader one step later.
@@ -104,11 +124,17 @@ async fn deaths_at_every_step(world: &mut World, key: &PublicKey) {
         let early = sent.answer().await.map(|answer| answer.signature());
 
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-        let (first, second) = tokio::join!(world.insist(&others, key, &mine), world.insist(&others, key, &rival),);
+        let (first, second) = tokio::join!(
+            world.insist(&others, key, &mine),
+            world.insist(&others, key, &rival),
+        );
         match (first, second, early) {
             (Outcome::Signed(now), Outcome::Refused(409, _), early) => {
                 answered += usize::from(early.is_some());
-                assert!(early.is_none_or(|early| early == now.to_string()), "at step {step}");
+                assert!(
+                    early.is_none_or(|early| early == now.to_string()),
+                    "at step {step}"
+                );
             }
             (Outcome::Refused(409, _), Outcome::Signed(_), None) => {}
             other => panic!("at step {step}: {other:?}"),
@@ -142,26 +168,48 @@ async fn killed_leaders_under_load_never_sign_two_messages() {
     }
     for death in 0..10_u64 {
         more(&won, 7).await;
-        let victims = if death == 5 { vec![1, 2, 3] } else { vec![death % 3 + 1] };
+        let victims = if death == 5 {
+            vec![1, 2, 3]
+        } else {
+            vec![death % 3 + 1]
+        };
         victims.iter().for_each(|id| world.kill(*id));
         victims.iter().for_each(|id| world.start(*id));
         world.ready().await;
     }
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     bakers.join_all().await;
-    assert_eq!(world.checker.places(), won.load(std::sync::atomic::Ordering::Relaxed));
+    assert_eq!(
+        world.checker.places(),
+        won.load(std::sync::atomic::Ordering::Relaxed)
+    );
 }
 
-async fn rivals(clients: &[client::Client; 2], checker: &Checker, key: &PublicKey, level_round: LevelRound) {
+async fn rivals(
+    clients: &[client::Client; 2],
+    checker: &Checker,
+    key: &PublicKey,
+    level_round: LevelRound,
+) {
     let messages = [0, 1].map(|flavour| {
-        cli::dev::message::consensus(key.curve(), Kind::Block, crate::support::world::CHAIN, level_round, flavour)
+        cli::dev::message::consensus(
+            key.curve(),
+            Kind::Block,
+            crate::support::world::CHAIN,
+            level_round,
+            flavour,
+        )
     });
     let [one, other] = clients;
     let [mine, theirs] = &messages;
-    let outcomes = tokio::join!(insist(one, checker, key, mine), insist(other, checker, key, theirs));
+    let outcomes = tokio::join!(
+        insist(one, checker, key, mine),
+        insist(other, checker, key, theirs)
+    );
     let exactly_one = matches!(
         outcomes,
-        (Outcome::Signed(_), Outcome::Refused(409, _)) | (Outcome::Refused(409, _), Outcome::Signed(_))
+        (Outcome::Signed(_), Outcome::Refused(409, _))
+            | (Outcome::Refused(409, _), Outcome::Signed(_))
     );
     assert!(exactly_one, "{} at {level_round}: {outcomes:?}", key.hash());
 }

@@ -20,11 +20,19 @@ async fn thirty_simultaneous_requests_get_one_signature() {
             let mut tasks = JoinSet::new();
             for task in 0..30_u64 {
                 let client = world.client(&[task % 3 + 1]);
-                let (checker, key, message) = (Arc::clone(&world.checker), key.clone(), message.clone());
-                tasks.spawn(async move { insist(&client, &checker, &key, &message).await.signature() });
+                let (checker, key, message) =
+                    (Arc::clone(&world.checker), key.clone(), message.clone());
+                tasks.spawn(
+                    async move { insist(&client, &checker, &key, &message).await.signature() },
+                );
             }
             let signatures = tasks.join_all().await;
-            assert!(signatures.windows(2).all(|pair| pair.first() == pair.last()), "{curve} {kind:?}");
+            assert!(
+                signatures
+                    .windows(2)
+                    .all(|pair| pair.first() == pair.last()),
+                "{curve} {kind:?}"
+            );
         }
     }
     assert_eq!(world.checker.places(), 12);
@@ -47,14 +55,20 @@ async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
     world.kill(leader);
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     for (key, message, signature) in &released {
-        assert_eq!(world.insist(&others, key, message).await.signature(), *signature);
+        assert_eq!(
+            world.insist(&others, key, message).await.signature(),
+            *signature
+        );
     }
     (1..=3).for_each(|id| world.kill(id));
     (1..=3).for_each(|id| world.start(id));
     world.ready().await;
     for (key, message, signature) in &released {
         for id in 1..=3 {
-            assert_eq!(world.insist(&[id], key, message).await.signature(), *signature);
+            assert_eq!(
+                world.insist(&[id], key, message).await.signature(),
+                *signature
+            );
         }
     }
 }

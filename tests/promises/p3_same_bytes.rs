@@ -17,15 +17,24 @@ async fn a_repeated_request_gets_the_same_signature_on_any_node() {
         let message = attestation(&key, level_round, 0);
         let signature = world.insist(&[1], &key, &message).await.signature();
         for id in 1..=3 {
-            assert_eq!(world.insist(&[id], &key, &message).await.signature(), signature);
+            assert_eq!(
+                world.insist(&[id], &key, &message).await.signature(),
+                signature
+            );
         }
         let leader = world.leader().await;
         world.kill(leader);
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-        assert_eq!(world.insist(&others, &key, &message).await.signature(), signature);
+        assert_eq!(
+            world.insist(&others, &key, &message).await.signature(),
+            signature
+        );
         world.start(leader);
         world.ready().await;
-        assert_eq!(world.insist(&[leader], &key, &message).await.signature(), signature);
+        assert_eq!(
+            world.insist(&[leader], &key, &message).await.signature(),
+            signature
+        );
     }
 }
 
@@ -34,10 +43,19 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let (earlier, later) = (world.next_level_round(), world.next_level_round());
-    world.insist(&[1], &key, &attestation(&key, earlier, 0)).await.signature();
-    world.insist(&[2], &key, &attestation(&key, later, 0)).await.signature();
+    world
+        .insist(&[1], &key, &attestation(&key, earlier, 0))
+        .await
+        .signature();
+    world
+        .insist(&[2], &key, &attestation(&key, later, 0))
+        .await
+        .signature();
     for id in 1..=3 {
-        let words = world.insist(&[id], &key, &attestation(&key, earlier, 0)).await.conflict();
+        let words = world
+            .insist(&[id], &key, &attestation(&key, earlier, 0))
+            .await
+            .conflict();
         assert!(words.contains("below high watermark"), "{words}");
     }
 }
@@ -51,21 +69,37 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
     let message = attestation(&key, level_round, 0);
     let signature = world.insist(&[1], &key, &message).await.signature();
     let next = world.next_level_round();
-    world.quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"]).await;
+    world
+        .quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"])
+        .await;
     for round in ["before", "after"] {
         for id in 1..=3 {
-            let words = world.insist(&[id], &key, &attestation(&key, next, 0)).await.conflict();
+            let words = world
+                .insist(&[id], &key, &attestation(&key, next, 0))
+                .await
+                .conflict();
             assert!(words.contains("disabled"), "{round} the restart: {words}");
             // This signature was released before, so it may be released again.
-            assert_eq!(world.insist(&[id], &key, &message).await.signature(), signature);
-            world.insist(&[id], &other, &attestation(&other, next, 0)).await.signature();
+            assert_eq!(
+                world.insist(&[id], &key, &message).await.signature(),
+                signature
+            );
+            world
+                .insist(&[id], &other, &attestation(&other, next, 0))
+                .await
+                .signature();
         }
         (1..=3).for_each(|id| world.kill(id));
         (1..=3).for_each(|id| world.start(id));
         world.ready().await;
     }
-    world.quorate(2, &["key", "enable", &key.hash().to_string(), "--yes"]).await;
-    world.insist(&[3], &key, &attestation(&key, next, 0)).await.signature();
+    world
+        .quorate(2, &["key", "enable", &key.hash().to_string(), "--yes"])
+        .await;
+    world
+        .insist(&[3], &key, &attestation(&key, next, 0))
+        .await
+        .signature();
 }
 
 /// R23. The baker disconnects a little later each time. If the node has read the request by then,
@@ -78,7 +112,10 @@ async fn a_request_continues_after_the_baker_disconnects() {
     for step in 0..9_u64 {
         let id = step % 3 + 1;
         let level_round = world.next_level_round();
-        let (message, rival) = (attestation(&key, level_round, 0), attestation(&key, level_round, 1));
+        let (message, rival) = (
+            attestation(&key, level_round, 0),
+            attestation(&key, level_round, 1),
+        );
         let sent = raw::send(world.port(id), &post(&key, &message)).await;
         // This does not wait for anything. Each round disconnects later.
         std::thread::sleep(Duration::from_millis(step * step));

@@ -7,7 +7,9 @@ use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 use tokio::time::Instant;
 
 use crate::support::raw;
-use crate::support::world::{CHAIN, CURVES, Outcome, World, attestation, level_round, post, quoted};
+use crate::support::world::{
+    CHAIN, CURVES, Outcome, World, attestation, level_round, post, quoted,
+};
 
 /// The deadline of a request is 2 s, but this machine may be busy.
 const DECIDED_WITHIN: Duration = Duration::from_secs(8);
@@ -22,7 +24,12 @@ struct Row {
 }
 
 fn row(why: &'static str, request: Vec<u8>, status: u16, words: &'static str) -> Row {
-    Row { why, request, status, words }
+    Row {
+        why,
+        request,
+        status,
+        words,
+    }
 }
 
 /// Sends each request to every node, because a follower must forward the refusal unchanged (R21).
@@ -32,13 +39,26 @@ async fn every_kind_of_bad_request_has_its_status_and_text() {
     let tz1 = world.key(Curve::Ed25519);
     let tz4 = world.key(Curve::Bls12_381);
     let good = attestation(&tz1, level_round(7, 0), 0);
-    let table = [malformed(&tz1, &good), layouts(&tz1, &tz4, &good), strangers(&good), routes(&tz1)];
+    let table = [
+        malformed(&tz1, &good),
+        layouts(&tz1, &tz4, &good),
+        strangers(&good),
+        routes(&tz1),
+    ];
     for row in table.iter().flatten() {
         for id in 1..=3 {
             let answer = raw::exchange(world.port(id), &row.request).await;
-            assert_eq!(answer.status, row.status, "{} at node {id}: {answer:?}", row.why);
+            assert_eq!(
+                answer.status, row.status,
+                "{} at node {id}: {answer:?}",
+                row.why
+            );
             let words = answer.message();
-            assert!(words.contains(row.words), "{} at node {id}: {words}", row.why);
+            assert!(
+                words.contains(row.words),
+                "{} at node {id}: {words}",
+                row.why
+            );
         }
     }
     // None of this has raised the watermark.
@@ -49,7 +69,8 @@ fn malformed(key: &PublicKey, good: &[u8]) -> Vec<Row> {
     let path = format!("/keys/{}", key.hash());
     let body = |text: &str| raw::post(&path, text);
     let digits = hex::encode(good);
-    let chunk_without_length = format!("POST {path} HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\nxyz\r\n");
+    let chunk_without_length =
+        format!("POST {path} HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\nxyz\r\n");
     vec![
         row("no body", body(""), 400, "empty body"),
         row("empty string", body("\"\""), 400, "can't sign empty data"),
@@ -57,14 +78,49 @@ fn malformed(key: &PublicKey, good: &[u8]) -> Vec<Row> {
         row("an object", body("{\"bytes\":\"11\"}"), 400, "JSON"),
         row("bare digits", body(&format!("x{digits}")), 400, "JSON"),
         row("no end quote", body(&format!("\"{digits}")), 400, "JSON"),
-        row("behind the string", body(&format!("\"{digits}\" 1")), 400, "JSON"),
-        row("half a byte", body(&format!("\"{digits}0\"")), 400, "whole number of bytes"),
-        row("no digit", body(&format!("\"{digits}0g\"")), 400, "no hexadecimal digit"),
+        row(
+            "behind the string",
+            body(&format!("\"{digits}\" 1")),
+            400,
+            "JSON",
+        ),
+        row(
+            "half a byte",
+            body(&format!("\"{digits}0\"")),
+            400,
+            "whole number of bytes",
+        ),
+        row(
+            "no digit",
+            body(&format!("\"{digits}0g\"")),
+            400,
+            "no hexadecimal digit",
+        ),
         row("0x", body(&format!("\"0x{digits}\"")), 400, "without 0x"),
-        row("too large", body(&format!("\"{}\"", "00".repeat(70_000))), 413, "longer than"),
-        row("broken chunk", chunk_without_length.into_bytes(), 400, "request body"),
-        row("a version that is no number", raw::post(&format!("{path}?version=new"), &quoted(good)), 400, "version"),
-        row("a parameter that nobody knows", raw::post(&format!("{path}?vresion=3"), &quoted(good)), 400, "vresion"),
+        row(
+            "too large",
+            body(&format!("\"{}\"", "00".repeat(70_000))),
+            413,
+            "longer than",
+        ),
+        row(
+            "broken chunk",
+            chunk_without_length.into_bytes(),
+            400,
+            "request body",
+        ),
+        row(
+            "a version that is no number",
+            raw::post(&format!("{path}?version=new"), &quoted(good)),
+            400,
+            "version",
+        ),
+        row(
+            "a parameter that nobody knows",
+            raw::post(&format!("{path}?vresion=3"), &quoted(good)),
+            400,
+            "vresion",
+        ),
     ]
 }
 
@@ -78,21 +134,49 @@ fn layouts(tz1: &PublicKey, tz4: &PublicKey, good: &[u8]) -> Vec<Row> {
     vec![
         row("one byte short", post(tz1, &cut), 400, ""),
         row("one byte long", post(tz1, &longer), 400, ""),
-        row("unknown magic byte", post(tz1, &with_magic(0x14)), 400, "0x14"),
-        row("Emmy's magic byte", post(tz1, &with_magic(0x02)), 400, "0x02"),
-        row("an authentication request", post(tz1, &with_magic(0x04)), 400, "0x04"),
+        row(
+            "unknown magic byte",
+            post(tz1, &with_magic(0x14)),
+            400,
+            "0x14",
+        ),
+        row(
+            "Emmy's magic byte",
+            post(tz1, &with_magic(0x02)),
+            400,
+            "0x02",
+        ),
+        row(
+            "an authentication request",
+            post(tz1, &with_magic(0x04)),
+            400,
+            "0x04",
+        ),
         row("Michelson data", post(tz1, &with_magic(0x05)), 400, "0x05"),
-        row("a vote with the wrong magic byte", post(tz1, &with_magic(0x12)), 400, ""),
+        row(
+            "a vote with the wrong magic byte",
+            post(tz1, &with_magic(0x12)),
+            400,
+            "",
+        ),
         row("a level beyond i32", post(tz1, &beyond), 400, "level"),
         row("a tz1 vote for a tz4 key", post(tz4, good), 400, ""),
         row("a tz4 vote for a tz1 key", post(tz1, &bls_vote), 400, ""),
         row(
             "BLS in the old scheme",
-            raw::post(&format!("/keys/{}?version=1", tz4.hash()), &quoted(&bls_vote)),
+            raw::post(
+                &format!("/keys/{}?version=1", tz4.hash()),
+                &quoted(&bls_vote),
+            ),
             400,
             "version",
         ),
-        row("an operation that the key may not sign", post(tz1, &reveal(tz1)), 403, "0x03"),
+        row(
+            "an operation that the key may not sign",
+            post(tz1, &reveal(tz1)),
+            403,
+            "0x03",
+        ),
     ]
 }
 
@@ -113,9 +197,24 @@ fn strangers(good: &[u8]) -> Vec<Row> {
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     let stranger = stranger.public_key();
     vec![
-        row("a key that is not enrolled", post(stranger, good), 404, "no keys for the source contract"),
-        row("its public key", raw::get(&format!("/keys/{}", stranger.hash())), 404, "no keys for the source contract"),
-        row("no address", raw::post("/keys/tz9nonsense", &quoted(good)), 400, "tz9nonsense"),
+        row(
+            "a key that is not enrolled",
+            post(stranger, good),
+            404,
+            "no keys for the source contract",
+        ),
+        row(
+            "its public key",
+            raw::get(&format!("/keys/{}", stranger.hash())),
+            404,
+            "no keys for the source contract",
+        ),
+        row(
+            "no address",
+            raw::post("/keys/tz9nonsense", &quoted(good)),
+            400,
+            "tz9nonsense",
+        ),
     ]
 }
 
@@ -154,10 +253,26 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let signed = attestation(&key, level_round(5_000, 2), 0);
     world.insist(&[1], &key, &signed).await.signature();
     for (why, message, words) in [
-        ("conflict", attestation(&key, level_round(5_000, 2), 1), "5000"),
-        ("round below", attestation(&key, level_round(5_000, 1), 0), "not above high watermark (5000,2)"),
-        ("level below", attestation(&key, level_round(4_999, 9), 0), "below high watermark 5000"),
-        ("a jump", attestation(&key, level_round(9_000_000, 0), 0), "quorate watermarks raise"),
+        (
+            "conflict",
+            attestation(&key, level_round(5_000, 2), 1),
+            "5000",
+        ),
+        (
+            "round below",
+            attestation(&key, level_round(5_000, 1), 0),
+            "not above high watermark (5000,2)",
+        ),
+        (
+            "level below",
+            attestation(&key, level_round(4_999, 9), 0),
+            "below high watermark 5000",
+        ),
+        (
+            "a jump",
+            attestation(&key, level_round(9_000_000, 0), 0),
+            "quorate watermarks raise",
+        ),
     ] {
         for id in 1..=3 {
             let said = world.insist(&[id], &key, &message).await.conflict();
@@ -172,7 +287,9 @@ async fn refusals_name_the_level_and_have_status_409_or_403() {
     let option = format!("--chain {other}=LEVEL");
     assert!(!done && said.contains(&option), "no first level: {said}");
     let listed = format!("{other}=1");
-    world.quorate(1, &["key", "edit", &hash, "--chain", &listed, "--yes"]).await;
+    world
+        .quorate(1, &["key", "edit", &hash, "--chain", &listed, "--yes"])
+        .await;
     let next = attestation(&key, level_round(5_001, 0), 0);
     for id in 1..=3 {
         let Outcome::Refused(403, said) = world.insist(&[id], &key, &next).await else {
@@ -188,11 +305,21 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
     let mut world = World::of(&[Curve::Ed25519, Curve::P256]).await;
     let (key, open) = (world.key(Curve::Ed25519), world.key(Curve::P256));
     let (baker, stranger) = (generated(), generated());
-    let words = ["key", "edit", &key.hash().to_string(), "--authorized-key", &baker.public_key().to_string(), "--yes"];
+    let words = [
+        "key",
+        "edit",
+        &key.hash().to_string(),
+        "--authorized-key",
+        &baker.public_key().to_string(),
+        "--yes",
+    ];
     world.quorate(3, &words).await;
     let next = world.next_level_round();
     let message = attestation(&key, next, 0);
-    let listed = format!("{{\"authorized_keys\":[\"{}\"]}}", baker.public_key().hash());
+    let listed = format!(
+        "{{\"authorized_keys\":[\"{}\"]}}",
+        baker.public_key().hash()
+    );
     for id in 1..=3 {
         let outcome = world.insist(&[id], &key, &message).await;
         assert!(
@@ -202,10 +329,22 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
         let answer = raw::exchange(world.port(id), &raw::get("/authorized_keys")).await;
         assert_eq!(answer.body.trim(), listed);
     }
-    let fault = authenticated(&world, stranger).sign(&key, &message).await.unwrap_err();
-    assert!(matches!(fault, ClientError::ErrorResponse { status: 403, .. }), "{fault}");
-    authenticated(&world, baker).sign(&key, &message).await.unwrap();
-    world.insist(&[1], &open, &attestation(&open, next, 0)).await.signature();
+    let fault = authenticated(&world, stranger)
+        .sign(&key, &message)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(fault, ClientError::ErrorResponse { status: 403, .. }),
+        "{fault}"
+    );
+    authenticated(&world, baker)
+        .sign(&key, &message)
+        .await
+        .unwrap();
+    world
+        .insist(&[1], &open, &attestation(&open, next, 0))
+        .await
+        .signature();
 }
 
 fn generated() -> SecretKey {
@@ -215,7 +354,10 @@ fn generated() -> SecretKey {
 fn authenticated(world: &World, secret: SecretKey) -> Client {
     let urls = world.cluster.nodes().iter().map(|node| node.signer_url());
     let nodes: Vec<Endpoint> = urls.map(|url| url.parse().unwrap()).collect();
-    let options = Options { authentication: Some(secret), ..Options::default() };
+    let options = Options {
+        authentication: Some(secret),
+        ..Options::default()
+    };
     Client::new(nodes, options).unwrap()
 }
 
@@ -226,11 +368,18 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let decided = world.next_level_round();
-    world.insist(&[1], &key, &attestation(&key, decided, 0)).await.signature();
+    world
+        .insist(&[1], &key, &attestation(&key, decided, 0))
+        .await
+        .signature();
     let asked = world.next_level_round();
     for survivor in 1..=3 {
-        world.marked(survivor, &key, Kind::Attestation, decided).await;
-        (1..=3).filter(|id| *id != survivor).for_each(|id| world.kill(id));
+        world
+            .marked(survivor, &key, Kind::Attestation, decided)
+            .await;
+        (1..=3)
+            .filter(|id| *id != survivor)
+            .for_each(|id| world.kill(id));
         for flavour in 0..4 {
             let start = Instant::now();
             let request = post(&key, &attestation(&key, asked, flavour));
@@ -239,15 +388,24 @@ async fn one_node_alone_signs_nothing_and_returns_502() {
             assert!(!answer.message().is_empty());
             assert!(start.elapsed() < DECIDED_WITHIN, "{:?}", start.elapsed());
         }
-        let read = raw::exchange(world.port(survivor), &raw::get(&format!("/keys/{}", key.hash()))).await;
+        let read = raw::exchange(
+            world.port(survivor),
+            &raw::get(&format!("/keys/{}", key.hash())),
+        )
+        .await;
         assert_eq!(read.status, 200, "{read:?}");
-        (1..=3).filter(|id| *id != survivor).for_each(|id| world.start(id));
+        (1..=3)
+            .filter(|id| *id != survivor)
+            .for_each(|id| world.start(id));
         world.ready().await;
     }
     // The old entries may have been committed later. At most one message can be signed.
     let mut signed = 0;
     for flavour in 0..4 {
-        match world.insist(&[1, 2, 3], &key, &attestation(&key, asked, flavour)).await {
+        match world
+            .insist(&[1, 2, 3], &key, &attestation(&key, asked, flavour))
+            .await
+        {
             Outcome::Signed(_) => signed += 1,
             outcome => drop(outcome.conflict()),
         }

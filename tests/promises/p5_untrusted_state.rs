@@ -55,12 +55,19 @@ async fn a_node_needs_its_own_data_directory() {
     let away = world.dir().join("away");
     fs::rename(&directory, &away).unwrap();
     let said = refuses(&world, 3, 66);
-    assert!(said.contains("quorate init"), "the next command is not named: {said}");
+    assert!(
+        said.contains("quorate init"),
+        "the next command is not named: {said}"
+    );
     assert!(!directory.exists(), "a refusal makes no directory");
 
     fs::create_dir(&directory).unwrap();
     refuses(&world, 3, 66);
-    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0, "a refusal writes nothing");
+    assert_eq!(
+        fs::read_dir(&directory).unwrap().count(),
+        0,
+        "a refusal writes nothing"
+    );
 
     fs::remove_dir(&directory).unwrap();
     fs::rename(&away, &directory).unwrap();
@@ -75,17 +82,28 @@ fn beside_a_running_node(world: &World, id: u64) {
     let free = *Ports::plan(0, 1).unwrap().first().unwrap();
     let config = fs::read_to_string(node.config()).unwrap();
     let mut second = config;
-    for (taken, other) in [(ports.signer, free.signer), (ports.peers, free.peers), (ports.ops, free.ops)] {
+    for (taken, other) in [
+        (ports.signer, free.signer),
+        (ports.peers, free.peers),
+        (ports.ops, free.ops),
+    ] {
         second = second.replace(&format!(":{taken}\""), &format!(":{other}\""));
     }
     let file = node.config().with_file_name("second.toml");
     fs::write(&file, second).unwrap();
     let mut command = Command::new(crate::support::world::quorate());
-    let output = command.args(["node", "--config"]).arg(&file).output().unwrap();
+    let output = command
+        .args(["node", "--config"])
+        .arg(&file)
+        .output()
+        .unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     // Not 66: the directory is valid, and another process may release it soon.
     assert_eq!(output.status.code(), Some(74), "{said}");
-    assert!(said.contains(&node.data_dir().display().to_string()), "{said}");
+    assert!(
+        said.contains(&node.data_dir().display().to_string()),
+        "{said}"
+    );
 }
 
 /// R8. A bit in the write-ahead log was flipped.
@@ -138,7 +156,9 @@ async fn a_wiped_node_cannot_change_a_decision() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let followers = world.followers().await;
-    let [lagging, wiped] = *followers.as_slice() else { panic!("two followers") };
+    let [lagging, wiped] = *followers.as_slice() else {
+        panic!("two followers")
+    };
     let stopped = 6 - lagging - wiped;
 
     world.kill(lagging);
@@ -158,13 +178,19 @@ async fn a_wiped_node_cannot_change_a_decision() {
     let rival = attestation(&key, level_round, 1);
     for id in [lagging, wiped, lagging, wiped] {
         let outcome = world.ask(&[id], &key, &rival).await;
-        assert!(!matches!(outcome, Outcome::Signed(_)), "node {id}: {outcome:?}");
+        assert!(
+            !matches!(outcome, Outcome::Signed(_)),
+            "node {id}: {outcome:?}"
+        );
     }
 
     // The stopped node has the watermark. With the node that is behind, it is a majority.
     world.start(stopped);
     let both = [stopped, lagging];
-    assert!(matches!(world.insist(&both, &key, &rival).await, Outcome::Refused(409, _)));
+    assert!(matches!(
+        world.insist(&both, &key, &rival).await,
+        Outcome::Refused(409, _)
+    ));
     world.insist(&both, &key, &message).await.signature();
 }
 
@@ -174,7 +200,9 @@ async fn peers_reject_a_restored_data_directory() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let followers = world.followers().await;
-    let [restored, other] = *followers.as_slice() else { panic!("two followers") };
+    let [restored, other] = *followers.as_slice() else {
+        panic!("two followers")
+    };
     let leader = 6 - restored - other;
     decided(&mut world, &key, &[1, 2, 3]).await;
     world.kill(restored);
@@ -184,7 +212,10 @@ async fn peers_reject_a_restored_data_directory() {
     world.ready().await;
     // Peers can only notice the loss of a start that they have seen and trusted.
     for by in [leader, other] {
-        seen(&world, by, restored, |report| report.boot == Some(2) && report.untrusted_because.is_none()).await;
+        seen(&world, by, restored, |report| {
+            report.boot == Some(2) && report.untrusted_because.is_none()
+        })
+        .await;
     }
     let (level_round, _) = decided(&mut world, &key, &[1, 2, 3]).await;
 
@@ -206,19 +237,42 @@ async fn peers_reject_a_restored_data_directory() {
     world.kill(other);
     let next = world.next_level_round();
     for (level_round, flavour) in [(level_round, 1), (next, 0)] {
-        let outcome = world.ask(&[leader], &key, &attestation(&key, level_round, flavour)).await;
-        assert!(!matches!(outcome, Outcome::Signed(_)), "{level_round}: {outcome:?}");
+        let outcome = world
+            .ask(&[leader], &key, &attestation(&key, level_round, flavour))
+            .await;
+        assert!(
+            !matches!(outcome, Outcome::Signed(_)),
+            "{level_round}: {outcome:?}"
+        );
     }
     world.start(other);
-    world.insist(&[leader, other], &key, &attestation(&key, next, 0)).await.signature();
+    world
+        .insist(&[leader, other], &key, &attestation(&key, next, 0))
+        .await
+        .signature();
 }
 
 /// Waits until the report of one node about another one meets a condition.
 async fn seen(world: &World, by: u64, of: u64, so: impl Fn(&NodeReport) -> bool) {
     let look = || async {
-        let status = world.cluster.status(by).await.map_err(|fault| fault.to_string())?;
-        let report = status.facts.nodes.into_iter().find(|node| node.id == of).unwrap();
-        if so(&report) { Ok(()) } else { Err(format!("node {by} sees {report:?}")) }
+        let status = world
+            .cluster
+            .status(by)
+            .await
+            .map_err(|fault| fault.to_string())?;
+        let report = status
+            .facts
+            .nodes
+            .into_iter()
+            .find(|node| node.id == of)
+            .unwrap();
+        if so(&report) {
+            Ok(())
+        } else {
+            Err(format!("node {by} sees {report:?}"))
+        }
     };
-    wait_for("a node to be seen so", PATIENCE, look).await.unwrap();
+    wait_for("a node to be seen so", PATIENCE, look)
+        .await
+        .unwrap();
 }

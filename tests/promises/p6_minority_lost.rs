@@ -27,7 +27,10 @@ async fn a_request_is_signed_after_the_leader_is_killed() {
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
         world.kill(leader);
         let killed = Instant::now();
-        world.insist(&others, &key, &attestation(&key, level_round, 0)).await.signature();
+        world
+            .insist(&others, &key, &attestation(&key, level_round, 0))
+            .await
+            .signature();
         gaps.push(killed.elapsed());
         world.start(leader);
         world.ready().await;
@@ -84,8 +87,14 @@ async fn a_killed_follower_delays_no_request() {
         for _ in 0..20 {
             let level_round = world.next_level_round();
             // Send each request only once, because no request may fail here.
-            world.ask(&[leader], &key, &attestation(&key, level_round, 0)).await.signature();
-            world.ask(&[other], &key, &attestation(&key, level_round, 0)).await.signature();
+            world
+                .ask(&[leader], &key, &attestation(&key, level_round, 0))
+                .await
+                .signature();
+            world
+                .ask(&[other], &key, &attestation(&key, level_round, 0))
+                .await
+                .signature();
         }
         world.start(follower);
         world.ready().await;
@@ -101,18 +110,34 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
     let key = world.key(Curve::Ed25519);
     for step in 0..6_u64 {
         let level_round = world.next_level_round();
-        let (mine, rival) = (attestation(&key, level_round, 0), attestation(&key, level_round, 1));
+        let (mine, rival) = (
+            attestation(&key, level_round, 0),
+            attestation(&key, level_round, 1),
+        );
         let leader = world.leader().await;
         let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
         let on_its_way = raw::send(world.port(leader), &post(&key, &mine)).await;
         std::thread::sleep(Duration::from_micros(step * 500));
-        world.cluster.node(leader).unwrap().signal(Signal::STOP).unwrap();
+        world
+            .cluster
+            .node(leader)
+            .unwrap()
+            .signal(Signal::STOP)
+            .unwrap();
         let waiting = raw::send(world.port(leader), &post(&key, &rival)).await;
 
         let without_it = world.insist(&others, &key, &rival).await;
         let next = world.next_level_round();
-        world.insist(&others, &key, &attestation(&key, next, 0)).await.signature();
-        world.cluster.node(leader).unwrap().signal(Signal::CONT).unwrap();
+        world
+            .insist(&others, &key, &attestation(&key, next, 0))
+            .await
+            .signature();
+        world
+            .cluster
+            .node(leader)
+            .unwrap()
+            .signal(Signal::CONT)
+            .unwrap();
 
         let late = on_its_way.answer().await;
         let later = waiting.answer().await;
@@ -127,7 +152,10 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
                 None => {}
             }
         }
-        assert!(matches!(without_it, Outcome::Signed(_) | Outcome::Refused(409, _)), "at step {step}: {without_it:?}");
+        assert!(
+            matches!(without_it, Outcome::Signed(_) | Outcome::Refused(409, _)),
+            "at step {step}: {without_it:?}"
+        );
         world.ready().await;
         world.insist(&[leader], &key, &rival).await.conflict();
     }
@@ -140,15 +168,24 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
     for _ in 0..3 {
         let decided = world.next_level_round();
         for key in &keys {
-            world.insist(&[1, 2, 3], key, &attestation(key, decided, 0)).await.signature();
+            world
+                .insist(&[1, 2, 3], key, &attestation(key, decided, 0))
+                .await
+                .signature();
         }
         (1..=3).for_each(|id| world.kill(id));
         (1..=3).for_each(|id| world.start(id));
         world.ready().await;
         for key in &keys {
             for id in 1..=3 {
-                world.insist(&[id], key, &attestation(key, decided, 1)).await.conflict();
-                world.insist(&[id], key, &attestation(key, decided, 0)).await.signature();
+                world
+                    .insist(&[id], key, &attestation(key, decided, 1))
+                    .await
+                    .conflict();
+                world
+                    .insist(&[id], key, &attestation(key, decided, 0))
+                    .await
+                    .signature();
             }
         }
     }
@@ -160,7 +197,10 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
 async fn restarting_one_node_after_the_other_loses_no_request() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
-    let (stop, signed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (stop, signed) = (
+        Arc::new(AtomicBool::new(false)),
+        Arc::new(AtomicUsize::new(0)),
+    );
     let baker = tokio::spawn({
         let (client, checker) = (world.client(&[1, 2, 3]), Arc::clone(&world.checker));
         let (key, stop, signed) = (key.clone(), Arc::clone(&stop), Arc::clone(&signed));
@@ -170,15 +210,28 @@ async fn restarting_one_node_after_the_other_loses_no_request() {
                     break;
                 }
                 let message = attestation(&key, level_round, 0);
-                crate::support::world::ask(&client, &checker, &key, &message).await.signature();
+                crate::support::world::ask(&client, &checker, &key, &message)
+                    .await
+                    .signature();
                 signed.fetch_add(1, Ordering::Relaxed);
             }
         }
     });
     for id in 1..=3 {
         more(&signed, 20).await;
-        world.cluster.node(id).unwrap().signal(Signal::TERM).unwrap();
-        let ended = world.cluster.node(id).unwrap().wait_ended(PATIENCE).await.unwrap();
+        world
+            .cluster
+            .node(id)
+            .unwrap()
+            .signal(Signal::TERM)
+            .unwrap();
+        let ended = world
+            .cluster
+            .node(id)
+            .unwrap()
+            .wait_ended(PATIENCE)
+            .await
+            .unwrap();
         assert_eq!(ended.code(), Some(0), "node {id} drains and exits 0");
         more(&signed, 20).await;
         world.start(id);

@@ -68,7 +68,11 @@ impl Monitor {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        Self { process, url: format!("http://127.0.0.1:{port}"), _dir: dir }
+        Self {
+            process,
+            url: format!("http://127.0.0.1:{port}"),
+            _dir: dir,
+        }
     }
 
     /// Returns the result of a query in Prometheus' language.
@@ -77,7 +81,11 @@ impl Monitor {
         let mut parameters = form_urlencoded::Serializer::new(String::new());
         let parameters = parameters.append_pair("query", query).finish();
         let url = format!("{}/api/v1/query?{parameters}", self.url);
-        let answer = http.get(url).send().await.map_err(|error| error.to_string())?;
+        let answer = http
+            .get(url)
+            .send()
+            .await
+            .map_err(|error| error.to_string())?;
         let answer: Value = answer.json().await.map_err(|error| error.to_string())?;
         match answer.pointer("/data/result") {
             Some(Value::Array(results)) => Ok(results.clone()),
@@ -96,14 +104,21 @@ impl Drop for Monitor {
 #[tokio::test]
 #[ignore = "needs prometheus"]
 async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
-    let settings = "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
+    let settings =
+        "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
     let world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
     world.ask(&[1], &key, &message).await.signature();
     shows(&world, 1, "/nodes", r#""log_format":3"#).await;
-    Baker::two(&world, Curve::Ed25519).await[0].ask(tezos::Kind::Attestation, (2, 0), 0).await.signature();
-    let nodes = (1..=3).map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops)).collect::<Vec<_>>().join(", ");
+    Baker::two(&world, Curve::Ed25519).await[0]
+        .ask(tezos::Kind::Attestation, (2, 0), 0)
+        .await
+        .signature();
+    let nodes = (1..=3)
+        .map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops))
+        .collect::<Vec<_>>()
+        .join(", ");
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/quorate.rules.yaml");
     let prometheus = Monitor::start(
         "prometheus",
@@ -115,13 +130,17 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     );
     wait_for("Prometheus to read all nodes", PATIENCE, || async {
         let ready = prometheus.query("quorate_ready == 1").await?;
-        (ready.len() == 3).then_some(()).ok_or_else(|| format!("{ready:?}"))
+        (ready.len() == 3)
+            .then_some(())
+            .ok_or_else(|| format!("{ready:?}"))
     })
     .await
     .unwrap();
 
     let is_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
-    let names = [RULES, DASHBOARD].into_iter().flat_map(|text| text.split(|char| !is_name(char)));
+    let names = [RULES, DASHBOARD]
+        .into_iter()
+        .flat_map(|text| text.split(|char| !is_name(char)));
     let names: BTreeSet<_> = names.filter(|name| name.starts_with("quorate_")).collect();
     assert!(names.len() > 15, "{names:?}");
     for name in names.into_iter().filter(|name| *name != HTTPS) {
@@ -145,9 +164,10 @@ async fn alertmanager_sends_an_alert_to_the_phone() {
     let telegram = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = telegram.local_addr().unwrap();
     let config = include_str!("../../deploy/alertmanager.yml");
-    let config = config
-        .replace("group_wait: 10s", "group_wait: 0s")
-        .replace("- bot_token: BOT_TOKEN", &format!("- api_url: http://{address}\n        bot_token: BOT_TOKEN"));
+    let config = config.replace("group_wait: 10s", "group_wait: 0s").replace(
+        "- bot_token: BOT_TOKEN",
+        &format!("- api_url: http://{address}\n        bot_token: BOT_TOKEN"),
+    );
     let alertmanager = Monitor::start("prometheus-alertmanager", &config);
     let alert = json!([{
         "labels": { "alertname": "QuorateNoLeader", "severity": "page" },
@@ -156,7 +176,12 @@ async fn alertmanager_sends_an_alert_to_the_phone() {
     let http = http_client::builder().build().unwrap();
     wait_for("Alertmanager", PATIENCE, || async {
         let url = format!("{}/api/v2/alerts", alertmanager.url);
-        let sent = http.post(url).json(&alert).send().await.and_then(reqwest::Response::error_for_status);
+        let sent = http
+            .post(url)
+            .json(&alert)
+            .send()
+            .await
+            .and_then(reqwest::Response::error_for_status);
         sent.map(drop).map_err(|error| error.to_string())
     })
     .await

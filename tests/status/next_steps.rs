@@ -41,7 +41,12 @@ async fn key_check_knows_the_last_change() {
     }
     assert!(!checks(&world, 3, &missing).await);
 
-    let file = world.node(1).data_dir().join(format!("keys/{hash}.key")).display().to_string();
+    let file = world
+        .node(1)
+        .data_dir()
+        .join(format!("keys/{hash}.key"))
+        .display()
+        .to_string();
     for id in [2, 3] {
         let import = ["key", "import", "--file", &file];
         world.quorate(id, &import).await;
@@ -75,8 +80,16 @@ async fn key_check_knows_the_last_change() {
 async fn restart(world: &mut World, id: u64) {
     world.kill(id);
     world.start(id);
-    let look = || async { world.cluster.status(id).await.map_err(|error| error.to_string()) };
-    wait_for("the node to take commands", PATIENCE, look).await.unwrap();
+    let look = || async {
+        world
+            .cluster
+            .status(id)
+            .await
+            .map_err(|error| error.to_string())
+    };
+    wait_for("the node to take commands", PATIENCE, look)
+        .await
+        .unwrap();
 }
 
 /// Returns the output of `cluster status`.
@@ -91,9 +104,17 @@ async fn page(world: &World, id: u64) -> String {
 }
 
 /// Sends a request as a load balancer does, and returns the error message.
-async fn refused_behind_balancer(world: &World, id: u64, key: &PublicKey, message: &[u8]) -> String {
-    let request =
-        String::from_utf8(post(key, message)).unwrap().replacen("host:", "x-forwarded-for: 10.0.0.7\r\nhost:", 1);
+async fn refused_behind_balancer(
+    world: &World,
+    id: u64,
+    key: &PublicKey,
+    message: &[u8],
+) -> String {
+    let request = String::from_utf8(post(key, message)).unwrap().replacen(
+        "host:",
+        "x-forwarded-for: 10.0.0.7\r\nhost:",
+        1,
+    );
     let answer = raw::exchange(world.port(id), request.as_bytes()).await;
     assert_eq!(answer.status, 409, "{answer:?}");
     answer.message()
@@ -113,7 +134,10 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     // Another baker uses the same key, through a follower.
     let follower = world.followers().await[0];
     let message = |baker| attestation(&key, level_round(1, 0), baker);
-    world.insist(&[follower], &key, &message(1)).await.signature();
+    world
+        .insist(&[follower], &key, &message(1))
+        .await
+        .signature();
     let client = "10.0.0.7 (reported by the balancer";
     let text = refused_behind_balancer(&world, follower, &key, &message(2)).await;
     for part in [hash.as_str(), client] {
@@ -121,9 +145,21 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     }
     // Another node has it too.
     let other = world.followers().await[1];
-    let look = || async { Some(status(&world, other).await).filter(|it| it.contains(client)).ok_or_else(String::new) };
-    let (shown, html) = (wait_for("the conflict", PATIENCE, look).await.unwrap(), page(&world, other).await);
-    assert!(shown.starts_with("your baker needs your attention: Quorate has refused a second attestation"), "{shown}");
+    let look = || async {
+        Some(status(&world, other).await)
+            .filter(|it| it.contains(client))
+            .ok_or_else(String::new)
+    };
+    let (shown, html) = (
+        wait_for("the conflict", PATIENCE, look).await.unwrap(),
+        page(&world, other).await,
+    );
+    assert!(
+        shown.starts_with(
+            "your baker needs your attention: Quorate has refused a second attestation"
+        ),
+        "{shown}"
+    );
     let log = fs::read_to_string(world.node(follower).log()).unwrap();
     let logged = log.lines().find(|line| line.contains("10.0.0.7"));
     assert!(logged.is_some_and(|line| line.contains(&hash)), "{log}");
@@ -136,7 +172,10 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
 
     let (waits, _) = enroll_new_key(&world, 101).await;
     let shown = status(&world, 1).await;
-    assert!(shown.contains(&format!("{waits}  signs from level 101, in about ")), "{shown}");
+    assert!(
+        shown.contains(&format!("{waits}  signs from level 101, in about ")),
+        "{shown}"
+    );
 
     for key in [&waits, &hash] {
         world.quorate(1, &["key", "disable", key, "--yes"]).await;
@@ -144,8 +183,17 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     // An unused key does not hide it.
     enroll_new_key(&world, 1).await;
     let disabled = status(&world, 1).await;
-    assert!(disabled.contains(&format!("{hash} is disabled.\n   If no other signer has it, run:")), "{disabled}");
-    assert!(page(&world, 1).await.contains(&format!("<pre>quorate key enable {hash}</pre>")));
+    assert!(
+        disabled.contains(&format!(
+            "{hash} is disabled.\n   If no other signer has it, run:"
+        )),
+        "{disabled}"
+    );
+    assert!(
+        page(&world, 1)
+            .await
+            .contains(&format!("<pre>quorate key enable {hash}</pre>"))
+    );
 }
 
 #[tokio::test]

@@ -64,7 +64,11 @@ async fn shows(world: &World, id: u64, name: &str, text: &str) -> String {
 #[tokio::test]
 #[ignore = "needs Chromium and SoftHSM"]
 async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
-    let plan = Plan { signatures: "recorded", tokens: vec![1], ..plan(&[Curve::P256]) };
+    let plan = Plan {
+        signatures: "recorded",
+        tokens: vec![1],
+        ..plan(&[Curve::P256])
+    };
     let mut world = World::create(plan, |_node| {}).await;
     let key = world.key(Curve::P256);
     let at = world.next_level_round();
@@ -94,5 +98,11 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     world.insist(&[2], &key, &next).await.signature();
     shows(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
     world.kill(1);
-    shows(&world, 2, "no-majority", "no majority: this node reaches 1 of 3 nodes").await;
+    shows(
+        &world,
+        2,
+        "no-majority",
+        "no majority: this node reaches 1 of 3 nodes",
+    )
+    .await;
 }

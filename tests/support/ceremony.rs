@@ -52,7 +52,11 @@ impl Ceremony {
     }
 
     pub(crate) fn secrets(&self) -> [(&'static str, &SecretKey); 3] {
-        [("offline", &self.offline), ("consensus", &self.consensus), ("companion", &self.companion)]
+        [
+            ("offline", &self.offline),
+            ("consensus", &self.consensus),
+            ("companion", &self.companion),
+        ]
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -108,7 +112,9 @@ impl Ceremony {
             let asked = self.dir.join("restart");
             if let Ok(config) = fs::read_to_string(&asked) {
                 let nodes = world.cluster.nodes();
-                let node = nodes.iter().find(|node| node.config() == Path::new(&config));
+                let node = nodes
+                    .iter()
+                    .find(|node| node.config() == Path::new(&config));
                 let id = node.unwrap().id();
                 world.kill(id);
                 world.start(id);

@@ -22,9 +22,17 @@ impl Checker {
     pub(crate) fn saw(&self, key: PublicKeyHash, message: &[u8], signature: &Signature) {
         let place = place(key, message);
         let mut released = self.0.lock().unwrap();
-        let first = released.entry(place).or_insert_with(|| (message.to_vec(), signature.clone()));
-        assert_eq!(first.0, message, "P1: a second message was signed at {place:?}");
-        assert_eq!(&first.1, signature, "P2: a second signature was released at {place:?}");
+        let first = released
+            .entry(place)
+            .or_insert_with(|| (message.to_vec(), signature.clone()));
+        assert_eq!(
+            first.0, message,
+            "P1: a second message was signed at {place:?}"
+        );
+        assert_eq!(
+            &first.1, signature,
+            "P2: a second signature was released at {place:?}"
+        );
     }
 
     /// Returns for how many keys, chains, kinds, levels and rounds there is a signature.
@@ -34,7 +42,8 @@ impl Checker {
 }
 
 fn place(key: PublicKeyHash, message: &[u8]) -> Place {
-    let four = |from: usize| -> [u8; 4] { message.get(from..).unwrap().first_chunk().copied().unwrap() };
+    let four =
+        |from: usize| -> [u8; 4] { message.get(from..).unwrap().first_chunk().copied().unwrap() };
     let number = |from: usize| u32::from_be_bytes(four(from));
     let magic = *message.first().unwrap();
     let (level, round) = match (magic, message.get(37)) {

@@ -123,7 +123,8 @@ impl Machine {
     /// Runs commands as root, and returns their output.
     pub(crate) fn run(&self, commands: &str) -> String {
         self.try_run(commands).unwrap_or_else(|error| {
-            let log = self.try_run("journalctl --no-hostname -o short-precise -u quorate | tail -n 40");
+            let log =
+                self.try_run("journalctl --no-hostname -o short-precise -u quorate | tail -n 40");
             panic!("`{commands}` failed: {error}\n{log:?}")
         })
     }
@@ -147,7 +148,8 @@ impl Machine {
 
     #[track_caller]
     pub(crate) fn paste(&self, commands: &str) -> String {
-        self.try_paste(commands).unwrap_or_else(|said| panic!("{commands}: {said}"))
+        self.try_paste(commands)
+            .unwrap_or_else(|said| panic!("{commands}: {said}"))
     }
 
     #[track_caller]
@@ -190,7 +192,10 @@ fn run_in(process: &str, commands: &str) -> Result<String, String> {
 }
 
 fn child_of(process: &str, name: &str) -> Result<String, String> {
-    let found = Command::new("pgrep").args(["-P", process, "-x", name]).output().unwrap();
+    let found = Command::new("pgrep")
+        .args(["-P", process, "-x", name])
+        .output()
+        .unwrap();
     let id = String::from_utf8_lossy(&found.stdout).trim().to_owned();
     match id.is_empty() {
         true => Err(format!("{process} has no child {name}")),

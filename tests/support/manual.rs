@@ -3,7 +3,9 @@
 /// Returns the shell blocks of a page.
 pub(crate) fn shell_blocks(page: &str) -> Vec<&str> {
     let blocks = page.split("```sh\n").skip(1);
-    blocks.map(|rest| rest.split_once("```").unwrap().0).collect()
+    blocks
+        .map(|rest| rest.split_once("```").unwrap().0)
+        .collect()
 }
 
 /// Returns the first shell block after these words.

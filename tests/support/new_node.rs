@@ -43,7 +43,11 @@ impl NewNode {
     }
 
     /// Starts a node that `quorate init` created, with a copy of `keys`.
-    pub(crate) async fn start_with_keys(mut process: NodeProcess, member: String, keys: &Path) -> Self {
+    pub(crate) async fn start_with_keys(
+        mut process: NodeProcess,
+        member: String,
+        keys: &Path,
+    ) -> Self {
         let own = process.data_dir().join("keys");
         for key in fs::read_dir(keys).unwrap() {
             let key = key.unwrap();
@@ -67,7 +71,9 @@ impl NewNode {
             let done = self.process.run(command).await;
             done.map_err(|error| error.to_string())
         };
-        wait_for("a command to succeed", PATIENCE, run).await.unwrap()
+        wait_for("a command to succeed", PATIENCE, run)
+            .await
+            .unwrap()
     }
 }
 

@@ -84,7 +84,9 @@ impl Sent {
 /// Sends a request and reads the response.
 pub(crate) async fn exchange(port: u16, bytes: &[u8]) -> Answer {
     let sent = send(port, bytes).await;
-    sent.answer().await.expect("the connection broke without an answer")
+    sent.answer()
+        .await
+        .expect("the connection broke without an answer")
 }
 
 /// Returns an ordinary POST request.
@@ -113,8 +115,14 @@ fn parse(bytes: &[u8]) -> Option<Answer> {
             (name.to_ascii_lowercase(), value.trim().to_owned())
         })
         .collect();
-    let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
+    let length = headers
+        .get("content-length")
+        .map_or(0, |length| length.parse().unwrap());
     let body = body.get(..length)?.to_owned();
     let status = line.split(' ').nth(1)?.parse().unwrap();
-    Some(Answer { status, headers, body })
+    Some(Answer {
+        status,
+        headers,
+        body,
+    })
 }

@@ -47,13 +47,19 @@ impl Shimmed {
         let use_shim = |node: &NodeProcess| {
             let softhsm = softhsm().unwrap();
             let faults = faults(base.path(), node.id());
-            let variables = format!("{MODULE} = {softhsm:?}, {FAULTS} = {faults:?}, SOFTHSM2_CONF =");
+            let variables =
+                format!("{MODULE} = {softhsm:?}, {FAULTS} = {faults:?}, SOFTHSM2_CONF =");
             let shim = format!("module = {:?}", shim().unwrap());
             let text = fs::read_to_string(node.config()).unwrap();
             let text = text.replace(&format!("module = {softhsm:?}"), &shim);
             fs::write(node.config(), text.replace("SOFTHSM2_CONF =", &variables)).unwrap();
         };
-        let plan = Plan { signatures, settings, tokens: with_tokens.to_vec(), ..plan(curves) };
+        let plan = Plan {
+            signatures,
+            settings,
+            tokens: with_tokens.to_vec(),
+            ..plan(curves)
+        };
         let world = World::create(plan, use_shim).await;
         let shimmed = Self { world, base };
         // A token does not sign with a key that is set to `deterministic` signatures.
@@ -106,7 +112,12 @@ impl Shimmed {
             let asked = Instant::now();
             let outcome = self.world.ask(&[through(leader)], key, &message).await;
             if faults.used(name) > 0 {
-                return AffectedRequest { leader, message, outcome, took: asked.elapsed() };
+                return AffectedRequest {
+                    leader,
+                    message,
+                    outcome,
+                    took: asked.elapsed(),
+                };
             }
             faults.remove(name);
         }

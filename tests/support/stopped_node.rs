@@ -36,7 +36,11 @@ pub(crate) struct CommandOutput {
 
 impl StoppedNode {
     pub(crate) async fn new() -> Self {
-        let node = Self { dir: directory(), module: softhsm(), environment: BTreeMap::new() };
+        let node = Self {
+            dir: directory(),
+            module: softhsm(),
+            environment: BTreeMap::new(),
+        };
         node.initialize("one").await;
         node.write("pin", PIN);
         node.write("password", "a password");
@@ -73,7 +77,10 @@ impl StoppedNode {
         let conf = self.path("softhsm2.conf").display().to_string();
         let mut environment = self.environment.clone();
         environment.insert("SOFTHSM2_CONF".to_owned(), conf);
-        let environment: Vec<String> = environment.iter().map(|(name, value)| format!("{name} = {value:?}")).collect();
+        let environment: Vec<String> = environment
+            .iter()
+            .map(|(name, value)| format!("{name} = {value:?}"))
+            .collect();
         let token = format!(
             "module = \"{module}\"\ntoken = \"{token}\"\npin_file = \"pin\"\nenvironment = {{ \
              {} }}\n",
@@ -90,7 +97,10 @@ impl StoppedNode {
     pub(crate) async fn initialize(&self, label: &str) {
         fs::create_dir_all(self.path("tokens")).unwrap();
         let tokens = self.path("tokens");
-        self.write("softhsm2.conf", &format!("directories.tokendir = {}\n", tokens.display()));
+        self.write(
+            "softhsm2.conf",
+            &format!("directories.tokendir = {}\n", tokens.display()),
+        );
         let conf = self.path("softhsm2.conf").display().to_string();
         let launch = LaunchConfig {
             program: quorate().into(),
@@ -99,13 +109,21 @@ impl StoppedNode {
             remove: [].into(),
         };
         let (so_pin, pin) = (Pin::new(b"a-pin-of-the-officer"), Pin::new(PIN.as_bytes()));
-        initialize(&launch, &self.module, label, &so_pin, &pin).await.unwrap();
+        initialize(&launch, &self.module, label, &so_pin, &pin)
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn run(&self, words: &[&str], input: &str) -> CommandOutput {
         let mut command = Command::new(quorate());
-        command.args(words).arg("--config").arg(self.path("node.toml"));
-        let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(words)
+            .arg("--config")
+            .arg(self.path("node.toml"));
+        let piped = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut running = piped.spawn().unwrap();
         let mut stdin = running.stdin.take().unwrap();
         // A command that reads nothing may have ended.

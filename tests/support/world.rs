@@ -19,7 +19,12 @@ use crate::support::raw;
 
 pub(crate) const CHAIN: ChainId = ChainId(*b"test");
 
-pub(crate) const CURVES: [Curve; 4] = [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381];
+pub(crate) const CURVES: [Curve; 4] = [
+    Curve::Ed25519,
+    Curve::Secp256k1,
+    Curve::P256,
+    Curve::Bls12_381,
+];
 
 /// How long a test waits for an expected event.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -65,8 +70,16 @@ impl World {
     }
 
     /// Starts a cluster. `settings` are lines for every `node.toml`.
-    pub(crate) async fn with(curves: &[Curve], signatures: &'static str, settings: &'static str) -> Self {
-        let plan = Plan { signatures, settings, ..plan(curves) };
+    pub(crate) async fn with(
+        curves: &[Curve],
+        signatures: &'static str,
+        settings: &'static str,
+    ) -> Self {
+        let plan = Plan {
+            signatures,
+            settings,
+            ..plan(curves)
+        };
         Self::create(plan, |_node| {}).await
     }
 
@@ -86,9 +99,17 @@ impl World {
         }
         let dir = directory();
         fill(dir.path());
-        let plan = Plan { dir: dir.path().canonicalize().unwrap(), ..plan };
+        let plan = Plan {
+            dir: dir.path().canonicalize().unwrap(),
+            ..plan
+        };
         let created = Cluster::create(&plan).await;
-        Self { cluster: created.unwrap_or_else(|error| panic!("{error}")), checker: Arc::default(), level: 1, dir }
+        Self {
+            cluster: created.unwrap_or_else(|error| panic!("{error}")),
+            checker: Arc::default(),
+            level: 1,
+            dir,
+        }
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -162,7 +183,13 @@ impl World {
     pub(crate) async fn said(&self, id: u64, words: &[&str]) -> (bool, String) {
         let config = self.node(id).config();
         let mut command = tokio::process::Command::new(quorate());
-        let done = command.args(words).arg("--config").arg(config).output().await.unwrap();
+        let done = command
+            .args(words)
+            .arg("--config")
+            .arg(config)
+            .output()
+            .await
+            .unwrap();
         let said = [done.stdout, done.stderr].concat();
         (done.status.success(), String::from_utf8(said).unwrap())
     }
@@ -189,20 +216,38 @@ impl World {
         };
         // A process that hangs while it connects is replaced after 20 s.
         let limit = PATIENCE * 2;
-        wait_for("a node to sign with its keys", limit, look).await.unwrap();
+        wait_for("a node to sign with its keys", limit, look)
+            .await
+            .unwrap();
     }
 
     /// Waits until a node's watermark of this key and kind has reached a level and round.
-    pub(crate) async fn marked(&self, id: u64, key: &PublicKey, kind: Kind, level_round: LevelRound) {
+    pub(crate) async fn marked(
+        &self,
+        id: u64,
+        key: &PublicKey,
+        kind: Kind,
+        level_round: LevelRound,
+    ) {
         let look = || async {
-            let reports = self.cluster.key_reports(id).await.map_err(|fault| fault.to_string())?;
+            let reports = self
+                .cluster
+                .key_reports(id)
+                .await
+                .map_err(|fault| fault.to_string())?;
             let report = reports.into_iter().find(|report| report.public_key == *key);
-            let watermarks = report.and_then(|report| report.enrolled).map(|enrolled| enrolled.watermarks);
+            let watermarks = report
+                .and_then(|report| report.enrolled)
+                .map(|enrolled| enrolled.watermarks);
             let reached = watermarks.iter().flatten().any(|watermark| {
                 (watermark.chain, watermark.kind) == (CHAIN, kind)
                     && LevelRound::new(watermark.level, watermark.round) >= level_round
             });
-            if reached { Ok(()) } else { Err(format!("node {id} has {watermarks:?}")) }
+            if reached {
+                Ok(())
+            } else {
+                Err(format!("node {id} has {watermarks:?}"))
+            }
         };
         wait_for("the watermark", PATIENCE, look).await.unwrap();
     }
@@ -235,7 +280,10 @@ pub(crate) fn plan(curves: &[Curve]) -> Plan {
 pub(crate) fn print_log(node: &NodeProcess) {
     let log = std::fs::read_to_string(node.log()).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
-    let last = lines.get(lines.len().saturating_sub(40)..).unwrap_or_default().join("\n");
+    let last = lines
+        .get(lines.len().saturating_sub(40)..)
+        .unwrap_or_default()
+        .join("\n");
     println!("--- the end of the log of node {}:\n{last}", node.id());
 }
 
@@ -274,20 +322,32 @@ pub(crate) fn quoted(message: &[u8]) -> String {
     format!("\"{}\"", hex::encode(message))
 }
 
-pub(crate) async fn ask(client: &Client, checker: &Checker, key: &PublicKey, message: &[u8]) -> Outcome {
+pub(crate) async fn ask(
+    client: &Client,
+    checker: &Checker,
+    key: &PublicKey,
+    message: &[u8],
+) -> Outcome {
     match client.sign(key, message).await {
         Ok(signature) => {
             checker.saw(key.hash(), message, &signature);
             Outcome::Signed(signature)
         }
-        Err(ClientError::ErrorResponse { status, message, .. }) => Outcome::Refused(status, message),
+        Err(ClientError::ErrorResponse {
+            status, message, ..
+        }) => Outcome::Refused(status, message),
         Err(fault @ ClientError::AllNodesFailed { .. }) => Outcome::Failure(fault.to_string()),
         Err(fault) => panic!("{fault}"),
     }
 }
 
 /// Repeats the request until a node decides, like octez, because a failure decides nothing.
-pub(crate) async fn insist(client: &Client, checker: &Checker, key: &PublicKey, message: &[u8]) -> Outcome {
+pub(crate) async fn insist(
+    client: &Client,
+    checker: &Checker,
+    key: &PublicKey,
+    message: &[u8],
+) -> Outcome {
     let deadline = Deadline::after(PATIENCE);
     loop {
         let outcome = ask(client, checker, key, message).await;
@@ -302,7 +362,11 @@ pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
     let wanted = signed.load(Ordering::Relaxed) + count;
     let look = || async {
         let now = signed.load(Ordering::Relaxed);
-        if now >= wanted { Ok(()) } else { Err(format!("{now} of {wanted}")) }
+        if now >= wanted {
+            Ok(())
+        } else {
+            Err(format!("{now} of {wanted}"))
+        }
     };
     wait_for("more signatures", PATIENCE, look).await.unwrap();
 }

@@ -18,7 +18,10 @@ pub fn authentication_message(key: &PublicKeyHash, data: &[u8]) -> Vec<u8> {
 /// The second byte is not that of [`authentication_message`], so one signature cannot be used as
 /// the other.
 #[must_use]
-pub fn possession_authentication_message(key: &PublicKeyHash, bls_pk: Option<&PublicKey>) -> Vec<u8> {
+pub fn possession_authentication_message(
+    key: &PublicKeyHash,
+    bls_pk: Option<&PublicKey>,
+) -> Vec<u8> {
     let proved = bls_pk.map_or(&[][..], PublicKey::as_raw);
     [&[0x04, 0x04], key.to_bytes().as_slice(), proved].concat()
 }

@@ -22,7 +22,9 @@ pub(crate) fn decode(what: &'static str, text: &str) -> Result<Zeroizing<Vec<u8>
         return Err(not_base58);
     }
     let mut bytes = Zeroizing::new(vec![0; LONGEST_TEXT]);
-    let length = bs58::decode(text).onto(bytes.as_mut_slice()).map_err(|_not_in_the_alphabet| not_base58)?;
+    let length = bs58::decode(text)
+        .onto(bytes.as_mut_slice())
+        .map_err(|_not_in_the_alphabet| not_base58)?;
     bytes.truncate(length);
     let length = match bytes.split_last_chunk() {
         Some((body, found)) if *found == checksum(body) => body.len(),
@@ -39,7 +41,10 @@ pub(crate) fn encode(prefix: &[u8], data: &[u8]) -> String {
 
 /// Returns the bytes as one number in base 58. It calculates with five digits at a time, which is nine times
 /// as fast as `bs58`. Each reply has a signature in this form.
-#[expect(clippy::arithmetic_side_effects, reason = "a group is below 2^30, so every sum is below 2^63")]
+#[expect(
+    clippy::arithmetic_side_effects,
+    reason = "a group is below 2^30, so every sum is below 2^63"
+)]
 fn digits(bytes: &[u8]) -> String {
     const ALPHABET: &[u8] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
     const GROUP: u64 = 58_u64.pow(5);
@@ -70,8 +75,13 @@ pub(crate) fn encode_secret(prefix: &[u8], data: &[u8]) -> Zeroizing<String> {
     let decoded = Zeroizing::new([body.as_slice(), &checksum(&body)].concat());
     // A string that never grows leaves no copy behind.
     let mut text = Zeroizing::new(String::with_capacity(LONGEST_TEXT));
-    #[expect(clippy::expect_used, reason = "a String grows as needed: there is no other error")]
-    bs58::encode(decoded.as_slice()).onto(&mut *text).expect("a String has room");
+    #[expect(
+        clippy::expect_used,
+        reason = "a String grows as needed: there is no other error"
+    )]
+    bs58::encode(decoded.as_slice())
+        .onto(&mut *text)
+        .expect("a String has room");
     text
 }
 

@@ -38,8 +38,7 @@ impl FromStr for ChainId {
             return Ok(Self::MAINNET);
         }
         let what = Self::WHAT;
-        let problem =
-            "does not start with Net; write mainnet, or the result of `octez-client rpc get /chains/main/chain_id`";
+        let problem = "does not start with Net; write mainnet, or the result of `octez-client rpc get /chains/main/chain_id`";
         if !trim(text).starts_with("Net") {
             return Err(ParseError::Form { what, problem });
         }

@@ -10,10 +10,17 @@ use crate::Curve;
 pub enum ParseError {
     /// The text or the bytes do not have the form of the value.
     #[error("{what} {problem}")]
-    Form { what: &'static str, problem: &'static str },
+    Form {
+        what: &'static str,
+        problem: &'static str,
+    },
     /// The value has the wrong size.
     #[error("{what} has {found} bytes, not {expected}")]
-    Length { what: &'static str, expected: usize, found: usize },
+    Length {
+        what: &'static str,
+        expected: usize,
+        found: usize,
+    },
     /// The bytes are not a point or number that such a key or signature can have.
     #[error("these bytes are not a {curve} {what}")]
     Invalid { what: &'static str, curve: Curve },
@@ -22,10 +29,17 @@ pub enum ParseError {
     CurveTag { what: &'static str, tag: u8 },
     /// The number is too large.
     #[error("{what} {value} is above {most}")]
-    Range { what: &'static str, value: u32, most: u32 },
+    Range {
+        what: &'static str,
+        value: u32,
+        most: u32,
+    },
     /// There is no such name.
     #[error("unknown {what}: use one of {known}")]
-    UnknownName { what: &'static str, known: &'static str },
+    UnknownName {
+        what: &'static str,
+        known: &'static str,
+    },
     /// There is no such code.
     #[error("{code} is the code of no {what}")]
     UnknownCode { what: &'static str, code: u8 },

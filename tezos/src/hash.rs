@@ -41,7 +41,10 @@ impl FromStr for Digest {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refused = ParseError::Form { what: Self::WHAT, problem: "is not 64 lower-case hexadecimal digits" };
+        let refused = ParseError::Form {
+            what: Self::WHAT,
+            problem: "is not 64 lower-case hexadecimal digits",
+        };
         // Only lower case, so that a digest has one text form.
         if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
             return Err(refused);

@@ -27,8 +27,8 @@ pub use curve::Curve;
 pub use error::ParseError;
 pub use hash::Digest;
 pub use key::{
-    DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, RandomnessError, SecretKey, Sharing, SharingError,
-    SplitNumber, Verified, VerifyError,
+    DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, RandomnessError, SecretKey,
+    Sharing, SharingError, SplitNumber, Verified, VerifyError,
 };
 pub use level_round::{Level, LevelRound, Round};
 pub use message::{Ballot, Kind, OperationName};

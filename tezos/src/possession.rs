@@ -18,7 +18,9 @@ impl ProofOfPossession {
     #[must_use]
     pub fn new(own: &PublicKey, bls_pk_override: Option<PublicKey>) -> Option<Self> {
         let proved = bls_pk_override.unwrap_or_else(|| own.clone());
-        let are_bls = [own, &proved].iter().all(|key| key.curve() == Curve::Bls12_381);
+        let are_bls = [own, &proved]
+            .iter()
+            .all(|key| key.curve() == Curve::Bls12_381);
         let digest = Digest::of(proved.as_raw());
         are_bls.then_some(Self { proved, digest })
     }

@@ -26,7 +26,13 @@ pub fn visible(text: &str) -> String {
 /// Returns a text as one visible line. Call it where free text arrives.
 #[must_use]
 pub fn line(text: &str) -> String {
-    visible(&text.chars().take(CHARS_MAX).collect::<String>().replace('\n', " "))
+    visible(
+        &text
+            .chars()
+            .take(CHARS_MAX)
+            .collect::<String>()
+            .replace('\n', " "),
+    )
 }
 
 /// Reads a field with free text as one [`line()`], with `#[serde(deserialize_with)]`.
@@ -50,9 +56,15 @@ pub fn shell(word: impl AsRef<OsStr>) -> String {
     let word = word.as_ref();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c);
     match word.to_str() {
-        Some(text) if text.starts_with(is_plain) && text.chars().all(|c| is_plain(c) || c == '#') => text.to_owned(),
+        Some(text)
+            if text.starts_with(is_plain) && text.chars().all(|c| is_plain(c) || c == '#') =>
+        {
+            text.to_owned()
+        }
         // Our messages have commands between backticks.
-        Some(text) if !text.contains(|c| is_hidden(c) || c == '`') => format!("'{}'", text.replace('\'', r"'\''")),
+        Some(text) if !text.contains(|c| is_hidden(c) || c == '`') => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
         Some(_) | None => {
             let mut quoted = "$'".to_owned();
             for byte in word.as_encoded_bytes() {

@@ -38,7 +38,10 @@ impl Signature {
         };
         match valid {
             true => Ok(Self::new(curve, bytes)),
-            false => Err(ParseError::Invalid { what: Self::WHAT, curve }),
+            false => Err(ParseError::Invalid {
+                what: Self::WHAT,
+                curve,
+            }),
         }
     }
 
@@ -104,4 +107,9 @@ const fn wrong_letters(curve: Curve) -> &'static str {
 }
 
 // `sig...` needs `Signature::parse`.
-forms_by_curve!(Signature, "signature", prefix, "edsig, spsig1, p2sig or BLsig");
+forms_by_curve!(
+    Signature,
+    "signature",
+    prefix,
+    "edsig, spsig1, p2sig or BLsig"
+);

@@ -23,7 +23,10 @@ pub(crate) trait TextAndBinary: Display + FromStr<Err = ParseError> + Sized {
     fn from_binary(bytes: &[u8]) -> Result<Self, ParseError>;
 }
 
-pub(crate) fn serialize<T: TextAndBinary, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<T: TextAndBinary, S: Serializer>(
+    value: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     if serializer.is_human_readable() {
         serializer.collect_str(value)
     } else {
@@ -31,7 +34,9 @@ pub(crate) fn serialize<T: TextAndBinary, S: Serializer>(value: &T, serializer: 
     }
 }
 
-pub(crate) fn deserialize<'de, T: TextAndBinary, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+pub(crate) fn deserialize<'de, T: TextAndBinary, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     let value = match deserializer.is_human_readable() {
         true => String::deserialize(deserializer)?.parse(),
         false => T::from_binary(&ByteBuf::deserialize(deserializer)?),
@@ -116,6 +121,13 @@ macro_rules! forms_by_curve {
 pub(crate) use forms_by_curve;
 
 /// Returns `bytes` as an array, if the length is `N`.
-pub(crate) fn exactly<const N: usize>(what: &'static str, bytes: &[u8]) -> Result<[u8; N], ParseError> {
-    <[u8; N]>::try_from(bytes).map_err(|_too_few_or_many| ParseError::Length { what, expected: N, found: bytes.len() })
+pub(crate) fn exactly<const N: usize>(
+    what: &'static str,
+    bytes: &[u8],
+) -> Result<[u8; N], ParseError> {
+    <[u8; N]>::try_from(bytes).map_err(|_too_few_or_many| ParseError::Length {
+        what,
+        expected: N,
+        found: bytes.len(),
+    })
 }

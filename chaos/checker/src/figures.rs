@@ -95,11 +95,18 @@ impl Count {
                 self.open.insert(*request, at_us);
                 self.gap_from_us.get_or_insert(at_us);
             }
-            Event::Answered { request, status, .. } => {
+            Event::Answered {
+                request, status, ..
+            } => {
                 let asked_us = self.open.remove(request);
                 self.answered(*status, asked_us.unwrap_or(at_us), at_us);
             }
-            Event::Fault { fault, name, nodes, proof } => {
+            Event::Fault {
+                fault,
+                name,
+                nodes,
+                proof,
+            } => {
                 let index = self.figures.faults.len();
                 self.indexes.insert(*fault, index);
                 self.open_faults.push(index);
@@ -184,7 +191,10 @@ impl Count {
         let Some(from_us) = self.gap_from_us.take() else {
             return;
         };
-        let gap = Gap { from_us, to_us: at_us };
+        let gap = Gap {
+            from_us,
+            to_us: at_us,
+        };
         if gap.us() > self.figures.longest_gap.us() {
             self.figures.longest_gap = gap;
         }

@@ -27,7 +27,9 @@ pub enum ReadError {
         source: io::Error,
     },
     /// A line is not an event.
-    #[error("line {line} of the history is not an event: {source}; see chaos/checker/src/history.rs")]
+    #[error(
+        "line {line} of the history is not an event: {source}; see chaos/checker/src/history.rs"
+    )]
     Event {
         /// The line number, from 1.
         line: usize,
@@ -52,6 +54,9 @@ pub fn read(input: impl BufRead) -> Result<Vec<Line>, ReadError> {
 
 /// Reads a history from a file.
 pub fn read_file(path: &Path) -> Result<Vec<Line>, ReadError> {
-    let file = File::open(path).map_err(|source| ReadError::Open { path: path.to_owned(), source })?;
+    let file = File::open(path).map_err(|source| ReadError::Open {
+        path: path.to_owned(),
+        source,
+    })?;
     read(BufReader::new(file))
 }

@@ -16,12 +16,24 @@ pub(crate) struct Findings {
 
 impl Findings {
     /// Adds a violation at a line, which also concerns `earlier` lines.
-    pub(crate) fn add(&mut self, invariant: Invariant, parsed: &ParsedLine<'_>, earlier: &[usize], text: String) {
+    pub(crate) fn add(
+        &mut self,
+        invariant: Invariant,
+        parsed: &ParsedLine<'_>,
+        earlier: &[usize],
+        text: String,
+    ) {
         self.add_at(invariant, (parsed.line, parsed.at_us), earlier, text);
     }
 
     /// Adds a violation that was found at the end. `at` is the last line that matters.
-    pub(crate) fn add_at(&mut self, invariant: Invariant, at: (usize, u64), earlier: &[usize], text: String) {
+    pub(crate) fn add_at(
+        &mut self,
+        invariant: Invariant,
+        at: (usize, u64),
+        earlier: &[usize],
+        text: String,
+    ) {
         let count = self.counts.entry(invariant).or_default();
         *count = count.saturating_add(1);
         if *count > LISTED_MAX {
@@ -29,7 +41,12 @@ impl Findings {
         }
         let mut lines = earlier.to_vec();
         lines.push(at.0);
-        self.found.push(Violation { invariant, at_us: at.1, text, lines });
+        self.found.push(Violation {
+            invariant,
+            at_us: at.1,
+            text,
+            lines,
+        });
     }
 
     /// Returns all violations, sorted by line.

@@ -51,7 +51,10 @@ pub fn check(lines: &[Line]) -> CheckResult {
     let mut found = Findings::default();
     let is_same = |_: &Line, next: &Line| !matches!(next.event, Event::Run { .. });
     let clusters: Vec<&[Line]> = lines.chunk_by(is_same).collect();
-    if lines.iter().any(|line| matches!(line.event, Event::Traitor { .. })) {
+    if lines
+        .iter()
+        .any(|line| matches!(line.event, Event::Traitor { .. }))
+    {
         check_lines(lines, 1, Scope::Traitor, &mut found);
     } else if clusters.len() > 1 {
         let mut first: usize = 1;
@@ -63,7 +66,10 @@ pub fn check(lines: &[Line]) -> CheckResult {
     } else {
         check_lines(lines, 1, Scope::OnlyCluster, &mut found);
     }
-    CheckResult { violations: found.in_order(), figures: Figures::of(lines) }
+    CheckResult {
+        violations: found.in_order(),
+        figures: Figures::of(lines),
+    }
 }
 
 /// Checks lines, the first of which has the number `first`.

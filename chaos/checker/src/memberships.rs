@@ -38,7 +38,11 @@ pub(crate) const fn is_majority(count: usize, voters: &[u64]) -> bool {
 impl<'h> Memberships<'h> {
     /// Reads the memberships that the nodes report. A history may have none.
     pub(crate) fn read(first: &'h [u64], lines: &'h [Line]) -> Self {
-        Self { first, committed: lines.iter().filter_map(membership).collect(), first_entries: first_entries(lines) }
+        Self {
+            first,
+            committed: lines.iter().filter_map(membership).collect(),
+            first_entries: first_entries(lines),
+        }
     }
 
     /// Returns whether this entry is a membership. Another entry may have had its index before.
@@ -72,7 +76,12 @@ impl<'h> Memberships<'h> {
 
 fn membership(line: &Line) -> Option<(u64, Membership<'_>)> {
     match &line.event {
-        Event::Membership { entry, voters, keys, .. } => {
+        Event::Membership {
+            entry,
+            voters,
+            keys,
+            ..
+        } => {
             let term = entry.term;
             Some((entry.index, Membership { term, voters, keys }))
         }

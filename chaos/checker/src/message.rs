@@ -24,7 +24,11 @@ impl std::fmt::Display for LevelRound {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Content {
     /// A consensus message.
-    Consensus { kind: Kind, chain: String, level_round: LevelRound },
+    Consensus {
+        kind: Kind,
+        chain: String,
+        level_round: LevelRound,
+    },
     /// An operation or a proof of possession.
     Other,
     /// An invalid consensus message.
@@ -48,12 +52,18 @@ impl Content {
         let read = reader.chain().and_then(|chain| {
             let level_round = match kind {
                 Kind::Block => reader.block()?,
-                Kind::Preattestation | Kind::Attestation => reader.vote(kind, key.starts_with("tz4"))?,
+                Kind::Preattestation | Kind::Attestation => {
+                    reader.vote(kind, key.starts_with("tz4"))?
+                }
             };
             Ok((chain, level_round))
         });
         match read {
-            Ok((chain, level_round)) if reader.0.is_empty() => Self::Consensus { kind, chain, level_round },
+            Ok((chain, level_round)) if reader.0.is_empty() => Self::Consensus {
+                kind,
+                chain,
+                level_round,
+            },
             Ok(_) => Self::Unreadable("it has additional bytes"),
             Err(why) => Self::Unreadable(why),
         }
@@ -169,12 +179,16 @@ impl Reader<'_> {
             | (Kind::Attestation, false, ATTESTATION | ATTESTATION_WITH_DAL) => {
                 self.take::<2>()?;
             }
-            (Kind::Preattestation, true, BLS_PREATTESTATION) | (Kind::Attestation, true, BLS_ATTESTATION) => {}
+            (Kind::Preattestation, true, BLS_PREATTESTATION)
+            | (Kind::Attestation, true, BLS_ATTESTATION) => {}
             (Kind::Block | Kind::Preattestation | Kind::Attestation, ..) => {
                 return Err("its tag does not match its magic byte and key");
             }
         }
-        let level_round = LevelRound { level: self.non_negative()?, round: self.non_negative()? };
+        let level_round = LevelRound {
+            level: self.non_negative()?,
+            round: self.non_negative()?,
+        };
         self.take::<32>()?;
         if tag == ATTESTATION_WITH_DAL {
             self.zarith()?;
@@ -188,7 +202,11 @@ impl Reader<'_> {
         loop {
             let byte = self.byte()?;
             if byte & 0x80 == 0 {
-                return if byte == 0 && !first { Err("its DAL bits have leading zeros") } else { Ok(()) };
+                return if byte == 0 && !first {
+                    Err("its DAL bits have leading zeros")
+                } else {
+                    Ok(())
+                };
             }
             first = false;
         }
@@ -234,9 +252,17 @@ mod tests {
             let expected = Content::Consensus {
                 kind: case.kind,
                 chain: case.chain.clone(),
-                level_round: LevelRound { level: case.level, round: case.round },
+                level_round: LevelRound {
+                    level: case.level,
+                    round: case.round,
+                },
             };
-            assert_eq!(Content::read(&bytes, case.key()), expected, "{}", case.message_hex);
+            assert_eq!(
+                Content::read(&bytes, case.key()),
+                expected,
+                "{}",
+                case.message_hex
+            );
         }
     }
 

@@ -22,8 +22,15 @@ pub(crate) struct WatermarkKey<'c> {
 impl<'c> WatermarkKey<'c> {
     /// Returns what a high watermark is for, and its level and round.
     pub(crate) fn of(watermark: &'c HighWatermark) -> (Self, LevelRound) {
-        let watermark_key = Self { key: &watermark.key, chain: &watermark.chain, kind: watermark.kind };
-        let level_round = LevelRound { level: watermark.level, round: watermark.round };
+        let watermark_key = Self {
+            key: &watermark.key,
+            chain: &watermark.chain,
+            kind: watermark.kind,
+        };
+        let level_round = LevelRound {
+            level: watermark.level,
+            round: watermark.round,
+        };
         (watermark_key, level_round)
     }
 }
@@ -50,8 +57,16 @@ impl Message<'_> {
     /// Returns what a consensus message is for.
     pub(crate) fn consensus(&self) -> Option<(WatermarkKey<'_>, LevelRound)> {
         match &self.content {
-            Content::Consensus { kind, chain, level_round } => {
-                let watermark_key = WatermarkKey { key: self.key, chain, kind: *kind };
+            Content::Consensus {
+                kind,
+                chain,
+                level_round,
+            } => {
+                let watermark_key = WatermarkKey {
+                    key: self.key,
+                    chain,
+                    kind: *kind,
+                };
                 Some((watermark_key, *level_round))
             }
             Content::Other | Content::Unreadable(_) => None,
@@ -132,7 +147,11 @@ impl<'h> ParsedHistory<'h> {
     /// Parses the history of a cluster, which starts at the line with the number `first`.
     pub(crate) fn read(lines: &'h [Line], first: usize) -> Self {
         let mut parser = Parser::default();
-        let parsed = lines.iter().zip(first..).map(|(line, number)| parser.line(line, number)).collect();
+        let parsed = lines
+            .iter()
+            .zip(first..)
+            .map(|(line, number)| parser.line(line, number))
+            .collect();
         let (nodes, keys) = lines.iter().find_map(run).unwrap_or_default();
         let described = || keys.iter().chain(lines.iter().filter_map(enrolled));
         let public_keys = described().map(|key| (&*key.key, &*key.public_key));
@@ -174,12 +193,20 @@ impl<'h> ParsedHistory<'h> {
             _ => return None,
         };
         let (id, message) = self.message(parsed)?;
-        Some(SignedMessage { stage, id, message, signature: parsed.signature })
+        Some(SignedMessage {
+            stage,
+            id,
+            message,
+            signature: parsed.signature,
+        })
     }
 
     /// Returns the signature mode of a key; `None` if it changed.
     pub(crate) fn signature_mode(&self, key: &str) -> Option<SignatureMode> {
-        match (self.deterministic.contains(key), self.recorded.contains(key)) {
+        match (
+            self.deterministic.contains(key),
+            self.recorded.contains(key),
+        ) {
             (true, false) => Some(SignatureMode::Deterministic),
             (false, true) => Some(SignatureMode::Recorded),
             (true, true) | (false, false) => None,
@@ -212,7 +239,10 @@ fn enrolled(line: &Line) -> Option<&Key> {
 /// Returns the key that an operator enrolls or changes.
 pub(crate) const fn enrolled_by(event: &Event) -> Option<&Key> {
     match event {
-        Event::OperatorAsked { action: Action::Enroll(key), .. } => Some(key),
+        Event::OperatorAsked {
+            action: Action::Enroll(key),
+            ..
+        } => Some(key),
         _ => None,
     }
 }
@@ -238,25 +268,47 @@ impl<'h> Parser<'h> {
             asked: None,
         };
         match &line.event {
-            Event::Asked { request, key, bytes, .. } => {
+            Event::Asked {
+                request,
+                key,
+                bytes,
+                ..
+            } => {
                 parsed.message = self.message(key, bytes);
                 if let Some(message) = parsed.message.and_then(|id| self.messages.get_mut(id.0)) {
                     message.first_asked.get_or_insert(number);
                 }
-                self.requests.entry(*request).or_insert((number, parsed.message));
+                self.requests
+                    .entry(*request)
+                    .or_insert((number, parsed.message));
             }
-            Event::Answered { request, signature, .. } => {
+            Event::Answered {
+                request, signature, ..
+            } => {
                 if let Some((asked, message)) = self.requests.get(request) {
                     parsed.asked = Some(*asked);
                     parsed.message = *message;
                 }
                 parsed.signature = signature.as_ref().map(|text| self.signature(text));
             }
-            Event::Signed { key, bytes, signature, .. } | Event::Released { key, bytes, signature, .. } => {
+            Event::Signed {
+                key,
+                bytes,
+                signature,
+                ..
+            }
+            | Event::Released {
+                key,
+                bytes,
+                signature,
+                ..
+            } => {
                 parsed.message = self.message(key, bytes);
                 parsed.signature = Some(self.signature(signature));
             }
-            Event::Part { key, bytes, .. } | Event::Combined { key, bytes } | Event::Refused { key, bytes, .. } => {
+            Event::Part { key, bytes, .. }
+            | Event::Combined { key, bytes }
+            | Event::Refused { key, bytes, .. } => {
                 parsed.message = self.message(key, bytes);
             }
             _ => {}

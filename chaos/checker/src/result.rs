@@ -156,7 +156,11 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} at {} us, lines {:?}: {}", self.invariant, self.at_us, self.lines, self.text)
+        write!(
+            out,
+            "{} at {} us, lines {:?}: {}",
+            self.invariant, self.at_us, self.lines, self.text
+        )
     }
 }
 
@@ -179,11 +183,16 @@ impl CheckResult {
     /// Returns whether an invariant was broken.
     #[must_use]
     pub fn breaks(&self, invariant: Invariant) -> bool {
-        self.violations.iter().any(|found| found.invariant == invariant)
+        self.violations
+            .iter()
+            .any(|found| found.invariant == invariant)
     }
 
     /// Returns the broken invariants, in the order of their numbers.
     pub fn broken(&self) -> Vec<Invariant> {
-        Invariant::ALL.into_iter().filter(|invariant| self.breaks(*invariant)).collect()
+        Invariant::ALL
+            .into_iter()
+            .filter(|invariant| self.breaks(*invariant))
+            .collect()
     }
 }

@@ -8,7 +8,9 @@ use blake2::digest::consts::{U20, U32};
 use blake2::{Blake2b, Digest as _};
 use k256::ecdsa::signature::hazmat::PrehashVerifier as _;
 
-use crate::base58::{self, BLPK, BLSIG, EDPK, EDSIG, P2PK, P2SIG, SIG, SPPK, SPSIG, TZ1, TZ2, TZ3, TZ4};
+use crate::base58::{
+    self, BLPK, BLSIG, EDPK, EDSIG, P2PK, P2SIG, SIG, SPPK, SPSIG, TZ1, TZ2, TZ3, TZ4,
+};
 
 /// The domain of BLS signatures (Octez, `bls12_381_signature.ml`).
 const POP: &[u8] = b"BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";
@@ -49,24 +51,37 @@ pub(crate) struct PublicKey {
 impl PublicKey {
     /// Decodes `edpk...`, `sppk...`, `p2pk...` or `BLpk...`.
     pub(crate) fn read(text: &str) -> Option<Self> {
-        let forms = [(EDPK, Curve::Ed25519), (SPPK, Curve::Secp256k1), (P2PK, Curve::P256), (BLPK, Curve::Bls12_381)];
+        let forms = [
+            (EDPK, Curve::Ed25519),
+            (SPPK, Curve::Secp256k1),
+            (P2PK, Curve::P256),
+            (BLPK, Curve::Bls12_381),
+        ];
         base58::read(text, &forms).map(|(bytes, curve)| Self { curve, bytes })
     }
 
     /// Returns whether a key hash belongs to this key.
     pub(crate) fn hashes_to(&self, text: &str) -> bool {
-        let forms = [(TZ1, Curve::Ed25519), (TZ2, Curve::Secp256k1), (TZ3, Curve::P256), (TZ4, Curve::Bls12_381)];
+        let forms = [
+            (TZ1, Curve::Ed25519),
+            (TZ2, Curve::Secp256k1),
+            (TZ3, Curve::P256),
+            (TZ4, Curve::Bls12_381),
+        ];
         let hash = Blake2b::<U20>::digest(&self.bytes);
-        base58::read(text, &forms).is_some_and(|(bytes, curve)| curve == self.curve && bytes == hash[..])
+        base58::read(text, &forms)
+            .is_some_and(|(bytes, curve)| curve == self.curve && bytes == hash[..])
     }
 
     /// Returns whether a signature is valid for the protocol.
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let digest = Blake2b::<U32>::digest(message);
         match self.curve {
-            Curve::Ed25519 => ring::signature::UnparsedPublicKey::new(&ring::signature::ED25519, &self.bytes)
-                .verify(&digest, signature)
-                .is_ok(),
+            Curve::Ed25519 => {
+                ring::signature::UnparsedPublicKey::new(&ring::signature::ED25519, &self.bytes)
+                    .verify(&digest, signature)
+                    .is_ok()
+            }
             Curve::Secp256k1 => secp256k1(&self.bytes, &digest, signature).unwrap_or(false),
             Curve::P256 => p256(&self.bytes, &digest, signature).unwrap_or(false),
             Curve::Bls12_381 => bls(&self.bytes, message, signature).unwrap_or(false),
@@ -127,7 +142,11 @@ mod tests {
         let mut curves = std::collections::BTreeSet::new();
         for case in cases::of::<Signed>("signatures") {
             let key = PublicKey::read(&case.public_key).unwrap();
-            assert!(key.hashes_to(&case.public_key_hash), "{}", case.public_key_hash);
+            assert!(
+                key.hashes_to(&case.public_key_hash),
+                "{}",
+                case.public_key_hash
+            );
             assert!(!key.hashes_to("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSy"));
             let message = bytes(&case.message_hex);
             let Signature::Bytes(mut signature) = read(&case.signature) else {
@@ -151,15 +170,17 @@ mod tests {
             let key = PublicKey::read(&twins.public_key).unwrap();
             let message = bytes(&twins.message_hex);
             assert!(key.verifies(&message, &bytes(&twins.low)));
-            assert_eq!(key.verifies(&message, &bytes(&twins.high)), twins.high_verifies);
+            assert_eq!(
+                key.verifies(&message, &bytes(&twins.high)),
+                twins.high_verifies
+            );
         }
     }
 
     #[test]
     fn both_encodings_of_a_signature_are_equal() {
         // The signature of block 66491 of Parisnet.
-        let generic =
-            "siguhDHAEDqBhyVgWxuDHFff2cT5esvHAuoiDtg8AHmPxAKUGNX2jjekFQJNVEaqyVbHYJME143EkDafUuoU4TRZBNzdnMVf";
+        let generic = "siguhDHAEDqBhyVgWxuDHFff2cT5esvHAuoiDtg8AHmPxAKUGNX2jjekFQJNVEaqyVbHYJME143EkDafUuoU4TRZBNzdnMVf";
         let Signature::Bytes(raw) = read(generic) else {
             panic!("it is a signature");
         };
@@ -168,6 +189,9 @@ mod tests {
         let once = ring::digest::digest(&ring::digest::SHA256, &body);
         let twice = ring::digest::digest(&ring::digest::SHA256, once.as_ref());
         body.extend(&twice.as_ref()[..4]);
-        assert_eq!(read(&bs58::encode(body).into_string()), Signature::Bytes(raw));
+        assert_eq!(
+            read(&bs58::encode(body).into_string()),
+            Signature::Bytes(raw)
+        );
     }
 }

@@ -50,9 +50,10 @@ fn strange(given: &Value, understood: &Value, besides: &[&str]) -> Option<String
                 Some(understood) => strange(inside, understood, &[]),
                 None => Some(name.clone()),
             }),
-        (Value::Array(given), Value::Array(understood)) => {
-            given.iter().zip(understood).find_map(|(given, understood)| strange(given, understood, &[]))
-        }
+        (Value::Array(given), Value::Array(understood)) => given
+            .iter()
+            .zip(understood)
+            .find_map(|(given, understood)| strange(given, understood, &[])),
         _ => None,
     }
 }

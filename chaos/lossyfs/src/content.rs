@@ -71,7 +71,9 @@ impl Content {
     /// Allocates pages (`fallocate`).
     pub(crate) fn reserve(&mut self, offset: u64, length: u64) {
         for piece in pieces(offset, offset + length) {
-            self.pages.entry(piece.page).or_insert_with(|| Arc::clone(&ZEROS));
+            self.pages
+                .entry(piece.page)
+                .or_insert_with(|| Arc::clone(&ZEROS));
         }
     }
 
@@ -106,9 +108,15 @@ impl Content {
         }
     }
 
-    #[expect(clippy::indexing_slicing, reason = "a piece lies within its page by construction")]
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "a piece lies within its page by construction"
+    )]
     fn page(&mut self, number: u64, within: Range<usize>) -> &mut [u8] {
-        let page = self.pages.entry(number).or_insert_with(|| Arc::clone(&ZEROS));
+        let page = self
+            .pages
+            .entry(number)
+            .or_insert_with(|| Arc::clone(&ZEROS));
         &mut Arc::make_mut(page)[within]
     }
 }

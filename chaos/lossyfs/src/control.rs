@@ -62,12 +62,19 @@ impl Control {
 
     /// Waits for a power cut.
     pub fn wait_cut(&self, limit: Duration) -> Result<Cut, TimeoutError> {
-        self.power.wait_until(limit, |disk| disk.cut()).map_err(|stats| late("a power cut", limit, stats))
+        self.power
+            .wait_until(limit, |disk| disk.cut())
+            .map_err(|stats| late("a power cut", limit, stats))
     }
 
     /// Waits until a condition holds, for example `|stats| stats.eios > 0`. The disk is locked
     /// during the check, so `happened` must not access the mount.
-    pub fn wait(&self, what: &str, limit: Duration, happened: impl Fn(&Stats) -> bool) -> Result<Stats, TimeoutError> {
+    pub fn wait(
+        &self,
+        what: &str,
+        limit: Duration,
+        happened: impl Fn(&Stats) -> bool,
+    ) -> Result<Stats, TimeoutError> {
         self.power
             .wait_until(limit, |disk| Some(disk.stats()).filter(&happened))
             .map_err(|stats| late(what, limit, stats))
@@ -142,5 +149,9 @@ impl Control {
 }
 
 fn late(what: &str, limit: Duration, stats: Box<Stats>) -> TimeoutError {
-    TimeoutError { what: what.to_owned(), limit, stats }
+    TimeoutError {
+        what: what.to_owned(),
+        limit,
+        stats,
+    }
 }

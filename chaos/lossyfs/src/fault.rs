@@ -88,7 +88,11 @@ impl Slow {
             Self::Not => Duration::ZERO,
             Self::Fixed(delay) => delay,
             Self::Between(low, high) => random.random_range(low.min(high)..=high.max(low)),
-            Self::Stalls { usual, rare, per_mille } => {
+            Self::Stalls {
+                usual,
+                rare,
+                per_mille,
+            } => {
                 if random.random_range(0..1000) < per_mille {
                     rare
                 } else {

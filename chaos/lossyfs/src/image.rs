@@ -63,10 +63,16 @@ impl Image {
             Op::Truncate { ino, size } => {
                 self.change(*ino, births, |content| content.truncate(*size));
             }
-            Op::Reserve { ino, offset, length } => {
-                self.change(*ino, births, |content| content.reserve(*offset, *length))
-            }
-            Op::Punch { ino, offset, length } => self.change(*ino, births, |content| content.punch(*offset, *length)),
+            Op::Reserve {
+                ino,
+                offset,
+                length,
+            } => self.change(*ino, births, |content| content.reserve(*offset, *length)),
+            Op::Punch {
+                ino,
+                offset,
+                length,
+            } => self.change(*ino, births, |content| content.punch(*offset, *length)),
             Op::Access { ino, access } => {
                 if let Some(inode) = self.ensure(*ino, births) {
                     inode.access = *access;

@@ -66,7 +66,11 @@ impl Inode {
         Self {
             kind: birth.kind.clone(),
             access: birth.access,
-            times: Times { accessed: birth.at, modified: birth.at, changed: birth.at },
+            times: Times {
+                accessed: birth.at,
+                modified: birth.at,
+                changed: birth.at,
+            },
             links: 0,
             content: Content::default(),
             entries: BTreeMap::new(),

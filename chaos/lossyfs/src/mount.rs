@@ -16,7 +16,9 @@ use rustix::{
     mount::{UnmountFlags, unmount},
 };
 
-use crate::{control::Control, disk::Disk, inode::Access, options::Options, power::Power, server::Server};
+use crate::{
+    control::Control, disk::Disk, inode::Access, options::Options, power::Power, server::Server,
+};
 
 /// The file system cannot be mounted.
 #[derive(Debug, thiserror::Error)]
@@ -61,8 +63,16 @@ pub fn available() -> Result<(), Unavailable> {
 }
 
 fn installed() -> Result<(), Unavailable> {
-    OpenOptions::new().read(true).write(true).open("/dev/fuse").map_err(Unavailable::Device)?;
-    if rustix::process::geteuid().is_root() || helper() { Ok(()) } else { Err(Unavailable::Helper) }
+    OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open("/dev/fuse")
+        .map_err(Unavailable::Device)?;
+    if rustix::process::geteuid().is_root() || helper() {
+        Ok(())
+    } else {
+        Err(Unavailable::Helper)
+    }
 }
 
 fn helper() -> bool {
@@ -79,7 +89,9 @@ pub struct Mount {
 
 impl fmt::Debug for Mount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Mount").field("point", &self.point).finish_non_exhaustive()
+        f.debug_struct("Mount")
+            .field("point", &self.point)
+            .finish_non_exhaustive()
     }
 }
 
@@ -90,13 +102,25 @@ impl Mount {
     /// they hold something that these threads need.
     pub fn start(point: impl AsRef<Path>, options: Options) -> Result<Self, MountError> {
         let point = point.as_ref();
-        let refused = |error| MountError::Point { point: point.to_owned(), error };
+        let refused = |error| MountError::Point {
+            point: point.to_owned(),
+            error,
+        };
         let point = directory(point)?;
         let metadata = fs::metadata(&point).map_err(refused)?;
-        let access = Access { mode: permissions(metadata.mode()), uid: metadata.uid(), gid: metadata.gid() };
+        let access = Access {
+            mode: permissions(metadata.mode()),
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+        };
         let power = Power::new(Disk::new(options, access));
-        let session = fuser::spawn_mount(Server::new(Arc::clone(&power)), &point, &config()).map_err(refused)?;
-        let mount = Self { point, power: Arc::clone(&power), session: Some(session) };
+        let session = fuser::spawn_mount(Server::new(Arc::clone(&power)), &point, &config())
+            .map_err(refused)?;
+        let mount = Self {
+            point,
+            power: Arc::clone(&power),
+            session: Some(session),
+        };
         thread::Builder::new()
             .name("lossyfs-slow".to_owned())
             .spawn(move || power.answer_slow_fsyncs())
@@ -117,7 +141,9 @@ impl Mount {
     /// Returns whether another process has unmounted the file system.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.session.as_ref().is_none_or(|session| session.guard.is_finished())
+        self.session
+            .as_ref()
+            .is_none_or(|session| session.guard.is_finished())
     }
 }
 
@@ -134,7 +160,10 @@ impl Drop for Mount {
 /// Returns the full path of the directory. A mount on a file would fail later and less clearly.
 pub(crate) fn directory(point: &Path) -> Result<PathBuf, MountError> {
     installed()?;
-    let refused = |error| MountError::Point { point: point.to_owned(), error };
+    let refused = |error| MountError::Point {
+        point: point.to_owned(),
+        error,
+    };
     detach_dead(point);
     let whole = point.canonicalize().map_err(refused)?;
     if whole.is_dir() {
@@ -153,7 +182,8 @@ pub(crate) fn detach(point: &Path) -> bool {
 
 /// Unmounts what a killed process left. Otherwise, each access would fail with ENOTCONN.
 fn detach_dead(point: &Path) {
-    let dead = fs::metadata(point).is_err_and(|error| error.raw_os_error() == Some(Errno::NOTCONN.raw_os_error()));
+    let dead = fs::metadata(point)
+        .is_err_and(|error| error.raw_os_error() == Some(Errno::NOTCONN.raw_os_error()));
     if dead {
         detach(point);
     }

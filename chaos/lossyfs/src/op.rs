@@ -10,14 +10,43 @@ use crate::{
 /// A change. It refers to inodes by number, so that it does not depend on earlier changes.
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
-    Write { ino: Ino, offset: u64, bytes: Vec<u8> },
-    Truncate { ino: Ino, size: u64 },
-    Reserve { ino: Ino, offset: u64, length: u64 },
-    Punch { ino: Ino, offset: u64, length: u64 },
-    Access { ino: Ino, access: Access },
-    Add { place: DirEntryKey, ino: Ino },
-    Remove { place: DirEntryKey, ino: Ino },
-    Move { from: DirEntryKey, to: DirEntryKey, ino: Ino, replaced: Option<Ino> },
+    Write {
+        ino: Ino,
+        offset: u64,
+        bytes: Vec<u8>,
+    },
+    Truncate {
+        ino: Ino,
+        size: u64,
+    },
+    Reserve {
+        ino: Ino,
+        offset: u64,
+        length: u64,
+    },
+    Punch {
+        ino: Ino,
+        offset: u64,
+        length: u64,
+    },
+    Access {
+        ino: Ino,
+        access: Access,
+    },
+    Add {
+        place: DirEntryKey,
+        ino: Ino,
+    },
+    Remove {
+        place: DirEntryKey,
+        ino: Ino,
+    },
+    Move {
+        from: DirEntryKey,
+        to: DirEntryKey,
+        ino: Ino,
+        replaced: Option<Ino>,
+    },
 }
 
 /// A name in a directory.
@@ -48,7 +77,9 @@ impl Op {
             | Self::Punch { ino, .. } => Owner::Content(*ino),
             Self::Access { ino, .. } => Owner::Attributes(*ino),
             Self::Add { place, .. } | Self::Remove { place, .. } => Owner::Entry(place.directory),
-            Self::Move { from, to, .. } if from.directory == to.directory => Owner::Entry(to.directory),
+            Self::Move { from, to, .. } if from.directory == to.directory => {
+                Owner::Entry(to.directory)
+            }
             Self::Move { from, to, .. } => Owner::Entries(from.directory, to.directory),
         }
     }

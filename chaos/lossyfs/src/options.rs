@@ -30,13 +30,21 @@ pub struct Options {
 impl Options {
     /// Returns the default options with [`Order::Strict`].
     pub fn strict() -> Self {
-        Self { order: Order::Strict, ..Self::default() }
+        Self {
+            order: Order::Strict,
+            ..Self::default()
+        }
     }
 }
 
 impl Default for Options {
     /// Returns options with a journal, 4 GiB of space, and at most 256 MiB of pending data.
     fn default() -> Self {
-        Self { order: Order::Journal, capacity_bytes: 4 << 30, pending_bytes_max: 256 << 20, seed: 0 }
+        Self {
+            order: Order::Journal,
+            capacity_bytes: 4 << 30,
+            pending_bytes_max: 256 << 20,
+            seed: 0,
+        }
     }
 }

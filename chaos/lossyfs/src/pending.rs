@@ -86,7 +86,13 @@ impl Pending {
     }
 
     /// Removes and returns what an fsync of `ino` stores that started at `before`.
-    pub(crate) fn owed(&mut self, ino: Ino, scope: Scope, before: Sequence, order: Order) -> Vec<Op> {
+    pub(crate) fn owed(
+        &mut self,
+        ino: Ino,
+        scope: Scope,
+        before: Sequence,
+        order: Order,
+    ) -> Vec<Op> {
         let mut chosen: BTreeSet<Sequence> = BTreeSet::new();
         chosen.extend(self.below(Class::Content, ino, before));
         match (order, scope) {
@@ -161,7 +167,9 @@ impl Pending {
 
     fn below(&self, class: Class, ino: Ino, before: Sequence) -> impl Iterator<Item = Sequence> {
         let waiting = self.index.get(&(class, ino));
-        waiting.into_iter().flat_map(move |set| set.range(..before).copied())
+        waiting
+            .into_iter()
+            .flat_map(move |set| set.range(..before).copied())
     }
 
     fn take(&mut self, at: Sequence) -> Option<Op> {

@@ -41,7 +41,11 @@ impl State {
     fn take_due(&mut self, now: Instant) -> Option<(Ticket, ReplyEmpty)> {
         let disk = &self.disk;
         let is_due = |due: Instant, ticket: &Ticket| due <= now || !disk.is_lit_since(ticket);
-        let key = self.slow.iter().find(|((due, _), (ticket, _))| is_due(*due, ticket)).map(|(key, _)| *key)?;
+        let key = self
+            .slow
+            .iter()
+            .find(|((due, _), (ticket, _))| is_due(*due, ticket))
+            .map(|(key, _)| *key)?;
         self.slow.remove(&key)
     }
 }
@@ -106,7 +110,10 @@ impl Power {
                 Some(due) => state = self.wait(state, due.saturating_duration_since(now)),
                 None if state.ended => return,
                 None => {
-                    state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                    state = self
+                        .changed
+                        .wait(state)
+                        .unwrap_or_else(PoisonError::into_inner);
                 }
             }
         }
@@ -141,7 +148,10 @@ impl Power {
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>, limit: Duration) -> MutexGuard<'a, State> {
-        self.changed.wait_timeout(state, limit).unwrap_or_else(PoisonError::into_inner).0
+        self.changed
+            .wait_timeout(state, limit)
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
     }
 }
 

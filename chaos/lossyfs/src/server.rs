@@ -16,9 +16,10 @@ use std::{
 };
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    TimeOrNow, WriteFlags,
 };
 
 use crate::{
@@ -201,9 +202,19 @@ impl Filesystem for Server {
         self.enter(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        reply: ReplyEntry,
+    ) {
         let access = access(request, mode, umask);
-        self.enter(reply, |disk| disk.create(Ino(parent.0), name, Kind::Directory, access));
+        self.enter(reply, |disk| {
+            disk.create(Ino(parent.0), name, Kind::Directory, access)
+        });
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -211,10 +222,19 @@ impl Filesystem for Server {
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.done(reply, |disk| disk.remove(Ino(parent.0), name, Wanted::Directory));
+        self.done(reply, |disk| {
+            disk.remove(Ino(parent.0), name, Wanted::Directory)
+        });
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        reply: ReplyEntry,
+    ) {
         let kind = Kind::Symlink(target.as_os_str().as_bytes().into());
         let access = access(request, 0o777, 0);
         self.enter(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
@@ -241,7 +261,9 @@ impl Filesystem for Server {
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let ino = Ino(ino.0);
-        self.enter(reply, |disk| disk.link(ino, Ino(parent.0), name).map(|()| ino));
+        self.enter(reply, |disk| {
+            disk.link(ino, Ino(parent.0), name).map(|()| ino)
+        });
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -333,10 +355,22 @@ impl Filesystem for Server {
         opened(reply, self.ask(|disk| disk.open_directory(Ino(ino.0))));
     }
 
-    fn readdir(&self, _: &Request, _: INodeNo, handle: FileHandle, offset: u64, mut reply: ReplyDirectory) {
+    fn readdir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
         let answer = self.ask(|disk| {
             for (entry, next) in disk.list(handle.0, index(offset))?.iter().zip(offset + 1..) {
-                if reply.add(INodeNo(entry.ino.0), next, file_type(&entry.kind), &entry.name) {
+                if reply.add(
+                    INodeNo(entry.ino.0),
+                    next,
+                    file_type(&entry.kind),
+                    &entry.name,
+                ) {
                     break;
                 }
             }
@@ -348,7 +382,14 @@ impl Filesystem for Server {
         }
     }
 
-    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+    fn releasedir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
         self.state().disk.close(handle.0);
         reply.ok();
     }
@@ -385,7 +426,9 @@ impl Filesystem for Server {
             3 => Allocation::Punch,
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
-        self.done(reply, |disk| disk.allocate(handle.0, offset, length, allocation));
+        self.done(reply, |disk| {
+            disk.allocate(handle.0, offset, length, allocation)
+        });
     }
 }
 
@@ -412,7 +455,11 @@ fn opened(reply: ReplyOpen, answer: Result<u64, Errno>) {
 }
 
 fn access(request: &Request, mode: u32, umask: u32) -> Access {
-    Access { mode: permissions(mode & !umask), uid: request.uid(), gid: request.gid() }
+    Access {
+        mode: permissions(mode & !umask),
+        uid: request.uid(),
+        gid: request.gid(),
+    }
 }
 
 fn permissions(mode: u32) -> u16 {
@@ -443,7 +490,11 @@ fn attributes(ino: Ino, inode: &Inode) -> FileAttr {
         crtime: inode.times.changed,
         kind: file_type(&inode.kind),
         perm: inode.access.mode,
-        nlink: if inode.is_directory() { inode.links + 1 } else { inode.links },
+        nlink: if inode.is_directory() {
+            inode.links + 1
+        } else {
+            inode.links
+        },
         uid: inode.access.uid,
         gid: inode.access.gid,
         rdev: 0,

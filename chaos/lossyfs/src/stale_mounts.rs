@@ -25,9 +25,10 @@ pub fn detach_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
     match below(&fs::read(TABLE)?, &directory).first() {
         None => Ok(found),
-        Some(left) => {
-            Err(io::Error::other(format!("{} is still mounted; unmount it as root with `umount -l`", left.display())))
-        }
+        Some(left) => Err(io::Error::other(format!(
+            "{} is still mounted; unmount it as root with `umount -l`",
+            left.display()
+        ))),
     }
 }
 
@@ -49,7 +50,9 @@ fn below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
         let field = line.split(|byte| *byte == b' ').nth(4)?;
         Some(PathBuf::from(OsString::from_vec(plain(field))))
     });
-    points.filter(|point| point.starts_with(directory)).collect()
+    points
+        .filter(|point| point.starts_with(directory))
+        .collect()
 }
 
 /// Decodes a path. The kernel encodes special characters as `\` and three octal digits.

@@ -36,7 +36,13 @@ pub enum Survival {
 
 impl Survival {
     /// All modes.
-    pub const ALL: [Self; 5] = [Self::Drop, Self::Keep, Self::Prefix, Self::Torn, Self::Random];
+    pub const ALL: [Self; 5] = [
+        Self::Drop,
+        Self::Keep,
+        Self::Prefix,
+        Self::Torn,
+        Self::Random,
+    ];
 }
 
 impl fmt::Display for Survival {
@@ -161,7 +167,12 @@ impl Loss<'_> {
         }
         let chosen = random.random_range(0..writes.len());
         let (at, count) = writes.get(chosen).copied().unwrap_or_default();
-        (at, random.random_range(0..count.max(2)).max(usize::from(count > 1)))
+        (
+            at,
+            random
+                .random_range(0..count.max(2))
+                .max(usize::from(count > 1)),
+        )
     }
 
     fn scatter(&self, random: &mut ChaCha8Rng, left: &mut Left<'_>) {
@@ -208,7 +219,11 @@ impl Left<'_> {
     /// lost as a whole.
     fn sift(&mut self, op: &Op, mut keeps: impl FnMut() -> bool) {
         let Op::Write { ino, .. } = op else {
-            return if keeps() { self.keep(op) } else { self.drop(op) };
+            return if keeps() {
+                self.keep(op)
+            } else {
+                self.drop(op)
+            };
         };
         let (mut kept, mut lost) = (0, 0);
         for (offset, bytes) in sectors(op) {
@@ -228,7 +243,11 @@ impl Left<'_> {
     }
 
     fn write(&mut self, ino: Ino, offset: u64, bytes: &[u8]) {
-        let sector = Op::Write { ino, offset, bytes: bytes.to_vec() };
+        let sector = Op::Write {
+            ino,
+            offset,
+            bytes: bytes.to_vec(),
+        };
         self.image.apply(&sector, self.births);
     }
 }

@@ -6,7 +6,10 @@ pub(crate) fn index(number: u64) -> usize {
 }
 
 /// Converts an index or length.
-#[expect(clippy::expect_used, reason = "Rust has no target whose usize is wider than 64 bits")]
+#[expect(
+    clippy::expect_used,
+    reason = "Rust has no target whose usize is wider than 64 bits"
+)]
 pub(crate) fn wide(number: usize) -> u64 {
     u64::try_from(number).expect("a usize has at most 64 bits")
 }

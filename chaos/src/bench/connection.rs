@@ -11,7 +11,9 @@ use cli::dev::cluster::Cluster;
 use cli::dev::message::consensus;
 use raft_store::replica::system_clock;
 use tezos::authentication::authentication_message;
-use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey, Signature};
+use tezos::{
+    ChainId, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey, Signature,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -33,10 +35,13 @@ static RUN: LazyLock<[u8; 2]> = LazyLock::new(|| {
 
 /// Those of two bakers. The nodes with shares trust the first.
 pub(super) static REQUEST_KEYS: LazyLock<Vec<SecretKey>> = LazyLock::new(|| {
-    [SecretKey::parse(BAKER_SECRET).ok(), SecretKey::generate(tezos::Curve::Ed25519).ok()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        SecretKey::parse(BAKER_SECRET).ok(),
+        SecretKey::generate(tezos::Curve::Ed25519).ok(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 });
 
 /// A key in a signer.
@@ -74,7 +79,12 @@ impl Signer {
 
     /// Checks that the signer makes valid signatures. The measurements have no time for that.
     pub(super) async fn check(&self) -> Result<(), Error> {
-        let Self { address, prefix, key, .. } = self;
+        let Self {
+            address,
+            prefix,
+            key,
+            ..
+        } = self;
         let mut connection = self.connection(0);
         let request = format!("GET {prefix}/keys/{key} HTTP/1.1\r\nhost: {address}\r\n\r\n");
         let public_key: PublicKey = connection.ask(&request, "public_key").await?.parse()?;
@@ -90,7 +100,11 @@ impl Signer {
     /// Returns the connection with this number. It is opened for its first request.
     pub(super) fn connection(&self, number: u8) -> Connection<'_> {
         let [high, low] = *RUN;
-        Connection { signer: self, stream: None, chain: ChainId([0, high, low, number]) }
+        Connection {
+            signer: self,
+            stream: None,
+            chain: ChainId([0, high, low, number]),
+        }
     }
 }
 
@@ -99,13 +113,25 @@ impl FromStr for Signer {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let expected = "write http://HOST:PORT/ and the hash of a test key, such as tz1...; HTTPS is not supported";
-        let url = reqwest::Url::parse(text).ok().filter(|url| url.scheme() == "http").ok_or(expected)?;
-        let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or(expected)?;
-        let (prefix, key) = url.path().trim_end_matches('/').rsplit_once('/').ok_or(expected)?;
+        let url = reqwest::Url::parse(text)
+            .ok()
+            .filter(|url| url.scheme() == "http")
+            .ok_or(expected)?;
+        let (host, port) = url
+            .host_str()
+            .zip(url.port_or_known_default())
+            .ok_or(expected)?;
+        let (prefix, key) = url
+            .path()
+            .trim_end_matches('/')
+            .rsplit_once('/')
+            .ok_or(expected)?;
         Ok(Self {
             address: format!("{host}:{port}"),
             prefix: prefix.trim_end_matches("/keys").to_owned(),
-            key: key.parse().map_err(|error| format!("{error}; {expected}"))?,
+            key: key
+                .parse()
+                .map_err(|error| format!("{error}; {expected}"))?,
             bakers: 0,
         })
     }
@@ -120,11 +146,18 @@ impl fmt::Display for Signer {
 impl Connection<'_> {
     /// Returns an HTTP request for a signature that nobody has asked for yet.
     pub(super) fn request(&self) -> Result<String, Error> {
-        let Signer { address, prefix, key, bakers } = self.signer;
+        let Signer {
+            address,
+            prefix,
+            key,
+            bakers,
+        } = self.signer;
         let round = Round::new(ROUND.fetch_add(1, Ordering::Relaxed)).ok_or("no round is left")?;
         let level_round = LevelRound::new(Level::ZERO.next().unwrap_or_default(), round);
         let message = consensus(key.curve(), Kind::Attestation, self.chain, level_round, 0);
-        let baker = usize::try_from(round.get())?.checked_rem(*bakers).and_then(|turn| REQUEST_KEYS.get(turn));
+        let baker = usize::try_from(round.get())?
+            .checked_rem(*bakers)
+            .and_then(|turn| REQUEST_KEYS.get(turn));
         let signature = baker.map(|baker| baker.sign(&authentication_message(key, &message)));
         let query = signature.map(|signature| format!("?authentication={signature}"));
         let (message, query) = (hex::encode(message), query.unwrap_or_default());
@@ -151,7 +184,11 @@ impl Connection<'_> {
         let mut texts = body.split('"').skip_while(|text| *text != field);
         match texts.nth(2).filter(|_| status == "200") {
             Some(value) => Ok(value.to_owned()),
-            None => Err(format!("{signer} returned no {field}: HTTP {status} {}", body.trim()).into()),
+            None => Err(format!(
+                "{signer} returned no {field}: HTTP {status} {}",
+                body.trim()
+            )
+            .into()),
         }
     }
 
@@ -186,7 +223,9 @@ impl Connection<'_> {
 
 /// Returns whether all of a body has come. `head` is in lower case.
 fn is_whole(head: &str, body: &str) -> bool {
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length:"));
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length:"));
     match length.and_then(|length| length.trim().parse::<usize>().ok()) {
         Some(length) => body.len() >= length,
         None => body.ends_with("0\r\n\r\n"), // the last chunk
@@ -208,7 +247,11 @@ mod tests {
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let mut request = Vec::with_capacity(1024);
-                while stream.read_buf(&mut request).await.is_ok_and(|read| read > 0) {
+                while stream
+                    .read_buf(&mut request)
+                    .await
+                    .is_ok_and(|read| read > 0)
+                {
                     assert!(request.starts_with(b"POST /signer/keys/tz1"));
                     stream.write_all(response.as_bytes()).await.unwrap();
                     if closes {
@@ -221,7 +264,10 @@ mod tests {
         let mut connection = signer.connection(0);
         for _ in 0..2 {
             let request = connection.request().unwrap();
-            connection.sign(&request).await.map_err(|error| error.to_string())?;
+            connection
+                .sign(&request)
+                .await
+                .map_err(|error| error.to_string())?;
         }
         Ok(())
     }

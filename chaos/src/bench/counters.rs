@@ -21,14 +21,20 @@ impl WakeUps {
         let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
         let counts = threads.filter_map(|thread| {
             let status = fs::read_to_string(thread.path().join("status")).ok()?;
-            Some((thread.file_name(), number_after(&status, "voluntary_ctxt_switches:")?))
+            Some((
+                thread.file_name(),
+                number_after(&status, "voluntary_ctxt_switches:")?,
+            ))
         });
         Ok(Self(counts.collect()))
     }
 
     /// Returns the increase since `earlier`. Threads that have exited in between aren't counted.
     pub(super) fn since(&self, earlier: &Self) -> f64 {
-        self.0.iter().map(|(thread, count)| count - earlier.0.get(thread).unwrap_or(&0.0)).sum()
+        self.0
+            .iter()
+            .map(|(thread, count)| count - earlier.0.get(thread).unwrap_or(&0.0))
+            .sum()
     }
 }
 
@@ -36,7 +42,12 @@ impl WakeUps {
 /// no such device, as with Btrfs or an overlay.
 pub(super) fn disk_bytes(path: &Path) -> Option<f64> {
     let device = fs::metadata(path).ok()?.dev();
-    let stat = fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()?;
+    let stat = fs::read_to_string(format!(
+        "/sys/dev/block/{}:{}/stat",
+        major(device),
+        minor(device)
+    ))
+    .ok()?;
     let sectors_written: f64 = stat.split_whitespace().nth(6)?.parse().ok()?;
     Some(sectors_written * SECTOR_BYTES)
 }
@@ -48,7 +59,9 @@ pub(super) fn loopback_bytes() -> Result<f64, Error> {
 }
 
 fn number_after(text: &str, label: &str) -> Option<f64> {
-    let rest = text.lines().find_map(|line| line.trim_start().strip_prefix(label))?;
+    let rest = text
+        .lines()
+        .find_map(|line| line.trim_start().strip_prefix(label))?;
     rest.split_whitespace().next()?.parse().ok()
 }
 

@@ -15,7 +15,13 @@ use crate::screen;
 const PRIVATE_MOUNTS: &str = "QUORATE_BENCH_PRIVATE_MOUNTS";
 
 /// Lazy initialization would write in the background during the measurements.
-const MKFS_OPTIONS: [&str; 5] = ["-q", "-j", "-b4096", "-E", "lazy_itable_init=0,lazy_journal_init=0"];
+const MKFS_OPTIONS: [&str; 5] = [
+    "-q",
+    "-j",
+    "-b4096",
+    "-E",
+    "lazy_itable_init=0,lazy_journal_init=0",
+];
 
 /// A temporary directory for three nodes. Stop the nodes before dropping it.
 pub(super) struct Disks {
@@ -33,7 +39,11 @@ pub(super) fn isolate_mounts() -> Result<(), Error> {
     }
 
     let mut unshare = Command::new("unshare");
-    unshare.arg("--mount").arg(env::current_exe()?).args(env::args_os().skip(1)).env(PRIVATE_MOUNTS, "yes");
+    unshare
+        .arg("--mount")
+        .arg(env::current_exe()?)
+        .args(env::args_os().skip(1))
+        .env(PRIVATE_MOUNTS, "yes");
     Err(format!("cannot run unshare: {}", unshare.exec()).into())
 }
 
@@ -41,7 +51,10 @@ impl Disks {
     pub(super) fn create(ext4: bool) -> Result<Self, Error> {
         fs::create_dir_all(results_dir())?;
         let dir = TempDir::with_prefix_in("bench-", results_dir().canonicalize()?)?;
-        let mut disks = Self { dir, mounts: Vec::new() };
+        let mut disks = Self {
+            dir,
+            mounts: Vec::new(),
+        };
         if ext4 {
             (1..=3).try_for_each(|id| disks.mount_ext4(id))?;
         }
@@ -60,8 +73,18 @@ impl Disks {
         let mount = self.node_dir(id);
         let image = mount.with_extension("img");
         fs::create_dir(&mount)?;
-        run_tool(Command::new("mkfs.ext4").args(MKFS_OPTIONS).arg(&image).arg("2G"))?;
-        run_tool(Command::new("mount").args(["-o", "loop,noatime"]).arg(&image).arg(&mount))?;
+        run_tool(
+            Command::new("mkfs.ext4")
+                .args(MKFS_OPTIONS)
+                .arg(&image)
+                .arg("2G"),
+        )?;
+        run_tool(
+            Command::new("mount")
+                .args(["-o", "loop,noatime"])
+                .arg(&image)
+                .arg(&mount),
+        )?;
         self.mounts.push(mount);
         Ok(())
     }

@@ -54,7 +54,9 @@ struct Sample {
 pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>, Error> {
     match network::namespace() {
         Ok(namespace) => enter_network(&namespace)?,
-        Err(_) => screen::note("cannot create a network namespace, so traffic includes other programs on loopback"),
+        Err(_) => screen::note(
+            "cannot create a network namespace, so traffic includes other programs on loopback",
+        ),
     }
     if !args.ext4 {
         screen::note("without --ext4, disk writes include other programs that use this disk");
@@ -62,7 +64,15 @@ pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>
 
     let mut footprints = measure_build(&args.program()?, None, args.ext4, levels).await?;
     for program in &args.compare {
-        footprints.extend(measure_build(program, Some(program.display().to_string()), args.ext4, levels).await?);
+        footprints.extend(
+            measure_build(
+                program,
+                Some(program.display().to_string()),
+                args.ext4,
+                levels,
+            )
+            .await?,
+        );
     }
     Ok(footprints)
 }
@@ -70,7 +80,16 @@ pub(super) async fn measure(args: &Args, levels: usize) -> Result<Vec<Footprint>
 fn enter_network(namespace: &File) -> Result<(), Error> {
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
     // Split packets as Ethernet would, so that every header is counted.
-    run_tool(Command::new("ip").args(["link", "set", "lo", "up", "mtu", "1500", "gso_max_segs", "1"]))
+    run_tool(Command::new("ip").args([
+        "link",
+        "set",
+        "lo",
+        "up",
+        "mtu",
+        "1500",
+        "gso_max_segs",
+        "1",
+    ]))
 }
 
 async fn measure_build(
@@ -105,12 +124,22 @@ async fn measure_build(
         let after = Sample::take(&cluster)?;
 
         let days = after.at.duration_since(before.at).as_secs_f64() / SECONDS_PER_DAY;
-        let disk_bytes = after.disk_bytes.iter().zip(&before.disk_bytes).map(|(after, before)| after - before);
-        let wake_ups = after.wake_ups.iter().zip(&before.wake_ups).map(|(after, before)| after.since(before));
+        let disk_bytes = after
+            .disk_bytes
+            .iter()
+            .zip(&before.disk_bytes)
+            .map(|(after, before)| after - before);
+        let wake_ups = after
+            .wake_ups
+            .iter()
+            .zip(&before.wake_ups)
+            .map(|(after, before)| after.since(before));
         footprints.push(Footprint {
             other: other.clone(),
             activity,
-            disk_mb: disk_bytes.reduce(f64::max).map(|bytes| bytes / nodes_per_disk / 1e6 / days),
+            disk_mb: disk_bytes
+                .reduce(f64::max)
+                .map(|bytes| bytes / nodes_per_disk / 1e6 / days),
             traffic_mb: (after.loopback_bytes - before.loopback_bytes) / 1e6 / days,
             wake_ups: wake_ups.fold(0.0, f64::max) / days,
         });
@@ -121,7 +150,9 @@ async fn measure_build(
 async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Error> {
     let plan = Plan {
         dir: disks.path().to_owned(),
-        program: program.canonicalize().map_err(|error| format!("{}: {error}", program.display()))?,
+        program: program
+            .canonicalize()
+            .map_err(|error| format!("{}: {error}", program.display()))?,
         signer_port: 0,
         curves: Vec::new(),
         // This applies only to the keys in `curves`.
@@ -163,11 +194,18 @@ async fn bake_level(
 
 impl Sample {
     fn take(cluster: &Cluster) -> Result<Self, Error> {
-        let wake_ups = cluster.nodes().iter().map(|node| WakeUps::read(node.pid().ok_or("a node has exited")?));
+        let wake_ups = cluster
+            .nodes()
+            .iter()
+            .map(|node| WakeUps::read(node.pid().ok_or("a node has exited")?));
         Ok(Self {
             at: Instant::now(),
             loopback_bytes: counters::loopback_bytes()?,
-            disk_bytes: cluster.nodes().iter().filter_map(|node| counters::disk_bytes(&node.dir)).collect(),
+            disk_bytes: cluster
+                .nodes()
+                .iter()
+                .filter_map(|node| counters::disk_bytes(&node.dir))
+                .collect(),
             wake_ups: wake_ups.collect::<Result<_, _>>()?,
         })
     }

@@ -29,14 +29,23 @@ pub(super) struct Load {
 impl Load {
     /// Sends requests through this number of connections at the same time. `processes` are the leader and
     /// its followers, if they are known.
-    pub(super) async fn measure(&mut self, signer: &Signer, connections: u8, processes: &[u32]) -> Result<(), Error> {
+    pub(super) async fn measure(
+        &mut self,
+        signer: &Signer,
+        connections: u8,
+        processes: &[u32],
+    ) -> Result<(), Error> {
         let before = processor_times(processes)?;
         let start = Instant::now();
         let replies = (0..connections).map(|number| send(signer.connection(number), start));
         self.replies.extend(try_join_all(replies).await?.concat());
         self.time += milliseconds(start);
         let after = processor_times(processes)?;
-        for (sum, (before, after)) in self.processor_times.iter_mut().zip(before.iter().zip(after)) {
+        for (sum, (before, after)) in self
+            .processor_times
+            .iter_mut()
+            .zip(before.iter().zip(after))
+        {
             *sum += after - before;
         }
         Ok(())
@@ -56,7 +65,11 @@ impl Load {
     pub(super) fn processor_times(&self) -> [f64; 2] {
         let [leader, followers] = self.processor_times;
         let each = |time: f64| {
-            if time > 0.0 { time / self.count() } else { f64::NAN }
+            if time > 0.0 {
+                time / self.count()
+            } else {
+                f64::NAN
+            }
         };
         [leader, followers / 2.0].map(each)
     }

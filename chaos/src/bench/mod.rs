@@ -66,7 +66,12 @@ pub struct Args {
     #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "footprint_levels", "ext4", "keys", "entries"])]
     pub round_trip: Vec<u64>,
     /// With a round trip above 0, lose this part of the packets in each direction
-    #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "round_trip")]
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        default_value_t = 0.0,
+        requires = "round_trip"
+    )]
     pub loss: f64,
 }
 
@@ -85,7 +90,8 @@ const CLUSTERS: [(&str, &str); 6] = [
 
 /// The keystore in the row of a key that no node has.
 const SHARE: &str = "share";
-const SHARE_SETTINGS: &str = "signer.bakers = [\"edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav\"]";
+const SHARE_SETTINGS: &str =
+    "signer.bakers = [\"edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav\"]";
 
 /// The keystores in the rows of a key in a file, with signed requests.
 const BAKERS: [&str; 2] = ["1 baker", "2 bakers"];
@@ -122,8 +128,13 @@ struct Build {
 /// started them.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.map_err(Error::from).and_then(|runtime| runtime.block_on(measure(args))) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    match runtime
+        .map_err(Error::from)
+        .and_then(|runtime| runtime.block_on(measure(args)))
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             screen::error(error.as_ref());
@@ -150,7 +161,9 @@ async fn measure(args: &Args) -> Result<(), Error> {
         if args.quick && !["file", BAKERS[0]].contains(&keystore) {
             continue;
         }
-        screen::note(&format!("measuring {signatures} signatures, keystore: {keystore}"));
+        screen::note(&format!(
+            "measuring {signatures} signatures, keystore: {keystore}"
+        ));
         let curves = match (keystore, args.quick || keystore == BAKERS[0]) {
             (SHARE, _) => &[],
             (_, true) => [Curve::Ed25519].as_slice(),
@@ -175,7 +188,9 @@ async fn measure(args: &Args) -> Result<(), Error> {
         failovers = failover::measure(&mut builds, times).await?;
     }
     let mut footprints = Vec::new();
-    let levels = args.footprint_levels.unwrap_or(if args.quick { 0 } else { 10 });
+    let levels = args
+        .footprint_levels
+        .unwrap_or(if args.quick { 0 } else { 10 });
     if levels > 0 {
         screen::note("measuring the daily footprint");
         footprints = footprint::measure(args, levels).await?;
@@ -195,7 +210,10 @@ async fn measure_distances(args: &Args) -> Result<(), Error> {
     fs::create_dir_all(results_dir())?;
     screen::line(table::DISTANCE_HEAD);
     for round_trip in &args.round_trip {
-        let others = args.compare.iter().map(|path| (path.clone(), path.display().to_string()));
+        let others = args
+            .compare
+            .iter()
+            .map(|path| (path.clone(), path.display().to_string()));
         for (program, name) in [(args.program()?, String::new())].into_iter().chain(others) {
             let dir = TempDir::with_prefix_in("bench-", results_dir())?;
             let (program, dir) = (program.canonicalize()?, dir.path().canonicalize()?);
@@ -221,7 +239,11 @@ async fn start(
         .map(|path| (path, Some(path.display().to_string()), keystore));
     let second = (keystore == BAKERS[0]).then_some((&own, None, BAKERS[1]));
     let mut builds = Vec::new();
-    for (program, other, keystore) in [(&own, None, keystore)].into_iter().chain(second).chain(others) {
+    for (program, other, keystore) in [(&own, None, keystore)]
+        .into_iter()
+        .chain(second)
+        .chain(others)
+    {
         let disks = Disks::create(args.ext4)?;
         let found = program.canonicalize();
         let plan = Plan {
@@ -230,8 +252,16 @@ async fn start(
             signer_port: 0,
             curves: curves.to_vec(),
             signatures,
-            tokens: if keystore == "SoftHSM" { vec![1, 2, 3] } else { Vec::new() },
-            settings: if keystore == SHARE { SHARE_SETTINGS } else { "times.drain_wait_ms = 1" },
+            tokens: if keystore == "SoftHSM" {
+                vec![1, 2, 3]
+            } else {
+                Vec::new()
+            },
+            settings: if keystore == SHARE {
+                SHARE_SETTINGS
+            } else {
+                "times.drain_wait_ms = 1"
+            },
         };
         let mut cluster = Cluster::create(&plan).await?;
         cluster.start().await?;
@@ -243,15 +273,32 @@ async fn start(
             }
             _ => prepare(&cluster, args).await?,
         }
-        let bakers = (1..).zip(BAKERS).find_map(|(count, name)| (name == keystore).then_some(count));
-        if let (Some(count), Some(key), Some(node)) = (bakers, keys.first(), cluster.nodes().first()) {
-            let options =
-                connection::REQUEST_KEYS.iter().take(count).map(|it| format!(" --authorized-key {}", it.public_key()));
-            let line = format!("key edit {} --yes{}", key.hash(), Vec::from_iter(options).concat());
+        let bakers = (1..)
+            .zip(BAKERS)
+            .find_map(|(count, name)| (name == keystore).then_some(count));
+        if let (Some(count), Some(key), Some(node)) =
+            (bakers, keys.first(), cluster.nodes().first())
+        {
+            let options = connection::REQUEST_KEYS
+                .iter()
+                .take(count)
+                .map(|it| format!(" --authorized-key {}", it.public_key()));
+            let line = format!(
+                "key edit {} --yes{}",
+                key.hash(),
+                Vec::from_iter(options).concat()
+            );
             node.run(&Vec::from_iter(line.split(' '))).await?;
         }
         let bakers = bakers.unwrap_or_else(|| usize::from(keystore == SHARE));
-        builds.push(Build { keys, other, keystore, bakers, cluster, disks });
+        builds.push(Build {
+            keys,
+            other,
+            keystore,
+            bakers,
+            cluster,
+            disks,
+        });
     }
     Ok(builds)
 }
@@ -264,23 +311,34 @@ async fn add_key(cluster: &Cluster, key: TestKey) -> Result<PublicKey, Error> {
     }
     let text = key.public_key.to_string();
     let node = cluster.nodes().first().ok_or("there is no node")?;
-    node.run(&["key", "enroll", &text, "--any-chain-from", "0", "--yes"]).await?;
+    node.run(&["key", "enroll", &text, "--any-chain-from", "0", "--yes"])
+        .await?;
     Ok(key.public_key)
 }
 
 /// Gives the cluster the keys and the history that the arguments ask for.
 async fn prepare(cluster: &Cluster, args: &Args) -> Result<(), Error> {
     let leader = cluster.leader().await?;
-    let node = cluster.nodes().iter().find(|node| node.id() == leader).ok_or("there is no leader")?;
+    let node = cluster
+        .nodes()
+        .iter()
+        .find(|node| node.id() == leader)
+        .ok_or("there is no leader")?;
     for _ in 0..args.keys {
-        let key = SecretKey::generate(Curve::Ed25519)?.public_key().to_string();
+        let key = SecretKey::generate(Curve::Ed25519)?
+            .public_key()
+            .to_string();
         let enroll = ["key", "enroll", &key, "--any-chain-from", "1", "--yes"];
         node.run(&enroll).await?;
     }
     let key = cluster.keys().first().ok_or("there is no key")?;
     let entries = || async {
         let status = cluster.status(leader).await?;
-        let own = status.facts.nodes.into_iter().find(|node| node.id == leader);
+        let own = status
+            .facts
+            .nodes
+            .into_iter()
+            .find(|node| node.id == leader);
         Ok::<_, Error>(own.and_then(|own| own.applied).unwrap_or_default())
     };
     while entries().await? < args.entries {
@@ -298,12 +356,23 @@ async fn measure_keys(
 ) -> Result<Vec<Row>, Error> {
     let dir = builds.first().ok_or("there is no build")?.disks.node_dir(1);
     let row = |other, (keystore, signatures), curve| {
-        Ok::<_, Error>(Row { other, keystore, signatures, curve, limit: Limit::new(curve)?, loads: Default::default() })
+        Ok::<_, Error>(Row {
+            other,
+            keystore,
+            signatures,
+            curve,
+            limit: Limit::new(curve)?,
+            loads: Default::default(),
+        })
     };
     let mut rows = Vec::new();
     for build in builds {
         for key in &build.keys {
-            let row = row(build.other.clone(), (build.keystore, signatures), key.curve())?;
+            let row = row(
+                build.other.clone(),
+                (build.keystore, signatures),
+                key.curve(),
+            )?;
             rows.push((row, key.hash(), Some(build)));
         }
     }
@@ -315,19 +384,27 @@ async fn measure_keys(
         for (row, key, build) in &mut rows {
             row.limit.measure(&dir)?;
             let (to_leader, to_follower, processes) = match build {
-                Some(Build { cluster, bakers, .. }) => {
+                Some(Build {
+                    cluster, bakers, ..
+                }) => {
                     let leader = cluster.leader().await?;
                     let follower = if leader == 1 { 2 } else { 1 };
                     let mut nodes: Vec<_> = cluster.nodes().iter().collect();
                     nodes.sort_by_key(|node| node.id() != leader);
                     let processes = nodes.iter().filter_map(|node| node.pid()).collect();
-                    let [leader, follower] = [leader, follower]
-                        .map(|id| Signer::of(cluster, id, *key).map(|signer| signer.signing_requests(*bakers)));
+                    let [leader, follower] = [leader, follower].map(|id| {
+                        Signer::of(cluster, id, *key).map(|signer| signer.signing_requests(*bakers))
+                    });
                     (Some(leader?), Some(follower?), processes)
                 }
                 None => (against.cloned(), None, Vec::new()),
             };
-            let ways = [(&to_leader, 1), (&to_follower, 1), (&to_leader, 16), (&to_leader, 64)];
+            let ways = [
+                (&to_leader, 1),
+                (&to_follower, 1),
+                (&to_leader, 16),
+                (&to_leader, 64),
+            ];
             for (load, (signer, connections)) in row.loads.iter_mut().zip(ways) {
                 if let Some(signer) = signer {
                     load.measure(signer, connections, &processes).await?;
@@ -344,9 +421,15 @@ async fn measure_keys(
 
 /// Runs a system tool, and includes its output in the error if it fails.
 fn run_tool(command: &mut Command) -> Result<(), Error> {
-    let output = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
+    let output = command
+        .output()
+        .map_err(|error| format!("cannot run {command:?}: {error}"))?;
     if !output.status.success() {
-        return Err(format!("{command:?} failed: {}", String::from_utf8_lossy(&output.stderr).trim()).into());
+        return Err(format!(
+            "{command:?} failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        )
+        .into());
     }
     Ok(())
 }
@@ -356,5 +439,8 @@ fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let rank = sorted.len().saturating_mul(percent).div_ceil(100);
-    sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
+    sorted
+        .get(rank.saturating_sub(1))
+        .copied()
+        .unwrap_or(f64::NAN)
 }

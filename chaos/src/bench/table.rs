@@ -26,8 +26,16 @@ Times in milliseconds: median / longest.
 /// Returns the row for one round trip. `other` names another build.
 pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
     let spread = |times: &Vec<Duration>| {
-        let times: Vec<_> = times.iter().map(|time| time.as_secs_f64() * 1_000.0).collect();
-        format!("{:.0} / {:.0}", percentile(&times, 50), percentile(&times, 100)).replace("NaN / NaN", "none")
+        let times: Vec<_> = times
+            .iter()
+            .map(|time| time.as_secs_f64() * 1_000.0)
+            .collect();
+        format!(
+            "{:.0} / {:.0}",
+            percentile(&times, 50),
+            percentile(&times, 100)
+        )
+        .replace("NaN / NaN", "none")
     };
     let signatures = times.signatures.each_ref().map(spread).join(" | ");
     let (failed, elections, pauses) = (times.failed, times.elections, spread(&times.pauses));
@@ -45,7 +53,8 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
             let p50 = load.reply(50);
             format!("{p50:5.2} {:4.1} x {:5.2}", p50 / limit, load.reply(99))
         });
-        let parallel = [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.reply(50)));
+        let parallel =
+            [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.reply(50)));
         let [of_leader, of_follower] = leader.processor_times();
         screen::line(
             &format!(
@@ -60,7 +69,9 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
             .replace("NaN", "   "),
         );
     }
-    rows.iter().flat_map(|row| ratios(row, rows)).for_each(|line| screen::line(&line));
+    rows.iter()
+        .flat_map(|row| ratios(row, rows))
+        .for_each(|line| screen::line(&line));
     for failover in failovers {
         screen::line(&format!(
             "no signature after {}: p50 {:.0} ms, longest {:.0} ms; limit {:.1} ms {}",
@@ -75,7 +86,10 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
         screen::line(&format!(
             "per day, {}: disk writes per node {}, cluster traffic {:.0} MB, wake-ups per node {:.1} million {}",
             footprint.activity,
-            footprint.disk_mb.map_or_else(|| "unknown".to_owned(), |megabytes| format!("{megabytes:.0} MB")),
+            footprint.disk_mb.map_or_else(
+                || "unknown".to_owned(),
+                |megabytes| format!("{megabytes:.0} MB")
+            ),
             footprint.traffic_mb,
             footprint.wake_ups / 1e6,
             footprint.other.as_deref().unwrap_or_default()
@@ -110,7 +124,10 @@ fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + '
 
 fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde_json::Value {
     let rows = rows.iter().map(|row| {
-        let loads = row.loads.iter().zip(["leader", "follower", "connections_16", "connections_64"]);
+        let loads =
+            row.loads
+                .iter()
+                .zip(["leader", "follower", "connections_16", "connections_64"]);
         let loads = loads.map(|(load, name)| {
             let figures = json!({
                 "p50_ms": load.reply(50),

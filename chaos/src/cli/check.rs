@@ -34,7 +34,11 @@ pub(super) fn run(args: &Args) -> ExitCode {
     } else {
         print(&result, &Figures::of(&lines), lines.len());
     }
-    if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if result.is_ok() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn print(result: &CheckResult, figures: &Figures, lines: usize) {

@@ -43,7 +43,10 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
     if let Some(merged) = &args.merged {
         results.write(merged)?;
     }
-    let out = args.out.clone().unwrap_or_else(|| results_dir().join("reliability.md"));
+    let out = args
+        .out
+        .clone()
+        .unwrap_or_else(|| results_dir().join("reliability.md"));
     replace(&out, &report::of(&results))?;
     let summary = Summary::of(&results);
     screen::line(&summary.headline);
@@ -54,7 +57,11 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
 }
 
 fn replace(path: &Path, page: &str) -> Result<(), ResultsError> {
-    let fails = |source| ResultsError::File { what: "cannot write", path: path.into(), source };
+    let fails = |source| ResultsError::File {
+        what: "cannot write",
+        path: path.into(),
+        source,
+    };
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(fails)?;
     }

@@ -31,7 +31,9 @@ enum Advice {
 /// Returns the advice in a text, in its order.
 fn advice_in(text: &str) -> Vec<Advice> {
     // The reasons for old requests stay for a day.
-    let parts = text.split("\n\n").filter(|part| !part.contains("A request got no signature"));
+    let parts = text
+        .split("\n\n")
+        .filter(|part| !part.contains("A request got no signature"));
     let mut all = Vec::new();
     for part in parts {
         let part = part.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -44,7 +46,11 @@ fn advice_in(text: &str) -> Vec<Advice> {
 /// Returns the advice that begins after the first character of `rest`.
 fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
     let named = || named_in(before).last();
-    let begins = |words: &[&str]| words.iter().any(|it| rest.get(1..).is_some_and(|rest| rest.starts_with(it)));
+    let begins = |words: &[&str]| {
+        words
+            .iter()
+            .any(|it| rest.get(1..).is_some_and(|rest| rest.starts_with(it)))
+    };
     Some(match () {
         () if begins(&["quorate node"]) => Advice::Start,
         () if begins(&["haproxy.cfg", "quorate connect 10."]) => Advice::UpdateBalancer,
@@ -52,11 +58,15 @@ fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
         () if begins(&["quorate key enable"]) => Advice::Enable,
         () if begins(&["quorate key add", "quorate key enroll"]) => Advice::AddKey,
         () if begins(&["quorate setup --backup", "\"Two nodes are lost\""]) => Advice::SetupBackup,
-        () if begins(&["quorate recover --backup", "\"Recover from quorum loss\""]) => Advice::SetupBackup,
+        () if begins(&["quorate recover --backup", "\"Recover from quorum loss\""]) => {
+            Advice::SetupBackup
+        }
         () if begins(&["quorate recover"]) => Advice::Recover,
         () if begins(&["Stop it permanently"]) => Advice::StopOldSigner,
         // It prints the same line as `invite`.
-        () if begins(&["quorate setup"]) && before.ends_with("more machines, run:") => Advice::Invite(None),
+        () if begins(&["quorate setup"]) && before.ends_with("more machines, run:") => {
+            Advice::Invite(None)
+        }
         () if begins(&["quorate setup"]) => Advice::Setup,
         () if begins(&["quorate invite` there"]) => Advice::Invite(named()),
         () if begins(&["quorate invite"]) => Advice::Invite(None),
@@ -68,7 +78,9 @@ fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
 
 fn check(machine: &Machine) -> io::Result<Option<Said>> {
     let is_installed = machine.config().exists() && !machine.state().is_off;
-    is_installed.then(|| command::script(&machine.line("check"))).transpose()
+    is_installed
+        .then(|| command::script(&machine.line("check")))
+        .transpose()
 }
 
 impl Person<'_> {
@@ -82,17 +94,25 @@ impl Person<'_> {
         }
         let off = self.lab.machines.iter().filter(|it| it.state().is_off);
         let done: Vec<_> = off.map(|it| Advice::SwitchOff(it.number)).collect();
-        advice_in(&text).into_iter().filter(|it| !done.contains(it)).collect()
+        advice_in(&text)
+            .into_iter()
+            .filter(|it| !done.contains(it))
+            .collect()
     }
 
     pub(super) fn follow_first_advice(&mut self, machine: &Machine) -> io::Result<()> {
         let advice = self.advice(machine, check(machine)?);
-        advice.first().map_or(Ok(()), |first| self.follow(machine, *first))
+        advice
+            .first()
+            .map_or(Ok(()), |first| self.follow(machine, *first))
     }
 
     fn follow(&mut self, machine: &Machine, advice: Advice) -> io::Result<()> {
         let (lab, backup) = (self.lab, self.safe.backup(u64::MAX));
-        lab.note(&format!("m{} follows the advice {advice:?}", machine.number));
+        lab.note(&format!(
+            "m{} follows the advice {advice:?}",
+            machine.number
+        ));
         let key = lab.key.public_key().hash();
         let words = match advice {
             Advice::Start => return machine.start(),
@@ -107,8 +127,14 @@ impl Person<'_> {
                 self.old_signers.remove(&machine.number);
                 return Ok(());
             }
-            Advice::Recover if lab.is_shared => return self.run_guided(machine, "recover").map(drop),
-            Advice::Recover => return self.run_guided(machine, &format!("recover {}", lab.key_option())).map(drop),
+            Advice::Recover if lab.is_shared => {
+                return self.run_guided(machine, "recover").map(drop);
+            }
+            Advice::Recover => {
+                return self
+                    .run_guided(machine, &format!("recover {}", lab.key_option()))
+                    .map(drop);
+            }
             Advice::Setup => return self.setup(machine),
             Advice::SetupBackup => return self.setup_from(machine, &backup),
             Advice::Invite(there) => return self.invite_missing(machine, there),
@@ -123,9 +149,13 @@ impl Person<'_> {
     /// Erases all old nodes, and recovers on three new ones.
     fn recover_shared(&mut self, backup: &str) -> io::Result<()> {
         let lab = self.lab;
-        lab.machines.iter().try_for_each(|machine| self.erase(machine))?;
+        lab.machines
+            .iter()
+            .try_for_each(|machine| self.erase(machine))?;
         match lab.machines.as_slice() {
-            [first, second, third, ..] => self.install_shared(first, &[second, third], Some(backup)),
+            [first, second, third, ..] => {
+                self.install_shared(first, &[second, third], Some(backup))
+            }
             _ => Ok(()),
         }
     }
@@ -137,16 +167,24 @@ impl Person<'_> {
         let member = there.or_else(|| {
             let judge = lab.judge.lock();
             let works = judge.views.values().filter(|view| view.has_majority);
-            let works =
-                works.max_by_key(|view| (judge.signs_from(view).is_some(), view.node.machine == advised.number));
+            let works = works.max_by_key(|view| {
+                (
+                    judge.signs_from(view).is_some(),
+                    view.node.machine == advised.number,
+                )
+            });
             works.map(|view| view.node.machine)
         });
         let member = member.and_then(|it| lab.machine(it)).unwrap_or(advised);
         let status = member.status();
         let nodes = list(&status, "/nodes");
         let missing = nodes.iter().filter(|node| text(node, "/role") == "unknown");
-        let missing: Vec<_> = missing.flat_map(|node| named_in(text(node, "/address"))).collect();
-        let is_guest = |it: &&Machine| it.number != member.number && (nodes.len() == 1 || missing.contains(&it.number));
+        let missing: Vec<_> = missing
+            .flat_map(|node| named_in(text(node, "/address")))
+            .collect();
+        let is_guest = |it: &&Machine| {
+            it.number != member.number && (nodes.len() == 1 || missing.contains(&it.number))
+        };
         let mut guests: Vec<_> = lab.machines.iter().filter(is_guest).collect();
         guests.sort_by_key(|guest| guest.number != advised.number);
         guests.truncate(2);
@@ -159,7 +197,9 @@ impl Person<'_> {
         let lab = self.lab;
         self.begin("everything is on and connected");
         for machine in &lab.machines {
-            machine.change(|it| (it.is_off, it.is_unplugged, it.has_firewall) = (false, false, false))?;
+            machine.change(|it| {
+                (it.is_off, it.is_unplugged, it.has_firewall) = (false, false, false)
+            })?;
         }
         let mut tried = Vec::new();
         for _ in 0..ROUNDS {
@@ -181,7 +221,8 @@ impl Person<'_> {
             options.retain(|(advice, _)| *advice != Advice::SetupBackup || !works);
             let count = |option: &(Advice, u8)| tried.iter().filter(|it| *it == option).count();
             let options = options.into_iter().filter(|option| count(option) < 2);
-            let Some((advice, number)) = options.min_by_key(|option| (count(option), *option)) else {
+            let Some((advice, number)) = options.min_by_key(|option| (count(option), *option))
+            else {
                 break;
             };
             // "Switch it off, then try again."
@@ -189,13 +230,24 @@ impl Person<'_> {
                 tried.clear();
             }
             tried.push((advice, number));
-            lab.machine(number).map(|machine| self.follow(machine, advice)).transpose()?;
+            lab.machine(number)
+                .map(|machine| self.follow(machine, advice))
+                .transpose()?;
             self.safe.keep_backups(u64::MAX)?;
         }
         if !self.bakes(15) {
-            let (asked, answers) = (lab.balancer.lock().machines(), lab.baker.answers.lock().clone());
-            let case = format!("after the advice {tried:?}, HAProxy asks {asked:?}; the last answers: {answers:?}");
-            lab.judge.lock().outcome.broken.insert("the baker gets no signatures".to_owned(), case);
+            let (asked, answers) = (
+                lab.balancer.lock().machines(),
+                lab.baker.answers.lock().clone(),
+            );
+            let case = format!(
+                "after the advice {tried:?}, HAProxy asks {asked:?}; the last answers: {answers:?}"
+            );
+            lab.judge
+                .lock()
+                .outcome
+                .broken
+                .insert("the baker gets no signatures".to_owned(), case);
         }
         Ok(())
     }
@@ -207,12 +259,22 @@ impl Person<'_> {
             return Ok(vec![(Advice::SetupBackup, 1)]); // docs/recovery.md
         }
         let checked: Vec<_> = thread::scope(|scope| {
-            let threads: Vec<_> = machines.iter().map(|it| scope.spawn(|| check(it))).collect();
-            threads.into_iter().filter_map(|it| it.join().ok()).collect()
+            let threads: Vec<_> = machines
+                .iter()
+                .map(|it| scope.spawn(|| check(it)))
+                .collect();
+            threads
+                .into_iter()
+                .filter_map(|it| it.join().ok())
+                .collect()
         });
         let mut all = Vec::new();
         for (machine, checked) in machines.iter().zip(checked) {
-            all.extend(self.advice(machine, checked?).into_iter().map(|advice| (advice, machine.number)));
+            all.extend(
+                self.advice(machine, checked?)
+                    .into_iter()
+                    .map(|advice| (advice, machine.number)),
+            );
         }
         Ok(all)
     }
@@ -233,9 +295,14 @@ mod tests {
 
     #[test]
     fn advice_is_found_in_the_order_of_the_text() {
-        let text = "A Quorate node runs. Run `quorate\n  invite`, or `quorate setup --backup FILE`.";
+        let text =
+            "A Quorate node runs. Run `quorate\n  invite`, or `quorate setup --backup FILE`.";
         assert_eq!(advice_in(text), [Advice::Invite(None), Advice::SetupBackup]);
-        let text = "10.0.0.2 signs. Run `quorate invite` there, or switch it off.\n\nThen switch it off.";
-        assert_eq!(advice_in(text), [Advice::Invite(Some(2)), Advice::SwitchOff(2)]);
+        let text =
+            "10.0.0.2 signs. Run `quorate invite` there, or switch it off.\n\nThen switch it off.";
+        assert_eq!(
+            advice_in(text),
+            [Advice::Invite(Some(2)), Advice::SwitchOff(2)]
+        );
     }
 }

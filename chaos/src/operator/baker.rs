@@ -108,10 +108,19 @@ fn each_level(lab: &Lab, is_urgent: impl Fn() -> bool, ask: impl Fn(u32) -> Opti
 fn offer(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
     let key = lab.key.public_key();
     let at = LevelRound::new(Level::new(level)?, Round::new(0)?);
-    let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, content);
+    let message = consensus(
+        key.curve(),
+        Kind::Attestation,
+        ChainId::MAINNET,
+        at,
+        content,
+    );
     let mut path = format!("/keys/{}", key.hash());
     if lab.is_shared {
-        let signature = lab.baker.request_key.sign(&authentication_message(&key.hash(), &message));
+        let signature = lab
+            .baker
+            .request_key
+            .sign(&authentication_message(&key.hash(), &message));
         path = format!("{path}?version=3&authentication={signature}");
     }
     let (asked, before) = {
@@ -120,16 +129,26 @@ fn offer(lab: &Lab, to: Ipv4Addr, level: u32, content: u64) -> Option<u16> {
     };
     let response = http::request(to, 6732, &path, &format!("\"{}\"", hex::encode(message)));
     if content < 0x10 {
-        let answer = response.as_ref().map(|it| format!("{} {:.200}", it.status, it.body.trim()));
-        lab.baker.answers.lock().insert(to, answer.unwrap_or_else(|| "no answer".to_owned()));
+        let answer = response
+            .as_ref()
+            .map(|it| format!("{} {:.200}", it.status, it.body.trim()));
+        lab.baker
+            .answers
+            .lock()
+            .insert(to, answer.unwrap_or_else(|| "no answer".to_owned()));
     }
     let response = response?;
     if response.status == 200 {
-        let signer = response.head.split_once(NODE_HEADER).map_or_else(|| to.to_string(), |it| it.1.to_owned());
+        let signer = response
+            .head
+            .split_once(NODE_HEADER)
+            .map_or_else(|| to.to_string(), |it| it.1.to_owned());
         let machine = lab.machine(named_in(&signer).next()?)?;
         // The node may have ended since.
         let by = View::of(machine).or_else(|| before.get(&machine.number).cloned())?;
-        let is_known = before.get(&machine.number).is_some_and(|view| view.pid == by.pid);
+        let is_known = before
+            .get(&machine.number)
+            .is_some_and(|view| view.pid == by.pid);
         if !is_known || lab.judge.lock().is_signed(level) {
             lab.look();
         }

@@ -29,16 +29,23 @@ impl Balancer {
             return Ok(());
         };
         self.config = served.body;
-        let config = self.config.replace("    user haproxy\n    group haproxy\n", "");
+        let config = self
+            .config
+            .replace("    user haproxy\n    group haproxy\n", "");
         let config = format!("{config}    http-response set-header {NODE_HEADER} %si\n");
         disk::write_atomically(Path::new("./haproxy.cfg"), &[config.as_bytes()])?;
         if let Some(mut old) = self.process.take() {
             old.kill().and_then(|()| old.wait())?;
         }
-        let log = File::options().create(true).append(true).open("logs/haproxy.log")?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open("logs/haproxy.log")?;
         let mut haproxy = Command::new(PROGRAM);
         // Without a limit, it prepares for as many connections as it may open files.
-        haproxy.args(["-db", "-n", "100", "-f", "haproxy.cfg"]).stdin(Stdio::null());
+        haproxy
+            .args(["-db", "-n", "100", "-f", "haproxy.cfg"])
+            .stdin(Stdio::null());
         self.process = Some(haproxy.stdout(log.try_clone()?).stderr(log).spawn()?);
         Ok(())
     }

@@ -32,10 +32,17 @@ impl Chain {
         facts.keep_alive = false;
 
         let node = MockOctezNode::start_on(TcpListener::bind((HOST, 8732))?, facts);
-        node.stub(&format!("{key}/consensus_key"), json!({ "active": { "pkh": key } }));
+        node.stub(
+            &format!("{key}/consensus_key"),
+            json!({ "active": { "pkh": key } }),
+        );
         node.stub("pending_operations", json!({ "validated": [] }));
         node.stub("operations/0", json!([]));
-        Ok(Self { key, node, attested: Mutex::default() })
+        Ok(Self {
+            key,
+            node,
+            attested: Mutex::default(),
+        })
     }
 
     pub(super) fn level(&self) -> u32 {
@@ -50,7 +57,10 @@ impl Chain {
     /// Includes the baker's attestation for `level` in the following block.
     pub(super) fn attest(&self, level: u32) {
         let operations = json!([{ "contents": [{ "metadata": { "consensus_key": self.key } }] }]);
-        self.node.stub(&format!("blocks/{}/operations/0", level.saturating_add(1)), operations);
+        self.node.stub(
+            &format!("blocks/{}/operations/0", level.saturating_add(1)),
+            operations,
+        );
         self.attested.lock().insert(level);
     }
 

@@ -51,7 +51,8 @@ pub(super) fn script(line: &str) -> io::Result<Said> {
 /// machines or for the chain, or has another question.
 pub(super) fn terminal(line: &str) -> io::Result<Said> {
     let output = tempfile::NamedTempFile::new_in(".")?;
-    let line = format!("exec env --default-signal SHELL=/bin/sh script -qefc \"exec {line}\" /dev/null");
+    let line =
+        format!("exec env --default-signal SHELL=/bin/sh script -qefc \"exec {line}\" /dev/null");
     let mut child = spawn(&line, output.path())?;
     let mut keys = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let (mut text, mut changed, mut answered) = (String::new(), Instant::now(), 0);
@@ -60,13 +61,18 @@ pub(super) fn terminal(line: &str) -> io::Result<Said> {
         if now != text {
             (text, changed) = (now, Instant::now());
         }
-        let questions = text.matches("(yes/no)").chain(text.matches("[later]")).count();
+        let questions = text
+            .matches("(yes/no)")
+            .chain(text.matches("[later]"))
+            .count();
         if questions > answered {
             answered = questions;
             let wants_url = text.rfind("[later]") > text.rfind("(yes/no)");
-            keys.write_all(if wants_url { b"\n" } else { b"yes\n" }).ok();
+            keys.write_all(if wants_url { b"\n" } else { b"yes\n" })
+                .ok();
         }
-        let waits = text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
+        let waits =
+            text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
         let has_ended = !matches!(child.try_wait(), Ok(None));
         has_ended || join_line(&text).is_some() || waits && changed.elapsed() > PUZZLED
     };
@@ -80,14 +86,20 @@ pub(super) fn terminal(line: &str) -> io::Result<Said> {
 
 /// The output is a file, because a pipe would stay open in a node that the command starts.
 fn spawn(line: &str, output: &Path) -> io::Result<Child> {
-    let (output, mut shell) = (File::options().append(true).open(output)?, Command::new("sh"));
+    let (output, mut shell) = (
+        File::options().append(true).open(output)?,
+        Command::new("sh"),
+    );
     shell.args(["-c", line]).stdin(Stdio::piped());
     shell.stdout(output.try_clone()?).stderr(output).spawn()
 }
 
 /// Waits for a process, and kills it if it is late. Returns whether it has succeeded.
 pub(super) fn end(child: &mut Child, limit: Duration) -> io::Result<bool> {
-    wait_for_blocking("the process to exit", limit, || !matches!(child.try_wait(), Ok(None))).ok();
+    wait_for_blocking("the process to exit", limit, || {
+        !matches!(child.try_wait(), Ok(None))
+    })
+    .ok();
     child.kill()?;
     Ok(child.wait()?.success())
 }

@@ -71,9 +71,13 @@ impl Judge {
             self.met.retain(|pair, _| !pair.contains(&view.pid));
         }
         let known = self.known.entry(view.node.clone()).or_default();
-        known.machines.extend(view.members.values().chain(view.lost.values()));
+        known
+            .machines
+            .extend(view.members.values().chain(view.lost.values()));
         known.lost.extend(view.lost.keys().cloned());
-        self.created.entry(view.cluster.clone()).or_insert(self.step.1);
+        self.created
+            .entry(view.cluster.clone())
+            .or_insert(self.step.1);
         self.views.insert(machine, view);
     }
 
@@ -99,19 +103,29 @@ impl Judge {
             signed.side.extend(heirs);
         }
         for (node, members) in handovers {
-            self.known.entry(node).or_default().machines.extend(members.values());
+            self.known
+                .entry(node)
+                .or_default()
+                .machines
+                .extend(members.values());
         }
     }
 
     /// Returns the nodes that can meet, in both orders.
     fn pairs(&self) -> impl Iterator<Item = (&View, &View)> {
-        let views = || self.views.values().filter(|view| self.connected.contains(&view.node.machine));
+        let views = || {
+            self.views
+                .values()
+                .filter(|view| self.connected.contains(&view.node.machine))
+        };
         let calls = |one: &View, other: &View| {
             let known = self.known.get(&one.node);
             known.is_some_and(|known| known.machines.contains(&other.node.machine))
         };
         let pairs = views().flat_map(move |one| views().map(move |other| (one, other)));
-        pairs.filter(move |(one, other)| one.pid != other.pid && (calls(one, other) || calls(other, one)))
+        pairs.filter(move |(one, other)| {
+            one.pid != other.pid && (calls(one, other) || calls(other, one))
+        })
     }
 
     fn met(&self, one: &View, other: &View) -> Option<Duration> {
@@ -121,12 +135,18 @@ impl Judge {
 
     /// Returns the first level of a node that has a majority and an enabled key.
     pub(super) fn signs_from(&self, view: &View) -> Option<u32> {
-        self.known.get(&view.node)?.first_level.filter(|_| view.has_majority)
+        self.known
+            .get(&view.node)?
+            .first_level
+            .filter(|_| view.has_majority)
     }
 
     /// Returns whether one node can order the other to stop. Neither a share nor a device can.
     fn orders(&self, one: &View, other: &View) -> bool {
-        self.signs_from(one).is_some() && self.signs_orders && !one.is_earlier && self.has_recovered(one, other)
+        self.signs_from(one).is_some()
+            && self.signs_orders
+            && !one.is_earlier
+            && self.has_recovered(one, other)
     }
 
     fn has_recovered(&self, one: &View, other: &View) -> bool {
@@ -136,9 +156,13 @@ impl Judge {
 
     /// Returns whether a running cluster that this node can reach has recovered its cluster.
     pub(super) fn is_wanted(&self, node: &Node) -> bool {
-        let views = self.views.values().filter(|view| self.connected.contains(&view.node.machine));
+        let views = self
+            .views
+            .values()
+            .filter(|view| self.connected.contains(&view.node.machine));
         let mut known = views.filter_map(|view| self.known.get(&view.node));
-        self.connected.contains(&node.machine) && known.any(|it| it.lost.contains(&node.fingerprint))
+        self.connected.contains(&node.machine)
+            && known.any(|it| it.lost.contains(&node.fingerprint))
     }
 
     /// Returns whether two sides have met so recently that a second signature would not count yet.
@@ -152,12 +176,16 @@ impl Judge {
     pub(super) fn is_contested(&self, level: u32) -> bool {
         let soon = level.saturating_add(3);
         let is_due = |view: &View| self.signs_from(view).is_some_and(|first| first <= soon);
-        self.pairs().any(|(one, other)| !one.reaches(other) && is_due(one) && is_due(other))
+        self.pairs()
+            .any(|(one, other)| !one.reaches(other) && is_due(one) && is_due(other))
     }
 
     /// Returns the highest level that was signed below this one.
     pub(super) fn signed_below(&self, level: u32) -> Option<u32> {
-        self.signed.range(..level).next_back().map(|(level, _)| *level)
+        self.signed
+            .range(..level)
+            .next_back()
+            .map(|(level, _)| *level)
     }
 
     pub(super) fn is_signed(&self, level: u32) -> bool {
@@ -165,10 +193,22 @@ impl Judge {
     }
 
     /// Notes a signature, whose request was sent at the time `asked`. Describes it if it is a second one.
-    pub(super) fn record(&mut self, level: u32, content: u64, by: &View, asked: Duration) -> Option<String> {
-        let others = self.views.values().filter(|other| other.node != by.node && by.reaches(other));
+    pub(super) fn record(
+        &mut self,
+        level: u32,
+        content: u64,
+        by: &View,
+        asked: Duration,
+    ) -> Option<String> {
+        let others = self
+            .views
+            .values()
+            .filter(|other| other.node != by.node && by.reaches(other));
         let side: Vec<&View> = others.chain([by]).collect();
-        let mut machines = by.answering.iter().filter_map(|member| by.members.get(member));
+        let mut machines = by
+            .answering
+            .iter()
+            .filter_map(|member| by.members.get(member));
         let second = Signed {
             content,
             node: by.node.clone(),
@@ -185,7 +225,10 @@ impl Judge {
         }
         // The node may have signed as soon as it got the request.
         let waited = self.clock.saturating_sub(asked);
-        let knowers = self.views.values().filter(|view| first.side.contains(&view.node));
+        let knowers = self
+            .views
+            .values()
+            .filter(|view| first.side.contains(&view.node));
         let knowers = knowers.map(|knower| {
             let met = side.iter().filter_map(|view| self.met(knower, view)).max();
             Knower {
@@ -198,7 +241,10 @@ impl Judge {
         let ages: Option<Vec<_>> = side.iter().map(|view| view.age()).collect();
         let case = Case {
             is_one_node: first.side.contains(&second.node),
-            is_before_cluster: self.created.get(&by.cluster).is_some_and(|created| level < *created),
+            is_before_cluster: self
+                .created
+                .get(&by.cluster)
+                .is_some_and(|created| level < *created),
             first_is_earlier: first.is_earlier,
             second_is_earlier: second.is_earlier,
             second_age: ages.into_iter().flatten().max().filter(|_| is_complete),
@@ -207,7 +253,12 @@ impl Judge {
         let (one, other, step) = (first.node.machine, by.node.machine, &self.step.0);
         let text = format!("level {level}, by m{one} and m{other}, during `{step}`");
         match case.verdict() {
-            Verdict::Broken(why) => drop(self.outcome.broken.entry(why.to_owned()).or_insert_with(|| text.clone())),
+            Verdict::Broken(why) => drop(
+                self.outcome
+                    .broken
+                    .entry(why.to_owned())
+                    .or_insert_with(|| text.clone()),
+            ),
             Verdict::Excused(why) => {
                 let count = self.outcome.excused.entry(why.to_owned()).or_default();
                 *count = count.saturating_add(1);

@@ -42,14 +42,22 @@ impl Lab {
         machine::create_network()?;
         let (count, is_shared) = (steps.machines(), steps.has(Verb::Split));
         let machines = (1..=count).map(|number| Machine::create(number, count, programs.clone()));
-        let curve = if is_shared { Curve::Bls12_381 } else { Curve::Ed25519 };
+        let curve = if is_shared {
+            Curve::Bls12_381
+        } else {
+            Curve::Ed25519
+        };
         let key = SecretKey::generate(curve).map_err(io::Error::other)?;
         let lab = Arc::new(Self {
             machines: machines.collect::<Result<_, _>>()?,
             chain: Chain::start(key.public_key().hash())?,
             key,
             is_shared,
-            voters: steps.0.iter().find(|step| step.verb == Verb::Devices).map(|step| step.machines.clone()),
+            voters: steps
+                .0
+                .iter()
+                .find(|step| step.verb == Verb::Devices)
+                .map(|step| step.machines.clone()),
             baker: Baker::new()?,
             balancer: Mutex::default(),
             judge: Mutex::default(),
@@ -57,7 +65,11 @@ impl Lab {
         lab.spawn(Self::watch);
         lab.spawn(baker::ask_balancer);
         for number in 1..=count {
-            lab.spawn(move |lab| lab.machine(number).into_iter().for_each(|it| baker::ask_machine(lab, it)));
+            lab.spawn(move |lab| {
+                lab.machine(number)
+                    .into_iter()
+                    .for_each(|it| baker::ask_machine(lab, it))
+            });
         }
         Ok(lab)
     }
@@ -81,13 +93,17 @@ impl Lab {
     }
 
     pub(super) fn machine(&self, number: u8) -> Option<&Machine> {
-        self.machines.iter().find(|machine| machine.number == number)
+        self.machines
+            .iter()
+            .find(|machine| machine.number == number)
     }
 
     /// Writes to the log of the run, with the time of the nodes' logs.
     pub(super) fn note(&self, text: &str) {
         let ms = i64::try_from(raft_store::replica::system_clock()().as_millis()).unwrap_or(0);
-        let time = chrono::DateTime::from_timestamp_millis(ms).unwrap_or_default().time();
+        let time = chrono::DateTime::from_timestamp_millis(ms)
+            .unwrap_or_default()
+            .time();
         screen::line(&format!("[{time} level {}] {text}", self.chain.level()));
     }
 
@@ -131,7 +147,10 @@ impl Lab {
     pub(super) fn wait(&self, seconds: u64, mut is_done: impl FnMut() -> bool) -> bool {
         let (limit, clock) = (Duration::from_secs(seconds), || self.judge.lock().clock);
         let end = clock().saturating_add(limit);
-        wait_for_blocking("the condition", limit.saturating_mul(5), || is_done() || clock() > end).ok();
+        wait_for_blocking("the condition", limit.saturating_mul(5), || {
+            is_done() || clock() > end
+        })
+        .ok();
         is_done()
     }
 
@@ -154,12 +173,20 @@ impl Lab {
             for view in views.values().filter(|view| view.has_majority) {
                 scope.spawn(|| {
                     let first = self.machine(view.node.machine).and_then(view::first_level);
-                    self.judge.lock().known.entry(view.node.clone()).or_default().first_level = first;
+                    self.judge
+                        .lock()
+                        .known
+                        .entry(view.node.clone())
+                        .or_default()
+                        .first_level = first;
                 });
             }
         });
         let judge = self.judge.lock();
-        views.values().filter_map(|view| judge.signs_from(view)).max()
+        views
+            .values()
+            .filter_map(|view| judge.signs_from(view))
+            .max()
     }
 
     /// Lets the chain reach the first level of each running cluster, and waits for a signature.
@@ -169,7 +196,9 @@ impl Lab {
         };
         self.hurry(first, Duration::from_millis(20));
         let level = self.chain.level();
-        self.wait(5, || self.judge.lock().signed_below(u32::MAX) >= Some(level));
+        self.wait(5, || {
+            self.judge.lock().signed_below(u32::MAX) >= Some(level)
+        });
     }
 
     /// Waits a moment, and then while two sides have only just met.

@@ -73,8 +73,12 @@ pub(super) fn create_network() -> io::Result<()> {
 
 /// Returns the machines whose addresses are in a text.
 pub(super) fn named_in(text: &str) -> impl Iterator<Item = u8> {
-    let numbers =
-        text.split("10.0.0.").skip(1).filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok());
+    let numbers = text.split("10.0.0.").skip(1).filter_map(|rest| {
+        rest.split(|c: char| !c.is_ascii_digit())
+            .next()?
+            .parse()
+            .ok()
+    });
     numbers.filter(|number| *number <= super::step::MACHINES)
 }
 
@@ -84,7 +88,9 @@ impl Machine {
         // With fixed neighbors, a cable works as soon as it is back.
         let neighbor = |n| format!("neighbor add 10.0.0.{n} lladdr 02:00:00:00:00:{n:02}");
         let others = (1..=count).chain([10]).filter(|other| *other != n);
-        let others: Vec<_> = others.map(|n| format!("{} dev eth0", neighbor(n))).collect();
+        let others: Vec<_> = others
+            .map(|n| format!("{} dev eth0", neighbor(n)))
+            .collect();
         let (own, others) = (neighbor(n), others.join("\n"));
         sh(&format!(
             "mkdir m{n}; ip netns add m{n}
@@ -93,7 +99,13 @@ impl Machine {
              echo 'link set lo up\naddress add 10.0.0.{n}/24 dev eth0\nlink set eth0 up\n{others}' | {} -batch -",
             ip_on(n)
         ))?;
-        Ok(Self { number, dir, count, programs, state: Mutex::default() })
+        Ok(Self {
+            number,
+            dir,
+            count,
+            programs,
+            state: Mutex::default(),
+        })
     }
 
     pub(super) const fn ip(&self) -> Ipv4Addr {
@@ -110,16 +122,29 @@ impl Machine {
 
     /// Returns the command line that runs `quorate` with these words here.
     pub(super) fn line(&self, words: &str) -> String {
-        let earlier = self.programs.earlier.as_ref().filter(|_| self.state().is_earlier);
+        let earlier = self
+            .programs
+            .earlier
+            .as_ref()
+            .filter(|_| self.state().is_earlier);
         let program = earlier.unwrap_or(&self.programs.tested).display();
         let (number, config) = (self.number, self.config());
-        format!("nsenter --net=/run/netns/m{number} '{program}' -c '{}' {words}", config.display())
+        format!(
+            "nsenter --net=/run/netns/m{number} '{program}' -c '{}' {words}",
+            config.display()
+        )
     }
 
     /// Starts the signer of a device with the key. It keeps its watermarks, whatever happens to the disk.
     pub(super) fn plug_in_device(&self) -> io::Result<()> {
-        let (n, program) = (self.number, std::env::current_exe()?.with_file_name("stand-in-signer"));
-        let line = format!("nsenter --net=/run/netns/m{n} '{}' tezsign {SIGNER} safe/secret", program.display());
+        let (n, program) = (
+            self.number,
+            std::env::current_exe()?.with_file_name("stand-in-signer"),
+        );
+        let line = format!(
+            "nsenter --net=/run/netns/m{n} '{}' tezsign {SIGNER} safe/secret",
+            program.display()
+        );
         // It prints its address when it listens.
         sh(&format!("setsid --fork {line} | timeout 60 grep -q http"))
     }
@@ -134,15 +159,26 @@ impl Machine {
         }
         let action = |add| if add { "add" } else { "delete" };
         if old.reaches_baker() != new.reaches_baker() {
-            let switch = if new.reaches_baker() { "master lan" } else { "nomaster" };
+            let switch = if new.reaches_baker() {
+                "master lan"
+            } else {
+                "nomaster"
+            };
             sh(&format!("ip link set v{n} {switch}"))?;
         }
         if old.has_firewall != new.has_firewall {
-            sh(&format!("{} route {} blackhole 10.0.0.0/29", ip_on(n), action(new.has_firewall)))?;
+            sh(&format!(
+                "{} route {} blackhole 10.0.0.0/29",
+                ip_on(n),
+                action(new.has_firewall)
+            ))?;
         }
         // "No route to host", as in a LAN after three seconds.
         if old.reaches_peers() != new.reaches_peers() {
-            let route = format!("route {} unreachable 10.0.0.{n}", action(old.reaches_peers()));
+            let route = format!(
+                "route {} unreachable 10.0.0.{n}",
+                action(old.reaches_peers())
+            );
             let mut others = (1..=self.count).filter(|other| *other != n);
             others.try_for_each(|other| sh(&format!("{} {route}", ip_on(other))))?;
         }
@@ -161,7 +197,8 @@ impl Machine {
     /// Finds the process of the node. `quorate setup` may have started it.
     fn pid(&self) -> Option<Pid> {
         let end = format!("{}\0node\0", self.config().display());
-        let is_node = |path: PathBuf| fs::read_to_string(path).is_ok_and(|line| line.ends_with(&end));
+        let is_node =
+            |path: PathBuf| fs::read_to_string(path).is_ok_and(|line| line.ends_with(&end));
         let mut processes = fs::read_dir("/proc").ok()?.flatten();
         processes.find_map(|entry| {
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
@@ -180,8 +217,11 @@ impl Machine {
             let (n, line) = (self.number, self.line("node"));
             let line = format!("exec setsid {line} </dev/null >>m{n}/node.log 2>&1");
             self.state.lock().is_starting = true;
-            let mut node = std::process::Command::new("sh").args(["-c", &line]).spawn()?;
-            let has_settled = || !matches!(node.try_wait(), Ok(None)) || self.ask("/status").is_some();
+            let mut node = std::process::Command::new("sh")
+                .args(["-c", &line])
+                .spawn()?;
+            let has_settled =
+                || !matches!(node.try_wait(), Ok(None)) || self.ask("/status").is_some();
             wait_for_blocking("the node to respond or exit", PATIENCE, has_settled).ok();
             self.state.lock().is_starting = false;
             std::thread::spawn(move || node.wait());
@@ -195,7 +235,9 @@ impl Machine {
         // Its files stay locked until the last thread has ended.
         let has_ended = || pid.is_none_or(|pid| !Path::new(&format!("/proc/{pid}")).exists());
         let late = || io::Error::other(format!("the node of m{} does not stop", self.number));
-        wait_for_blocking("the node to exit", PATIENCE, has_ended).ok().ok_or_else(late)
+        wait_for_blocking("the node to exit", PATIENCE, has_ended)
+            .ok()
+            .ok_or_else(late)
     }
 
     /// Restarts the node as systemd does, with one of the programs.
@@ -221,15 +263,22 @@ impl Machine {
     pub(super) fn change_disk(&self, saved: Option<&str>, is_earlier: bool) -> io::Result<()> {
         self.power(false)?;
         self.keep_log()?;
-        self.change(|state| (state.disk, state.is_earlier) = (state.disk.saturating_add(1), is_earlier))?;
-        let fill = saved.map_or_else(|| "mkdir".to_owned(), |saved| format!("cp -a --sparse=always {saved}"));
+        self.change(|state| {
+            (state.disk, state.is_earlier) = (state.disk.saturating_add(1), is_earlier)
+        })?;
+        let fill = saved.map_or_else(
+            || "mkdir".to_owned(),
+            |saved| format!("cp -a --sparse=always {saved}"),
+        );
         sh(&format!("rm -r m{n}; {fill} m{n}", n = self.number))
     }
 
     /// Adds the log of the node to those of the run.
     pub(super) fn keep_log(&self) -> io::Result<()> {
         let (n, disk) = (self.number, self.state().disk);
-        sh(&format!("[ ! -e m{n}/node.log ] || cp m{n}/node.log logs/m{n}-disk{disk}.log"))
+        sh(&format!(
+            "[ ! -e m{n}/node.log ] || cp m{n}/node.log logs/m{n}-disk{disk}.log"
+        ))
     }
 
     /// Asks the admin socket, which costs far less than a command. Also returns the process that has answered.
@@ -243,7 +292,9 @@ impl Machine {
 
     /// Returns what `quorate cluster status --json` prints, or null.
     pub(super) fn status(&self) -> Value {
-        self.ask("/status").map(|(_, status)| status).unwrap_or_default()
+        self.ask("/status")
+            .map(|(_, status)| status)
+            .unwrap_or_default()
     }
 }
 

@@ -76,10 +76,12 @@ const EARLIER_BUILD: &str = "quorate-31c1fa0";
 /// Plays the seeds or the steps.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
-    let passed = args.programs().and_then(|programs| match (args.inside, &args.steps) {
-        (true, Some(steps)) => run::inside(steps, &programs).map(|()| true),
-        _ => play_all(args, programs),
-    });
+    let passed = args
+        .programs()
+        .and_then(|programs| match (args.inside, &args.steps) {
+            (true, Some(steps)) => run::inside(steps, &programs).map(|()| true),
+            _ => play_all(args, programs),
+        });
     match passed.inspect_err(|error| screen::error(error)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) | Err(_) => ExitCode::FAILURE,
@@ -90,13 +92,25 @@ impl Args {
     fn programs(&self) -> io::Result<Programs> {
         let beside = env::current_exe()?.with_file_name("quorate");
         let builds = env::var("QUORATE_EARLIER_BUILDS").unwrap_or_default();
-        let built = builds.lines().map(PathBuf::from).find(|path| path.ends_with(EARLIER_BUILD));
-        let earlier = self.earlier.clone().or_else(|| built.filter(|path| path.exists()));
+        let built = builds
+            .lines()
+            .map(PathBuf::from)
+            .find(|path| path.ends_with(EARLIER_BUILD));
+        let earlier = self
+            .earlier
+            .clone()
+            .or_else(|| built.filter(|path| path.exists()));
         let find = |path: PathBuf| match path.is_file() {
             true => path::absolute(path),
-            false => Err(io::Error::other(format!("{} does not exist; build it with `make build`", path.display()))),
+            false => Err(io::Error::other(format!(
+                "{} does not exist; build it with `make build`",
+                path.display()
+            ))),
         };
-        Ok(Programs { tested: find(self.program.clone().unwrap_or(beside))?, earlier: earlier.map(find).transpose()? })
+        Ok(Programs {
+            tested: find(self.program.clone().unwrap_or(beside))?,
+            earlier: earlier.map(find).transpose()?,
+        })
     }
 
     /// Returns the name and the steps of each run.
@@ -140,7 +154,11 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let (count, failed) = (runs.len(), failed.into_inner());
     screen::line(&match failed.is_empty() {
         true => format!("{count} of {count} runs passed"),
-        false => format!("{} of {count} runs failed: {}", failed.len(), failed.join(", ")),
+        false => format!(
+            "{} of {count} runs failed: {}",
+            failed.len(),
+            failed.join(", ")
+        ),
     });
     Ok(failed.is_empty() && count > 0)
 }
@@ -150,7 +168,10 @@ fn play_one(runner: &Runner, name: &str, steps: &Steps, shrink_runs: usize) -> b
     let began = Instant::now();
     let outcome = runner.play(name, steps);
     let (seconds, logs) = (began.elapsed().as_secs(), runner.logs(name));
-    let text = outcome.as_ref().map_or_else(|error| format!("could not be played: {error}"), ToString::to_string);
+    let text = outcome.as_ref().map_or_else(
+        |error| format!("could not be played: {error}"),
+        ToString::to_string,
+    );
     let line = format!("{name}: {} steps, {seconds} s, {text}", steps.0.len());
     let broken = outcome.map(|outcome| outcome.broken.into_keys().next());
     if matches!(broken, Ok(None)) {
@@ -169,7 +190,10 @@ fn play_one(runner: &Runner, name: &str, steps: &Steps, shrink_runs: usize) -> b
             let outcome = runner.play(&name, fewer);
             outcome.is_ok_and(|outcome| outcome.broken.contains_key(&kind))
         });
-        screen::line(&format!("{name}, shorter: {}", runner.command_line(&shortest)));
+        screen::line(&format!(
+            "{name}, shorter: {}",
+            runner.command_line(&shortest)
+        ));
     }
     false
 }

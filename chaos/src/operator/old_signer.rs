@@ -30,7 +30,10 @@ impl OldSigner {
         // It prints its address once it is listening.
         let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let signer = Self(child);
-        BufReader::new(output).lines().next().ok_or_else(|| io::Error::other("the old signer did not start"))??;
+        BufReader::new(output)
+            .lines()
+            .next()
+            .ok_or_else(|| io::Error::other("the old signer did not start"))??;
         Ok(signer)
     }
 }
@@ -44,7 +47,8 @@ impl Drop for OldSigner {
 impl Person<'_> {
     pub(super) fn start_old_signer(&mut self, machine: &Machine) -> io::Result<()> {
         self.old_signers.remove(&machine.number);
-        self.old_signers.insert(machine.number, OldSigner::start(machine)?);
+        self.old_signers
+            .insert(machine.number, OldSigner::start(machine)?);
         Ok(())
     }
 
@@ -64,7 +68,11 @@ impl Person<'_> {
         let known_clusters = self.lab.judge.lock().created.clone();
 
         let said = command()?;
-        let Some(after) = self.lab.view(machine).filter(|_| view::first_level(machine).is_some()) else {
+        let Some(after) = self
+            .lab
+            .view(machine)
+            .filter(|_| view::first_level(machine).is_some())
+        else {
             return Ok(said);
         };
 
@@ -76,7 +84,11 @@ impl Person<'_> {
         if has_activated {
             let mut judge = self.lab.judge.lock();
             let case = format!("on m{}, during `{}`", machine.number, judge.step.0);
-            judge.outcome.broken.entry("the key was activated beside an old signer".to_owned()).or_insert(case);
+            judge
+                .outcome
+                .broken
+                .entry("the key was activated beside an old signer".to_owned())
+                .or_insert(case);
         }
         Ok(said)
     }

@@ -29,22 +29,35 @@ pub(super) struct Person<'a> {
 
 impl<'a> Person<'a> {
     pub(super) fn new(lab: &'a Lab) -> io::Result<Self> {
-        Ok(Self { lab, safe: Safe::new(lab)?, errors: BTreeMap::new(), old_signers: BTreeMap::new() })
+        Ok(Self {
+            lab,
+            safe: Safe::new(lab)?,
+            errors: BTreeMap::new(),
+            old_signers: BTreeMap::new(),
+        })
     }
 
     pub(super) fn play(&mut self, steps: &Steps) -> io::Result<()> {
         let mut left = steps.0.as_slice();
         while let [step, later @ ..] = left {
             self.begin(&step.to_string());
-            let machines = step.machines.iter().filter_map(|number| self.lab.machine(*number));
+            let machines = step
+                .machines
+                .iter()
+                .filter_map(|number| self.lab.machine(*number));
             let machines: Vec<_> = machines.collect();
-            machines.iter().try_for_each(|machine| self.touch(step, machine))?;
+            machines
+                .iter()
+                .try_for_each(|machine| self.touch(step, machine))?;
             if let [first, others @ ..] = machines.as_slice() {
                 self.type_commands(step, first, others)?;
             }
             // These take a minute or two, after which the chain shows whether the baker still attests.
             if matches!(step.verb, Verb::Off | Verb::Reinstall | Verb::Unplug) {
-                self.lab.hurry(self.lab.chain.level().saturating_add(13), Duration::from_millis(200));
+                self.lab.hurry(
+                    self.lab.chain.level().saturating_add(13),
+                    Duration::from_millis(200),
+                );
             }
             self.lab.settle();
             self.safe.keep_backups(step.label)?;
@@ -90,7 +103,12 @@ impl<'a> Person<'a> {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no commands")]
-    fn type_commands(&mut self, step: &Step, first: &Machine, others: &[&Machine]) -> io::Result<()> {
+    fn type_commands(
+        &mut self,
+        step: &Step,
+        first: &Machine,
+        others: &[&Machine],
+    ) -> io::Result<()> {
         let (key, backup) = (self.lab.key.public_key().hash(), self.safe.backup(step.at));
         let words = match step.verb {
             Verb::Script | Verb::Split if self.lab.is_shared => {
@@ -103,7 +121,13 @@ impl<'a> Person<'a> {
                 let said = self.run(first, &format!("{} --yes", self.setup_words()))?;
                 return self.join(first, &said, others, "");
             }
-            Verb::Devices => return self.lab.machines.iter().try_for_each(Machine::plug_in_device),
+            Verb::Devices => {
+                return self
+                    .lab
+                    .machines
+                    .iter()
+                    .try_for_each(Machine::plug_in_device);
+            }
             Verb::Setup => return self.setup(first),
             Verb::SetupBackup => return self.setup_from(first, &backup),
             Verb::Invite => return self.invite(first, others),
@@ -116,7 +140,10 @@ impl<'a> Person<'a> {
             Verb::Recover => format!("cluster recover --watermarks {backup} --yes"),
             Verb::Backup => format!("watermarks export --out m{}/backups", first.number),
             Verb::Apply => "key apply safe/keys.toml --yes".to_owned(),
-            Verb::Edit => format!("key edit {key} --chain {}={FIRST_LEVEL} --yes", ChainId::MAINNET),
+            Verb::Edit => format!(
+                "key edit {key} --chain {}={FIRST_LEVEL} --yes",
+                ChainId::MAINNET
+            ),
             Verb::Disable => format!("key disable {key} --yes"),
             Verb::Enable => format!("key enable {key} --yes"),
             Verb::Wait => {
@@ -157,15 +184,21 @@ impl<'a> Person<'a> {
     pub(super) fn read(&mut self, machine: &Machine, words: &str, said: &Said) {
         let (number, result) = (machine.number, if said.is_ok { "ok" } else { "failed" });
         let output = said.text.trim().replace('\n', "\n    | ");
-        self.lab.note(&format!("m{number}$ quorate {words} -> {result}\n    | {output}"));
+        self.lab.note(&format!(
+            "m{number}$ quorate {words} -> {result}\n    | {output}"
+        ));
         let error = said.text.rsplit("quorate: ").next().filter(|_| !said.is_ok);
-        self.errors.insert(number, error.unwrap_or_default().to_owned());
+        self.errors
+            .insert(number, error.unwrap_or_default().to_owned());
     }
 
     pub(super) fn update_balancer(&self, from: &Machine) -> io::Result<()> {
         let mut balancer = self.lab.balancer.lock();
         balancer.update(from)?;
-        self.lab.note(&format!("HAProxy asks the machines {:?}", balancer.machines()));
+        self.lab.note(&format!(
+            "HAProxy asks the machines {:?}",
+            balancer.machines()
+        ));
         Ok(())
     }
 
@@ -174,14 +207,21 @@ impl<'a> Person<'a> {
         match self.lab.is_shared {
             true => format!("setup --octez-node {HOST} --no-key"),
             false => {
-                format!("setup --octez-node {HOST} --baker {key} {}", self.lab.key_option())
+                format!(
+                    "setup --octez-node {HOST} --baker {key} {}",
+                    self.lab.key_option()
+                )
             }
         }
     }
 
     pub(super) fn setup(&mut self, machine: &Machine) -> io::Result<()> {
         let is_asked = !self.lab.is_shared && view::enrolled(machine).is_none();
-        let options = if is_asked { "--authorized-key none" } else { "" };
+        let options = if is_asked {
+            "--authorized-key none"
+        } else {
+            ""
+        };
         self.run_setup(machine, options).map(drop)
     }
 
@@ -192,10 +232,18 @@ impl<'a> Person<'a> {
         if let Some(after) = self.lab.view(machine).filter(|view| !view.is_earlier)
             && (said.is_ok || before.as_ref() != Some(&after.node))
         {
-            let backup: Value = serde_json::from_slice(&fs::read(backup).unwrap_or_default()).unwrap_or_default();
+            let backup: Value =
+                serde_json::from_slice(&fs::read(backup).unwrap_or_default()).unwrap_or_default();
             let voters = backup.get("voters").and_then(Value::as_object);
             let voters = view::places(voters.into_iter().flat_map(|voters| voters.values()));
-            self.lab.judge.lock().known.entry(after.node).or_default().machines.extend(voters.values());
+            self.lab
+                .judge
+                .lock()
+                .known
+                .entry(after.node)
+                .or_default()
+                .machines
+                .extend(voters.values());
         }
         Ok(())
     }
@@ -210,9 +258,17 @@ impl<'a> Person<'a> {
     }
 
     /// Runs the line that `member` has printed on the guests. Then updates HAProxy, as these commands say.
-    pub(super) fn join(&mut self, member: &Machine, said: &Said, guests: &[&Machine], options: &str) -> io::Result<()> {
-        let mut is_changed =
-            said.is_ok && ["haproxy.cfg", "quorate connect 10."].iter().any(|it| said.text.contains(it));
+    pub(super) fn join(
+        &mut self,
+        member: &Machine,
+        said: &Said,
+        guests: &[&Machine],
+        options: &str,
+    ) -> io::Result<()> {
+        let mut is_changed = said.is_ok
+            && ["haproxy.cfg", "quorate connect 10."]
+                .iter()
+                .any(|it| said.text.contains(it));
         if let Some(line) = join_line(&said.text) {
             let members = || view::places(list(&member.status(), "/nodes"));
             let (before, mut has_joined) = (members(), false);
@@ -222,10 +278,14 @@ impl<'a> Person<'a> {
                     Some(_) => self.lab.key_option(),
                     None => String::new(),
                 };
-                has_joined |= self.join_one(member, guest, &format!("{line} {options} {signer}"))?;
+                has_joined |=
+                    self.join_one(member, guest, &format!("{line} {options} {signer}"))?;
             }
-            let all_vote =
-                || list(&member.status(), "/nodes").iter().all(|node| node.get("votes") == Some(&true.into()));
+            let all_vote = || {
+                list(&member.status(), "/nodes")
+                    .iter()
+                    .all(|node| node.get("votes") == Some(&true.into()))
+            };
             is_changed |= has_joined && self.lab.wait(4, || members() != before && all_vote());
         }
         // "When both have joined": one node cannot sign with a shared key.
@@ -244,7 +304,9 @@ impl<'a> Person<'a> {
         }
         match member.state().is_earlier {
             // The earlier program may not read the data of a later one.
-            true => guest.change_disk(None, true).and_then(|()| guest.power(true))?,
+            true => guest
+                .change_disk(None, true)
+                .and_then(|()| guest.power(true))?,
             false => guest.restart(false)?,
         }
         Ok(self.run(guest, words)?.is_ok)
@@ -253,17 +315,28 @@ impl<'a> Person<'a> {
     /// Replaces the node at the address of `new`, or else the last one. That machine must have a `node.toml`.
     fn replace(&mut self, member: &Machine, new: &Machine) -> io::Result<()> {
         let (status, address) = (member.status(), format!("{}:7101", new.ip()));
-        let others = list(&status, "/nodes").iter().filter(|node| node.get("id") != status.get("me"));
+        let others = list(&status, "/nodes")
+            .iter()
+            .filter(|node| node.get("id") != status.get("me"));
         let old = others.max_by_key(|node| text(node, "/address") == address);
-        let Some(old) = old.and_then(|old| old.get("id")).filter(|_| new.config().exists()) else {
+        let Some(old) = old
+            .and_then(|old| old.get("id"))
+            .filter(|_| new.config().exists())
+        else {
             return Ok(());
         };
         new.power(false)?;
-        let said = self.run(new, &format!("init --again --yes --join {}", text(&status, "/member")))?;
+        let said = self.run(
+            new,
+            &format!("init --again --yes --join {}", text(&status, "/member")),
+        )?;
         new.power(true)?;
         let mut words = said.text.split_whitespace();
         if let Some(new) = words.find(|word| word.starts_with(&format!("{address}#"))) {
-            if self.run(member, &format!("cluster replace {old} {new} --yes"))?.is_ok {
+            if self
+                .run(member, &format!("cluster replace {old} {new} --yes"))?
+                .is_ok
+            {
                 self.update_balancer(member)?;
             }
             match self.lab.is_shared {
@@ -276,7 +349,10 @@ impl<'a> Person<'a> {
 
     pub(super) fn forget(&mut self, machine: &Machine) -> io::Result<()> {
         for old in list(&machine.status(), "/old_nodes") {
-            self.run(machine, &format!("cluster forget {} --yes", text(old, "/address")))?;
+            self.run(
+                machine,
+                &format!("cluster forget {} --yes", text(old, "/address")),
+            )?;
         }
         Ok(())
     }

@@ -1,6 +1,9 @@
 //! Draws the steps of a seed.
 
-#![expect(clippy::arithmetic_side_effects, reason = "these are differences of sets")]
+#![expect(
+    clippy::arithmetic_side_effects,
+    reason = "these are differences of sets"
+)]
 
 use std::collections::BTreeSet;
 
@@ -52,7 +55,11 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     let mut dice = Dice::new(seed, RngStream::Plan, 0);
     let (is_shared, begins_earlier) = (dice.chance(200), dice.chance(250));
     // A shared key is recovered on three machines.
-    let counts = if is_shared { [4, 5, MACHINES] } else { [3, 4, 5] };
+    let counts = if is_shared {
+        [4, 5, MACHINES]
+    } else {
+        [3, 4, 5]
+    };
     let all: Machines = (1..=dice.one_of(&counts).copied().unwrap_or(3)).collect();
     let mut plan = Plan {
         dice,
@@ -68,7 +75,10 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
         plan.add(Verb::Earlier, vec![1, 2, 3]);
     }
     let begins_alone = !is_shared && plan.dice.chance(500);
-    plan.add(Verb::Script, if begins_alone { vec![1] } else { vec![1, 2, 3] });
+    plan.add(
+        Verb::Script,
+        if begins_alone { vec![1] } else { vec![1, 2, 3] },
+    );
     plan.add(Verb::Wait, vec![1]);
     if begins_alone {
         plan.add(Verb::Invite, vec![1, 2, 3]);
@@ -83,9 +93,18 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     }
     // With other dice and the label 0, so that the other steps of a seed do not depend on it.
     if !is_shared && !begins_earlier && Dice::new(seed, RngStream::Plan, 1).chance(300) {
-        plan.steps.insert(0, Step { label: 0, verb: Verb::Devices, machines: vec![3], at: 0 });
+        plan.steps.insert(
+            0,
+            Step {
+                label: 0,
+                verb: Verb::Devices,
+                machines: vec![3],
+                at: 0,
+            },
+        );
     }
-    let is_possible = |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
+    let is_possible =
+        |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
     Steps(plan.steps.into_iter().filter(is_possible).collect())
 }
 
@@ -133,16 +152,32 @@ impl Plan {
     /// Adds an outage that the operator bridges with their old signer, and a recovery on the same machine.
     fn bridge_outage(&mut self) {
         let machines = self.some(&self.all.clone(), if self.is_shared { &[3] } else { &[1] });
-        let Some(&bridge) = machines.first() else { return };
+        let Some(&bridge) = machines.first() else {
+            return;
+        };
 
-        self.add(Verb::Off, self.on.iter().copied().filter(|machine| *machine != bridge).collect());
+        self.add(
+            Verb::Off,
+            self.on
+                .iter()
+                .copied()
+                .filter(|machine| *machine != bridge)
+                .collect(),
+        );
         let has_survivor = !self.is_shared && self.used.contains(&bridge) && self.dice.chance(500);
         if !has_survivor {
             self.add(Verb::Reinstall, vec![bridge]);
         }
 
         self.add(Verb::OldSigner, vec![bridge]);
-        self.add(if has_survivor { Verb::Setup } else { Verb::SetupBackup }, machines);
+        self.add(
+            if has_survivor {
+                Verb::Setup
+            } else {
+                Verb::SetupBackup
+            },
+            machines,
+        );
     }
 
     /// Returns the machines that a verb makes sense for, and how many of them it may get.
@@ -179,13 +214,20 @@ impl Plan {
         match verb {
             Verb::Unplug | Verb::Firewall => self.cut.extend(chosen),
             Verb::Reinstall => self.used = &self.used - &chosen,
-            Verb::Script | Verb::Setup | Verb::SetupBackup | Verb::Invite => self.used.extend(chosen),
+            Verb::Script | Verb::Setup | Verb::SetupBackup | Verb::Invite => {
+                self.used.extend(chosen)
+            }
             Verb::Earlier => self.earlier = chosen,
             Verb::Upgrade => self.earlier = &self.earlier - &chosen,
             _ => {}
         }
-        let (last, looks_back) = (self.last_label(), [Verb::Restore, Verb::SetupBackup, Verb::Recover]);
-        let at = looks_back.contains(&verb).then(|| self.dice.between(1, last));
+        let (last, looks_back) = (
+            self.last_label(),
+            [Verb::Restore, Verb::SetupBackup, Verb::Recover],
+        );
+        let at = looks_back
+            .contains(&verb)
+            .then(|| self.dice.between(1, last));
         let is_split = self.is_shared && verb == Verb::Script;
         self.steps.push(Step {
             label: last.saturating_add(1),

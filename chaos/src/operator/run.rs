@@ -26,7 +26,8 @@ const NEEDS: [Need; 5] = [
 ];
 
 /// Creates the namespaces. They end with the thread that has started this command.
-const UNSHARE: &str = "--pdeathsig KILL unshare --net --pid --uts --fork --kill-child --mount-proc sh -c";
+const UNSHARE: &str =
+    "--pdeathsig KILL unshare --net --pid --uts --fork --kill-child --mount-proc sh -c";
 
 /// Several times what the longest run takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(1_200);
@@ -35,9 +36,14 @@ const OUTCOME: &str = "./outcome.json";
 
 fn unshare(script: &str) -> Command {
     let mut command = Command::new("setpriv");
-    command.args(UNSHARE.split(' ')).arg(script).stdin(Stdio::null());
+    command
+        .args(UNSHARE.split(' '))
+        .arg(script)
+        .stdin(Stdio::null());
     // Nothing of the caller, such as a proxy, reaches the nodes.
-    command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    command
+        .env_clear()
+        .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
     command
 }
 
@@ -60,8 +66,18 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(programs: Programs, scratch: &Path, results: &Path, keeps_logs: bool) -> Self {
-        Self { programs, scratch: scratch.to_owned(), logs: results.join("operator"), keeps_logs }
+    pub(super) fn new(
+        programs: Programs,
+        scratch: &Path,
+        results: &Path,
+        keeps_logs: bool,
+    ) -> Self {
+        Self {
+            programs,
+            scratch: scratch.to_owned(),
+            logs: results.join("operator"),
+            keeps_logs,
+        }
     }
 
     /// Returns the directory for the logs of a run.
@@ -71,10 +87,22 @@ impl Runner {
 
     /// Returns the command that plays these steps.
     pub(super) fn command_line(&self, steps: &Steps) -> String {
-        let (own, tested) = (env::current_exe().unwrap_or_default(), self.programs.tested.display());
-        let earlier = self.programs.earlier.iter().filter(|_| steps.has(Verb::Earlier));
-        let earlier: String = earlier.map(|path| format!(" --earlier '{}'", path.display())).collect();
-        format!("'{}' operator --program '{tested}'{earlier} --steps '{steps}'", own.display())
+        let (own, tested) = (
+            env::current_exe().unwrap_or_default(),
+            self.programs.tested.display(),
+        );
+        let earlier = self
+            .programs
+            .earlier
+            .iter()
+            .filter(|_| steps.has(Verb::Earlier));
+        let earlier: String = earlier
+            .map(|path| format!(" --earlier '{}'", path.display()))
+            .collect();
+        format!(
+            "'{}' operator --program '{tested}'{earlier} --steps '{steps}'",
+            own.display()
+        )
     }
 
     pub(super) fn play(&self, name: &str, steps: &Steps) -> io::Result<Outcome> {
@@ -91,7 +119,10 @@ impl Runner {
         let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
         if !command::end(&mut child, LIMIT)? {
             let log = fs::read_to_string(logs.join("commands.log"))?;
-            return Err(io::Error::other(format!("its log ends with {:?}", log.lines().next_back().unwrap_or(""))));
+            return Err(io::Error::other(format!(
+                "its log ends with {:?}",
+                log.lines().next_back().unwrap_or("")
+            )));
         }
         let outcome: Outcome = serde_json::from_slice(&fs::read(work.path().join(OUTCOME))?)?;
         if outcome.broken.is_empty() && !self.keeps_logs {
@@ -104,7 +135,9 @@ impl Runner {
 /// Plays the steps, in the namespaces and the directory of the run.
 pub(super) fn inside(steps: &Steps, programs: &Programs) -> io::Result<()> {
     if std::process::id() != 2 {
-        return Err(io::Error::other("--inside is only for the namespaces of a run"));
+        return Err(io::Error::other(
+            "--inside is only for the namespaces of a run",
+        ));
     }
     // With this name, the nodes are called n1, n2 and so on.
     rustix::system::sethostname(b"localhost")?;

@@ -36,16 +36,27 @@ impl<'a> Safe<'a> {
     /// Creates the files with the key.
     pub(super) fn new(lab: &'a Lab) -> io::Result<Self> {
         let (public, chain) = (lab.key.public_key(), ChainId::MAINNET);
-        let keys = format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ {chain} = {FIRST_LEVEL} }}\n");
+        let keys =
+            format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ {chain} = {FIRST_LEVEL} }}\n");
         fs::create_dir("safe")?;
         for (path, content) in [
-            ("safe/secret", format!("unencrypted:{}\n", *lab.key.reveal())),
-            ("safe/password", "the password of the whole key\n".to_owned()),
+            (
+                "safe/secret",
+                format!("unencrypted:{}\n", *lab.key.reveal()),
+            ),
+            (
+                "safe/password",
+                "the password of the whole key\n".to_owned(),
+            ),
             ("safe/keys.toml", keys),
         ] {
             disk::write_atomically(Path::new(path), &[content.as_bytes()])?;
         }
-        Ok(Self { lab, backups: Vec::new(), disks: BTreeMap::new() })
+        Ok(Self {
+            lab,
+            backups: Vec::new(),
+            disks: BTreeMap::new(),
+        })
     }
 
     /// Gives a machine the disk that was saved for a step, if there is one.
@@ -67,7 +78,10 @@ impl<'a> Safe<'a> {
         let is_wanted = nodes.any(|(node, _)| lab.judge.lock().is_wanted(node));
         for _ in 0..2 {
             if is_wanted && lab.signs_orders() && lab.wait(6, || machine.status().is_null()) {
-                lab.note(&format!("m{} has stopped, and is restored again", machine.number));
+                lab.note(&format!(
+                    "m{} has stopped, and is restored again",
+                    machine.number
+                ));
                 self.restore(label, machine)?;
                 machine.power(true)?;
             }
@@ -78,8 +92,15 @@ impl<'a> Safe<'a> {
     /// Saves the disks that a later step restores to this moment.
     pub(super) fn save_disks(&mut self, label: u64, later: &[Step]) -> io::Result<()> {
         let now = label..later.first().map_or(label, |next| next.label);
-        for step in later.iter().filter(|step| step.verb == Verb::Restore && now.contains(&step.at)) {
-            for machine in step.machines.iter().filter_map(|number| self.lab.machine(*number)) {
+        for step in later
+            .iter()
+            .filter(|step| step.verb == Verb::Restore && now.contains(&step.at))
+        {
+            for machine in step
+                .machines
+                .iter()
+                .filter_map(|number| self.lab.machine(*number))
+            {
                 let (state, mut known) = (machine.state(), self.lab.judge.lock().known.clone());
                 known.retain(|node, _| (node.machine, node.disk) == (machine.number, state.disk));
                 let saved = SavedDisk {
@@ -96,7 +117,11 @@ impl<'a> Safe<'a> {
 
     /// Copies new backups to the safe place.
     pub(super) fn keep_backups(&mut self, label: u64) -> io::Result<()> {
-        let dirs = self.lab.machines.iter().filter_map(|it| fs::read_dir(it.dir.join("backups")).ok());
+        let dirs = self
+            .lab
+            .machines
+            .iter()
+            .filter_map(|it| fs::read_dir(it.dir.join("backups")).ok());
         let mut files: Vec<_> = dirs.flatten().flatten().collect();
         files.sort_by_cached_key(|file| file.metadata().and_then(|it| it.modified()).ok());
         for file in files {
@@ -112,6 +137,9 @@ impl<'a> Safe<'a> {
     /// Returns the last backup that existed after a step.
     pub(super) fn backup(&self, label: u64) -> String {
         let last = self.backups.iter().rfind(|(written, _)| *written <= label);
-        last.map_or_else(|| "no-backup.json".to_owned(), |(_, path)| path.display().to_string())
+        last.map_or_else(
+            || "no-backup.json".to_owned(),
+            |(_, path)| path.display().to_string(),
+        )
     }
 }

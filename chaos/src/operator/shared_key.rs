@@ -20,7 +20,10 @@ impl Person<'_> {
         backup: Option<&str>,
     ) -> io::Result<()> {
         if backup.is_some() {
-            [first].iter().chain(others).try_for_each(|machine| self.erase(machine))?;
+            [first]
+                .iter()
+                .chain(others)
+                .try_for_each(|machine| self.erase(machine))?;
         }
         let said = self.run(first, &format!("{} --yes", self.setup_words()))?;
         if !said.is_ok {
@@ -31,14 +34,24 @@ impl Person<'_> {
     }
 
     /// Gives the key to a cluster, and writes the first backup.
-    pub(super) fn enroll_shared(&mut self, member: &Machine, backup: Option<&str>) -> io::Result<()> {
+    pub(super) fn enroll_shared(
+        &mut self,
+        member: &Machine,
+        backup: Option<&str>,
+    ) -> io::Result<()> {
         self.give_shares(member)?;
         let words = match backup {
             Some(backup) => format!("cluster recover --watermarks {backup}"),
             None => format!("key enroll {}", self.lab.key.public_key().hash()),
         };
-        if self.run(member, &format!("{words} --head http://{HOST}:8732 --yes"))?.is_ok {
-            self.run(member, &format!("watermarks export --out m{}/backups", member.number))?;
+        if self
+            .run(member, &format!("{words} --head http://{HOST}:8732 --yes"))?
+            .is_ok
+        {
+            self.run(
+                member,
+                &format!("watermarks export --out m{}/backups", member.number),
+            )?;
         }
         Ok(())
     }
@@ -53,23 +66,48 @@ impl Person<'_> {
     fn give_shares(&mut self, member: &Machine) -> io::Result<()> {
         let (lab, status) = (self.lab, member.status());
         let nodes = list(&status, "/nodes");
-        let ids: Vec<_> = nodes.iter().filter_map(|node| Some(node.get("id")?.to_string())).collect();
+        let ids: Vec<_> = nodes
+            .iter()
+            .filter_map(|node| Some(node.get("id")?.to_string()))
+            .collect();
         let out = tempfile::tempdir_in("safe")?;
         let split = "key split --key safe/secret --password-file safe/password --json";
-        let said = self.run(member, &format!("{split} --nodes {} --out '{}'", ids.join(","), out.path().display()))?;
-        let made = said.text.lines().find_map(|line| serde_json::from_str::<Value>(line).ok());
+        let said = self.run(
+            member,
+            &format!(
+                "{split} --nodes {} --out '{}'",
+                ids.join(","),
+                out.path().display()
+            ),
+        )?;
+        let made = said
+            .text
+            .lines()
+            .find_map(|line| serde_json::from_str::<Value>(line).ok());
         for (node, share) in nodes.iter().zip(list(&made.unwrap_or_default(), "/shares")) {
             let machine = named_in(text(node, "/address")).find_map(|number| lab.machine(number));
-            let is_member = |it: &&Machine| text(&it.status(), "/member").ends_with(text(node, "/fingerprint"));
+            let is_member =
+                |it: &&Machine| text(&it.status(), "/member").ends_with(text(node, "/fingerprint"));
             let Some(machine) = machine.filter(is_member) else {
                 continue;
             };
             set_baker(machine)?;
             let (file, password) = (text(share, "/file"), out.path().join("password"));
             disk::write_atomically(&password, &[text(share, "/password").as_bytes()])?;
-            self.run(machine, &format!("key import --file '{file}' --password-file '{}'", password.display()))?;
+            self.run(
+                machine,
+                &format!(
+                    "key import --file '{file}' --password-file '{}'",
+                    password.display()
+                ),
+            )?;
         }
-        lab.wait(5, || member.status().get("may_fail").is_some_and(Value::is_number));
+        lab.wait(5, || {
+            member
+                .status()
+                .get("may_fail")
+                .is_some_and(Value::is_number)
+        });
         Ok(())
     }
 }
@@ -80,7 +118,10 @@ fn set_baker(machine: &Machine) -> io::Result<()> {
     if config.contains(BAKER) {
         return Ok(());
     }
-    let config = config.replace("\n[signer]\n", &format!("\n[signer]\nbakers = [\"{BAKER}\"]\n"));
+    let config = config.replace(
+        "\n[signer]\n",
+        &format!("\n[signer]\nbakers = [\"{BAKER}\"]\n"),
+    );
     disk::write_atomically(&machine.config(), &[config.as_bytes()])?;
     machine.restart(machine.state().is_earlier)
 }

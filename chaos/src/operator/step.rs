@@ -125,7 +125,8 @@ impl FromStr for Steps {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |text: &str| format!("{text:?} is not a step; write it like `7 restore 1,2 @3`");
+        let wrong =
+            |text: &str| format!("{text:?} is not a step; write it like `7 restore 1,2 @3`");
         let steps = text.split(';');
         let steps = steps.map(|text| Step::parse(text).ok_or_else(|| wrong(text.trim())));
         steps.collect::<Result<_, _>>().map(Self)
@@ -136,7 +137,13 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = self.verb.to_possible_value().ok_or(fmt::Error)?;
         let machines: Vec<_> = self.machines.iter().map(u8::to_string).collect();
-        write!(f, "{} {} {}", self.label, verb.get_name(), machines.join(","))?;
+        write!(
+            f,
+            "{} {} {}",
+            self.label,
+            verb.get_name(),
+            machines.join(",")
+        )?;
         match self.at {
             0 => Ok(()),
             at => write!(f, " @{at}"),
@@ -160,7 +167,14 @@ mod tests {
     #[test]
     fn steps_are_printed_as_they_were_written() {
         assert_eq!(TEXT.parse::<Steps>().unwrap().to_string(), TEXT);
-        for wrong in ["", "1 dance 1", "1 off 7", "1 off", "1 restore 1 2", "on 1 1"] {
+        for wrong in [
+            "",
+            "1 dance 1",
+            "1 off 7",
+            "1 off",
+            "1 restore 1 2",
+            "on 1 1",
+        ] {
             assert!(wrong.parse::<Steps>().is_err(), "{wrong}");
         }
     }

@@ -46,8 +46,10 @@ const CANNOT_MEET: Verdict = Verdict::Excused("they cannot meet");
 const NOBODY_KNOWS: Verdict = Verdict::Excused("nobody who knows is running");
 const JUST_MET: Verdict = Verdict::Excused("they have only just met");
 const EARLIER: Verdict = Verdict::Excused("a side runs the earlier program");
-const ONE_NODE: Verdict = Verdict::Broken("signed twice, by a node that has the first signature in its log");
-const OLD_LEVEL: Verdict = Verdict::Broken("signed twice, at a level from before the cluster existed");
+const ONE_NODE: Verdict =
+    Verdict::Broken("signed twice, by a node that has the first signature in its log");
+const OLD_LEVEL: Verdict =
+    Verdict::Broken("signed twice, at a level from before the cluster existed");
 const AT_START: Verdict = Verdict::Broken("signed twice, right after a start");
 const MET: Verdict = Verdict::Broken("signed twice, by nodes that could meet");
 
@@ -58,7 +60,13 @@ impl Case {
         let counting = knowers.filter(|knower| knower.is_lost || !self.first_is_earlier);
         match counting.map(|knower| knower.met).max() {
             _ if self.is_one_node => ONE_NODE,
-            _ if self.knowers.iter().any(|it| it.orders && it.met >= Some(GRACE)) => MET,
+            _ if self
+                .knowers
+                .iter()
+                .any(|it| it.orders && it.met >= Some(GRACE)) =>
+            {
+                MET
+            }
             _ if self.second_is_earlier => EARLIER,
             _ if self.is_before_cluster => OLD_LEVEL,
             _ if self.knowers.is_empty() => NOBODY_KNOWS,
@@ -78,8 +86,15 @@ mod tests {
 
     /// Returns the verdict if each knower could meet the second side for that many seconds.
     fn verdict(met: &[Option<u64>], change: impl FnOnce(&mut Case)) -> Verdict {
-        let knowers = met.iter().map(|met| Knower { is_lost: false, orders: false, met: met.map(Duration::from_secs) });
-        let mut case = Case { knowers: knowers.collect(), ..Case::default() };
+        let knowers = met.iter().map(|met| Knower {
+            is_lost: false,
+            orders: false,
+            met: met.map(Duration::from_secs),
+        });
+        let mut case = Case {
+            knowers: knowers.collect(),
+            ..Case::default()
+        };
         change(&mut case);
         case.verdict()
     }
@@ -94,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_cluster_that_has_just_started_gets_no_grace() {
-        let age = |seconds| move |case: &mut Case| case.second_age = Some(Duration::from_secs(seconds));
+        let age =
+            |seconds| move |case: &mut Case| case.second_age = Some(Duration::from_secs(seconds));
         assert_eq!(verdict(&[Some(0)], age(2)), AT_START);
         assert_eq!(verdict(&[Some(0)], age(3)), JUST_MET);
         assert_eq!(verdict(&[None], age(2)), CANNOT_MEET);
@@ -102,8 +118,12 @@ mod tests {
 
     #[test]
     fn one_node_and_old_levels_need_no_meeting() {
-        assert_eq!(verdict(&[], |case| case.is_before_cluster = true), OLD_LEVEL);
-        let earlier_node = |case: &mut Case| (case.is_one_node, case.second_is_earlier) = (true, true);
+        assert_eq!(
+            verdict(&[], |case| case.is_before_cluster = true),
+            OLD_LEVEL
+        );
+        let earlier_node =
+            |case: &mut Case| (case.is_one_node, case.second_is_earlier) = (true, true);
         assert_eq!(verdict(&[], earlier_node), ONE_NODE);
     }
 
@@ -112,9 +132,11 @@ mod tests {
         let met = [Some(9)];
         assert_eq!(verdict(&met, |case| case.first_is_earlier = true), EARLIER);
         assert_eq!(verdict(&met, |case| case.second_is_earlier = true), EARLIER);
-        let lost = |case: &mut Case| (case.first_is_earlier, case.knowers[0].is_lost) = (true, true);
+        let lost =
+            |case: &mut Case| (case.first_is_earlier, case.knowers[0].is_lost) = (true, true);
         assert_eq!(verdict(&met, lost), MET);
-        let ordered = |case: &mut Case| (case.second_is_earlier, case.knowers[0].orders) = (true, true);
+        let ordered =
+            |case: &mut Case| (case.second_is_earlier, case.knowers[0].orders) = (true, true);
         assert_eq!(verdict(&met, ordered), MET);
         assert_eq!(verdict(&[Some(2)], ordered), EARLIER);
     }

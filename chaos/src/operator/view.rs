@@ -34,17 +34,28 @@ pub(super) struct View {
 
 /// Returns a string in a JSON value, or an empty one.
 pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+    value
+        .pointer(pointer)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 /// Returns the items of a list in a JSON value.
 pub(super) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    value
+        .pointer(pointer)
+        .and_then(Value::as_array)
+        .map_or(&[], Vec::as_slice)
 }
 
 /// Returns the machine of each of these nodes, by its fingerprint.
 pub(super) fn places<'a>(nodes: impl IntoIterator<Item = &'a Value>) -> BTreeMap<String, u8> {
-    let place = |node| Some((text(node, "/fingerprint").to_owned(), named_in(text(node, "/address")).next()?));
+    let place = |node| {
+        Some((
+            text(node, "/fingerprint").to_owned(),
+            named_in(text(node, "/address")).next()?,
+        ))
+    };
     nodes.into_iter().filter_map(place).collect()
 }
 
@@ -52,7 +63,9 @@ pub(super) fn places<'a>(nodes: impl IntoIterator<Item = &'a Value>) -> BTreeMap
 /// majority, which may take seconds.
 pub(super) fn enrolled(machine: &Machine) -> Option<Value> {
     let (_, keys) = machine.ask("/keys")?;
-    let mut policies = list(&keys, "/keys").iter().filter_map(|key| key.get("enrolled"));
+    let mut policies = list(&keys, "/keys")
+        .iter()
+        .filter_map(|key| key.get("enrolled"));
     policies.find(|policy| !policy.is_null()).cloned()
 }
 
@@ -69,7 +82,9 @@ impl View {
         let (pid, status) = machine.ask("/status")?;
         let nodes = list(&status, "/nodes");
         let answers = |node: &&Value| text(node, "/role") != "unknown";
-        let voters = nodes.iter().filter(|node| node.get("votes") == Some(&Value::Bool(true)));
+        let voters = nodes
+            .iter()
+            .filter(|node| node.get("votes") == Some(&Value::Bool(true)));
         let view = Self {
             node: Node {
                 machine: machine.number,
@@ -99,6 +114,8 @@ impl View {
         let uptime = fs::read_to_string("/proc/uptime").ok()?;
         // Both are in hundredths of a second.
         let now: u64 = uptime.split(' ').next()?.replace('.', "").parse().ok()?;
-        Some(Duration::from_millis(now.checked_sub(ticks)?.saturating_mul(10)))
+        Some(Duration::from_millis(
+            now.checked_sub(ticks)?.saturating_mul(10),
+        ))
     }
 }

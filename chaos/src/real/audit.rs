@@ -24,7 +24,9 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Line>, ScenarioError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(ScenarioError::file(file)(error)),
     };
-    let whole = text.rfind('\n').map_or("", |end| text.get(..end).unwrap_or_default());
+    let whole = text
+        .rfind('\n')
+        .map_or("", |end| text.get(..end).unwrap_or_default());
     let mut lines = Vec::new();
     for (number, line) in whole.lines().enumerate() {
         match parse(line) {
@@ -32,7 +34,9 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Line>, ScenarioError> {
             Ok(None) => {}
             Err(error) => {
                 let place = format!("{} line {}", file.display(), number.saturating_add(1));
-                return Err(ScenarioError::step(format!("{place} is no line of a history: {error}")));
+                return Err(ScenarioError::step(format!(
+                    "{place} is no line of a history: {error}"
+                )));
             }
         }
     }
@@ -99,10 +103,18 @@ mod tests {
         let [line] = &lines[..] else {
             panic!("one line: {lines:?}");
         };
-        let Event::Applied { node, entry, watermark } = &line.event else {
+        let Event::Applied {
+            node,
+            entry,
+            watermark,
+        } = &line.event
+        else {
             panic!("{line:?}");
         };
-        assert_eq!((line.at_us, *node, *entry), (7, 2, Entry { term: 3, index: 9 }));
+        assert_eq!(
+            (line.at_us, *node, *entry),
+            (7, 2, Entry { term: 3, index: 9 })
+        );
         assert_eq!((watermark.kind, watermark.level), (Kind::Preattestation, 5));
     }
 

@@ -41,22 +41,38 @@ pub(crate) enum Decision {
 }
 
 impl Baker {
-    pub(crate) fn new(number: u64, world: &World, journal: Arc<Journal>) -> Result<Self, ScenarioError> {
+    pub(crate) fn new(
+        number: u64,
+        world: &World,
+        journal: Arc<Journal>,
+    ) -> Result<Self, ScenarioError> {
         let no_client = |error: &dyn ToString| ScenarioError::step(error.to_string());
         let mut clients = Vec::new();
         for machine in world.machines() {
             let url = machine.process().signer_url();
             let endpoint = url.parse().map_err(|error| no_client(&error))?;
-            let options = Options { authentication: SecretKey::parse(BAKER_SECRET).ok(), ..Options::default() };
+            let options = Options {
+                authentication: SecretKey::parse(BAKER_SECRET).ok(),
+                ..Options::default()
+            };
             let client = Client::new(vec![endpoint], options);
             clients.push((machine.id(), client.map_err(|error| no_client(&error))?));
         }
-        Ok(Self { number, clients: Arc::new(clients), journal })
+        Ok(Self {
+            number,
+            clients: Arc::new(clients),
+            journal,
+        })
     }
 
     /// Requests a signature until a node decides. Starts with the client at index `first`, and
     /// tries the next node after each failure.
-    pub(crate) async fn request_until_decided(&self, first: usize, key: &PublicKey, message: &[u8]) -> Decision {
+    pub(crate) async fn request_until_decided(
+        &self,
+        first: usize,
+        key: &PublicKey,
+        message: &[u8],
+    ) -> Decision {
         let deadline = Deadline::after(TIMEOUT);
         for (tried, (node, client)) in (1_usize..).zip(self.clients.iter().cycle().skip(first)) {
             match self.request(*node, client, key, message).await {
@@ -79,7 +95,13 @@ impl Baker {
         }
     }
 
-    async fn request(&self, node: u64, client: &Client, key: &PublicKey, message: &[u8]) -> Decision {
+    async fn request(
+        &self,
+        node: u64,
+        client: &Client,
+        key: &PublicKey,
+        message: &[u8],
+    ) -> Decision {
         let request = self.journal.next_number();
         self.journal.record(Event::Asked {
             request,
@@ -95,7 +117,12 @@ impl Baker {
             (400..=499, _) => Decision::Refused,
             _ => Decision::Undecided,
         };
-        self.journal.record(Event::Answered { request, status, signature, text });
+        self.journal.record(Event::Answered {
+            request,
+            status,
+            signature,
+            text,
+        });
         decision
     }
 }
@@ -108,7 +135,9 @@ fn parts(answer: Result<tezos::Signature, ClientError>) -> (u16, Option<String>,
         Err(error) => error,
     };
     match error {
-        ClientError::ErrorResponse { status, message, .. } => (status, None, message),
+        ClientError::ErrorResponse {
+            status, message, ..
+        } => (status, None, message),
         ClientError::NoResponse { why, .. } => (0, None, why),
         ClientError::AllNodesFailed { mut attempts } => match attempts.pop() {
             Some(last) => parts(Err(last)),

@@ -52,7 +52,8 @@ impl Cables {
                 thread::spawn(move || deliver(&packets, &device));
                 (*to, sender)
             });
-            let (cables, from, device, ways) = (cables.clone(), *from, Arc::clone(device), ways.collect());
+            let (cables, from, device, ways) =
+                (cables.clone(), *from, Arc::clone(device), ways.collect());
             thread::spawn(move || cables.carry(from, &device, &ways));
         }
         cables
@@ -81,7 +82,12 @@ impl Cables {
 
 impl Conditions {
     /// Draws how long a packet takes; `None` if it is lost.
-    fn delay(&mut self, way: (u64, u64), packet: &[u8], random: &mut ChaCha8Rng) -> Option<Duration> {
+    fn delay(
+        &mut self,
+        way: (u64, u64),
+        packet: &[u8],
+        random: &mut ChaCha8Rng,
+    ) -> Option<Duration> {
         let largest = self.largest.entry(way).or_default();
         *largest = packet.len().max(*largest);
         // TCP, with only the flag SYN.
@@ -91,7 +97,11 @@ impl Conditions {
         }
         let ends = [way.0, way.1];
         let is_far = ends.iter().all(|host| self.far.contains(host));
-        let is_dark = |host| self.disks.get(host).is_some_and(|disk| disk.is_cut().is_some());
+        let is_dark = |host| {
+            self.disks
+                .get(host)
+                .is_some_and(|disk| disk.is_cut().is_some())
+        };
         let is_lost = is_far && random.random_range(0.0..100.0) < self.lost_percent;
         if is_lost || self.cut.contains(&way) || ends.iter().any(is_dark) {
             self.dropped = self.dropped.saturating_add(1);

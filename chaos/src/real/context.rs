@@ -83,13 +83,20 @@ impl ScenarioContext {
     }
 
     /// Like [`Self::cluster`], with more settings in every `node.toml`.
-    pub(crate) async fn cluster_with(&mut self, disk_kind: DiskKind, settings: &Settings) -> Result<(), ScenarioError> {
+    pub(crate) async fn cluster_with(
+        &mut self,
+        disk_kind: DiskKind,
+        settings: &Settings,
+    ) -> Result<(), ScenarioError> {
         self.machines(disk_kind, settings)?;
         self.create_cluster().await
     }
 
     /// Like [`Self::cluster_with`], with lossy disks and in a network. A power cut then also silences the machine.
-    pub(crate) async fn cluster_with_power(&mut self, settings: &Settings) -> Result<(), ScenarioError> {
+    pub(crate) async fn cluster_with_power(
+        &mut self,
+        settings: &Settings,
+    ) -> Result<(), ScenarioError> {
         self.machines(DiskKind::Lossy, settings)?;
         self.connect(Requests::Direct)?;
         self.create_cluster().await
@@ -133,7 +140,11 @@ impl ScenarioContext {
     }
 
     /// Creates three machines with empty disks, on which nothing runs.
-    pub(crate) fn machines(&mut self, disk_kind: DiskKind, settings: &Settings) -> Result<(), ScenarioError> {
+    pub(crate) fn machines(
+        &mut self,
+        disk_kind: DiskKind,
+        settings: &Settings,
+    ) -> Result<(), ScenarioError> {
         let journal = Arc::clone(&self.journal);
         let (directory, test_keys) = (self.directory.clone(), Arc::clone(&self.test_keys));
         // End the old nodes and remove their files first.
@@ -144,7 +155,14 @@ impl ScenarioContext {
             }
             Ok(()) | Err(_) => {}
         }
-        let world = World::make(&directory, &self.program, test_keys, journal, disk_kind, settings)?;
+        let world = World::make(
+            &directory,
+            &self.program,
+            test_keys,
+            journal,
+            disk_kind,
+            settings,
+        )?;
         self.world = Some(world);
         Ok(())
     }
@@ -167,7 +185,10 @@ impl ScenarioContext {
             let bakers = [baker(1)?, baker(2)?];
             self.load = Some(Load::new(bakers, self.seed));
         }
-        let load = self.load.as_mut().ok_or_else(|| ScenarioError::step("no baker is running"))?;
+        let load = self
+            .load
+            .as_mut()
+            .ok_or_else(|| ScenarioError::step("no baker is running"))?;
         keys.iter().for_each(|key| load.add_key(key));
         Ok(())
     }
@@ -186,17 +207,23 @@ impl ScenarioContext {
 
     /// Returns the bakers.
     pub(crate) fn load(&self) -> Result<&Load, ScenarioError> {
-        self.load.as_ref().ok_or_else(|| ScenarioError::step("no baker is running"))
+        self.load
+            .as_ref()
+            .ok_or_else(|| ScenarioError::step("no baker is running"))
     }
 
     /// Returns the machines.
     pub(crate) fn world(&self) -> Result<&World, ScenarioError> {
-        self.world.as_ref().ok_or_else(|| ScenarioError::step("there are no machines yet"))
+        self.world
+            .as_ref()
+            .ok_or_else(|| ScenarioError::step("there are no machines yet"))
     }
 
     /// Returns the machines, to start and stop them.
     pub(crate) fn world_mut(&mut self) -> Result<&mut World, ScenarioError> {
-        self.world.as_mut().ok_or_else(|| ScenarioError::step("there are no machines yet"))
+        self.world
+            .as_mut()
+            .ok_or_else(|| ScenarioError::step("there are no machines yet"))
     }
 
     /// Returns the network, to cut it.
@@ -228,7 +255,12 @@ impl ScenarioContext {
         let fault = self.journal.next_number();
         self.journal.record_at(
             at_us,
-            Event::Fault { fault, name: name.to_owned(), nodes: nodes.to_vec(), proof: proof.to_owned() },
+            Event::Fault {
+                fault,
+                name: name.to_owned(),
+                nodes: nodes.to_vec(),
+                proof: proof.to_owned(),
+            },
         );
         fault
     }
@@ -242,7 +274,10 @@ impl ScenarioContext {
     /// return, sign with every key, and apply the same entries as the others. The checker finds out
     /// whether signatures are missing.
     pub(crate) async fn heal(&mut self) -> Result<(), ScenarioError> {
-        let nodes: Vec<u64> = NODES.into_iter().filter(|id| !self.lost.contains(id)).collect();
+        let nodes: Vec<u64> = NODES
+            .into_iter()
+            .filter(|id| !self.lost.contains(id))
+            .collect();
         self.journal.record(Event::Healed {
             bound_us: u64::try_from(HEAL_LIMIT.as_micros()).unwrap_or(u64::MAX),
             nodes: nodes.clone(),
@@ -300,8 +335,14 @@ impl ScenarioContext {
         for machine in world.machines() {
             let log = std::fs::read_to_string(machine.process().log()).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
-            let last = lines.get(lines.len().saturating_sub(15)..).unwrap_or_default();
-            text.push_str(&format!("--- node {}:\n{}\n", machine.id(), last.join("\n")));
+            let last = lines
+                .get(lines.len().saturating_sub(15)..)
+                .unwrap_or_default();
+            text.push_str(&format!(
+                "--- node {}:\n{}\n",
+                machine.id(),
+                last.join("\n")
+            ));
         }
         text
     }

@@ -36,17 +36,30 @@ impl ControlGroup {
         {
             true => (
                 VERSION_1,
-                vec![("cpu.cfs_period_us", PERIOD_US.to_string()), ("cpu.cfs_quota_us", quota_us.to_string())],
+                vec![
+                    ("cpu.cfs_period_us", PERIOD_US.to_string()),
+                    ("cpu.cfs_quota_us", quota_us.to_string()),
+                ],
             ),
-            false => (VERSION_2, vec![("cpu.max", format!("{quota_us} {PERIOD_US}"))]),
+            false => (
+                VERSION_2,
+                vec![("cpu.max", format!("{quota_us} {PERIOD_US}"))],
+            ),
         };
         let root = PathBuf::from(root);
         let directory = root.join(format!("{NAME}{pid}"));
         let missing = |error: io::Error| {
-            ScenarioError::Missing(format!("no control group can be made in {}: {error}", root.display()))
+            ScenarioError::Missing(format!(
+                "no control group can be made in {}: {error}",
+                root.display()
+            ))
         };
         fs::create_dir(&directory).map_err(missing)?;
-        let group = Self { pid, root: root.clone(), directory };
+        let group = Self {
+            pid,
+            root: root.clone(),
+            directory,
+        };
         for (name, value) in limits {
             write(&group.directory.join(name), &value).map_err(missing)?;
         }
@@ -58,7 +71,8 @@ impl ControlGroup {
     pub(crate) fn throttled(&self) -> Result<Duration, ScenarioError> {
         let file = self.directory.join("cpu.stat");
         let text = fs::read_to_string(&file).map_err(ScenarioError::file(&file))?;
-        throttled(&text).ok_or_else(|| ScenarioError::step(format!("{} says {text:?}", file.display())))
+        throttled(&text)
+            .ok_or_else(|| ScenarioError::step(format!("{} says {text:?}", file.display())))
     }
 }
 
@@ -76,13 +90,19 @@ fn throttled(stat: &str) -> Option<Duration> {
 }
 
 fn write(file: &Path, value: &str) -> io::Result<()> {
-    OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
+    OpenOptions::new()
+        .write(true)
+        .open(file)?
+        .write_all(value.as_bytes())
 }
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
         // If the process has ended, it is in no group.
-        drop(write(&self.root.join("cgroup.procs"), &self.pid.to_string()));
+        drop(write(
+            &self.root.join("cgroup.procs"),
+            &self.pid.to_string(),
+        ));
         drop(fs::remove_dir(&self.directory));
     }
 }

@@ -59,8 +59,13 @@ pub(crate) fn forget_rejection(copied: &Path, data_dir: &Path) -> Result<(), Sce
 
 /// Exchanges two directories.
 pub(crate) fn swap(one: &Path, other: &Path) -> Result<(), ScenarioError> {
-    let exchanged =
-        rustix::fs::renameat_with(rustix::fs::CWD, one, rustix::fs::CWD, other, rustix::fs::RenameFlags::EXCHANGE);
+    let exchanged = rustix::fs::renameat_with(
+        rustix::fs::CWD,
+        one,
+        rustix::fs::CWD,
+        other,
+        rustix::fs::RenameFlags::EXCHANGE,
+    );
     exchanged.map_err(|error| ScenarioError::file(one)(io::Error::from(error)))
 }
 
@@ -108,7 +113,10 @@ impl ClonedNode {
         let process = NodeProcess::new(machine.id(), program, directory.to_owned(), ports);
         config::write(&process, &Settings::default())?;
         copy(data, &process.data_dir())?;
-        Ok(Self { process, directory: directory.to_owned() })
+        Ok(Self {
+            process,
+            directory: directory.to_owned(),
+        })
     }
 
     /// Returns its data directory.

@@ -58,11 +58,25 @@ pub(crate) async fn measure(
         return Err(format!("--round-trip needs network namespaces: {missing}").into());
     }
     let all = Arc::new(TestKeys::generate()?);
-    let whole = |mode| all.keys.iter().find(|key| !key.is_shared() && key.release == mode);
-    let keys = [whole(SignatureMode::Deterministic), whole(SignatureMode::Recorded), all.keys.first()];
+    let whole = |mode| {
+        all.keys
+            .iter()
+            .find(|key| !key.is_shared() && key.release == mode)
+    };
+    let keys = [
+        whole(SignatureMode::Deterministic),
+        whole(SignatureMode::Recorded),
+        all.keys.first(),
+    ];
     let keys: Vec<_> = keys.into_iter().flatten().cloned().collect();
     let mut context = ScenarioContext::new("distance", 0, directory, program, Arc::clone(&all));
-    context.machines(DiskKind::Plain, &Settings { without_audit: true, ..Settings::default() })?;
+    context.machines(
+        DiskKind::Plain,
+        &Settings {
+            without_audit: true,
+            ..Settings::default()
+        },
+    )?;
     context.connect(Requests::Direct)?;
     let world = context.world_mut()?;
     world.init().await?;
@@ -71,7 +85,11 @@ pub(crate) async fn measure(
     world.enroll(1, &keys).await?;
     world.ready(&NODES).await?;
     let baker = Baker::new(1, context.world()?, Arc::clone(&context.journal))?;
-    let mut run = Run { context, baker, round: 0 };
+    let mut run = Run {
+        context,
+        baker,
+        round: 0,
+    };
     Ok(run.measure(&keys, round_trip_ms, lost_percent).await?)
 }
 
@@ -82,34 +100,58 @@ impl Run {
         round_trip_ms: u64,
         lost_percent: f64,
     ) -> Result<Times, ScenarioError> {
-        let first = keys.first().ok_or_else(|| ScenarioError::step("there is no key"))?;
+        let first = keys
+            .first()
+            .ok_or_else(|| ScenarioError::step("there is no key"))?;
         let leader = self.context.world()?.leader().await?;
         let message = self.next_message(first);
         for _ in 0..ENTRIES / 8 {
-            join_all([(); 8].map(|()| self.baker.is_signed_by(leader, &first.public_key, &message))).await;
+            join_all(
+                [(); 8].map(|()| self.baker.is_signed_by(leader, &first.public_key, &message)),
+            )
+            .await;
         }
         let (leader, followers) = self.context.world()?.roles().await?;
         let term = self.context.world()?.status(leader).await?.term;
-        self.context.network()?.move_apart(&NODES, round_trip_ms, lost_percent);
+        self.context
+            .network()?
+            .move_apart(&NODES, round_trip_ms, lost_percent);
         sleep(Duration::from_secs(4)).await;
         let (mut times, follower) = (Times::default(), self.context.one_of(&followers)?);
-        let ways = || keys.iter().map(|key| (leader, key)).chain([(follower, first)]);
+        let ways = || {
+            keys.iter()
+                .map(|key| (leader, key))
+                .chain([(follower, first)])
+        };
         for _ in 0..REQUESTS {
             for ((node, key), of_way) in ways().zip(&mut times.signatures) {
                 let (message, began) = (self.next_message(key), Instant::now());
-                match self.baker.is_signed_by(node, &key.public_key, &message).await {
+                match self
+                    .baker
+                    .is_signed_by(node, &key.public_key, &message)
+                    .await
+                {
                     true => of_way.push(began.elapsed()),
                     false => times.failed = times.failed.saturating_add(1),
                 }
                 sleep(Duration::from_millis(50)).await;
             }
         }
-        times.elections = self.context.world()?.status(leader).await?.term.saturating_sub(term);
+        times.elections = self
+            .context
+            .world()?
+            .status(leader)
+            .await?
+            .term
+            .saturating_sub(term);
         for _ in 0..PULLS {
             match self.pull(first).await {
                 Ok(pause) => times.pauses.push(pause),
                 Err(_no_end) => {
-                    return Ok(Times { pauses: Vec::new(), ..times });
+                    return Ok(Times {
+                        pauses: Vec::new(),
+                        ..times
+                    });
                 }
             }
         }
@@ -122,7 +164,9 @@ impl Run {
         for id in NODES {
             let is_whole = || async {
                 let status = world.status(id).await.map_err(|error| error.to_string())?;
-                (status.may_fail == Some(1)).then_some(()).ok_or_else(|| status.warnings.join("; "))
+                (status.may_fail == Some(1))
+                    .then_some(())
+                    .ok_or_else(|| status.warnings.join("; "))
             };
             wait_for("one node may fail", PATIENCE, is_whole).await?;
         }
@@ -132,8 +176,13 @@ impl Run {
         let (network, began) = (self.context.network()?, Instant::now());
         network.pull_cable(leader);
         let is_signed = || async {
-            let is_signed = self.baker.is_signed_by(follower, &key.public_key, &message).await;
-            is_signed.then_some(began.elapsed()).ok_or_else(|| "none".to_owned())
+            let is_signed = self
+                .baker
+                .is_signed_by(follower, &key.public_key, &message)
+                .await;
+            is_signed
+                .then_some(began.elapsed())
+                .ok_or_else(|| "none".to_owned())
         };
         let pause = wait_for("a signature", PAUSE_MAX, is_signed).await;
         sleep(Duration::from_secs(2)).await;
@@ -144,8 +193,10 @@ impl Run {
     /// Returns an attestation for the next round.
     fn next_message(&mut self, key: &TestKey) -> Vec<u8> {
         self.round = self.round.saturating_add(1);
-        let at =
-            Level::new(FIRST_LEVEL).zip(Round::new(self.round)).map(|(level, round)| LevelRound::new(level, round));
-        at.map(|at| consensus(key.public_key.curve(), Kind::Attestation, CHAIN, at, 0)).unwrap_or_default()
+        let at = Level::new(FIRST_LEVEL)
+            .zip(Round::new(self.round))
+            .map(|(level, round)| LevelRound::new(level, round));
+        at.map(|at| consensus(key.public_key.curve(), Kind::Attestation, CHAIN, at, 0))
+            .unwrap_or_default()
     }
 }

@@ -71,7 +71,10 @@ impl ScenarioError {
 
     /// Creates an error about a fault without an effect.
     pub(crate) fn no_effect(fault: &str, instead: impl ToString) -> Self {
-        Self::NoEffect { fault: fault.to_owned(), instead: instead.to_string() }
+        Self::NoEffect {
+            fault: fault.to_owned(),
+            instead: instead.to_string(),
+        }
     }
 
     /// Creates an error about a step of the scenario.

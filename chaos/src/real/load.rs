@@ -65,7 +65,13 @@ struct KeyLoad {
 impl Load {
     /// Creates bakers without a key.
     pub(crate) fn new(bakers: [Baker; 2], seed: u64) -> Self {
-        Self { bakers, seed, stop: Arc::default(), keys: Vec::new(), tasks: JoinSet::new() }
+        Self {
+            bakers,
+            seed,
+            stop: Arc::default(),
+            keys: Vec::new(),
+            tasks: JoinSet::new(),
+        }
     }
 
     /// Lets the bakers use this key.
@@ -90,7 +96,11 @@ impl Load {
     }
 
     /// Waits until `more` messages were signed with every key.
-    pub(crate) async fn wait_for_each_key(&self, more: usize, limit: Duration) -> Result<(), ScenarioError> {
+    pub(crate) async fn wait_for_each_key(
+        &self,
+        more: usize,
+        limit: Duration,
+    ) -> Result<(), ScenarioError> {
         self.wait_for_keys(|_key| true, more, limit).await
     }
 
@@ -111,7 +121,10 @@ impl Load {
             for (key, counts, wanted) in &wanted {
                 let signed = counts.signed.load(Ordering::Relaxed);
                 if signed < *wanted {
-                    return Err(format!("{signed} of {wanted} with {}", key.public_key.hash()));
+                    return Err(format!(
+                        "{signed} of {wanted} with {}",
+                        key.public_key.hash()
+                    ));
                 }
             }
             Ok(())
@@ -175,7 +188,11 @@ impl KeyLoad {
             other.request_until_decided(second, key, &theirs)
         );
         self.counts.add(decided);
-        let again = if self.random.random_bool(0.5) { &mine } else { &theirs };
+        let again = if self.random.random_bool(0.5) {
+            &mine
+        } else {
+            &theirs
+        };
         one.request_until_decided(third, key, again).await;
         if self.random.random_bool(0.1)
             && let Some(old) = self.old.front()

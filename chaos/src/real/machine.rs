@@ -94,25 +94,44 @@ impl<'a> Machine<'a> {
     }
 
     /// Waits until a power cut has frozen its disk.
-    pub(crate) async fn wait_frozen(&self, fault: &str, limit: Duration) -> Result<(), ScenarioError> {
+    pub(crate) async fn wait_frozen(
+        &self,
+        fault: &str,
+        limit: Duration,
+    ) -> Result<(), ScenarioError> {
         let control = self.disk()?;
         let frozen = wait_for("the cut", limit, || async {
             let stats = control.stats();
-            if stats.is_cut { Ok(()) } else { Err(format!("{} fsyncs, and the disk still has power", stats.fsyncs)) }
+            if stats.is_cut {
+                Ok(())
+            } else {
+                Err(format!(
+                    "{} fsyncs, and the disk still has power",
+                    stats.fsyncs
+                ))
+            }
         });
-        frozen.await.map_err(|error| ScenarioError::no_effect(fault, error))
+        frozen
+            .await
+            .map_err(|error| ScenarioError::no_effect(fault, error))
     }
 
     /// Creates an error about its disk.
     pub(crate) fn broken(&self, what: impl Into<String>) -> ScenarioError {
-        ScenarioError::Disk { node: self.id(), what: what.into() }
+        ScenarioError::Disk {
+            node: self.id(),
+            what: what.into(),
+        }
     }
 }
 
 /// Mounts an empty lossy disk.
 pub(super) fn mount(node: u64, at: &Path) -> Result<Mount, ScenarioError> {
     disk::create_dir(at).map_err(ScenarioError::file(at))?;
-    Mount::start(at, lossyfs::Options::strict()).map_err(|error| ScenarioError::Disk { node, what: error.to_string() })
+    Mount::start(at, lossyfs::Options::strict()).map_err(|error| ScenarioError::Disk {
+        node,
+        what: error.to_string(),
+    })
 }
 
 /// Removes an incomplete last line of an audit file. The process was killed before it did what the
@@ -147,7 +166,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join(AUDIT);
         seal(&file).unwrap(); // none yet
-        for (written, left) in [("", ""), ("one\n", "one\n"), ("one\ntw", "one\n"), ("on", "")] {
+        for (written, left) in [
+            ("", ""),
+            ("one\n", "one\n"),
+            ("one\ntw", "one\n"),
+            ("on", ""),
+        ] {
             disk::write_atomically(&file, &[written.as_bytes()]).unwrap();
             seal(&file).unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap(), left);

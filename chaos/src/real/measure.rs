@@ -19,7 +19,11 @@ pub(crate) fn fdatasync(directory: &Path) -> Result<Measured, ScenarioError> {
     let file = directory.join("fdatasync.probe");
     let series = (|| {
         let mut options = OpenOptions::new();
-        let mut probe = options.create(true).write(true).truncate(true).open(&file)?;
+        let mut probe = options
+            .create(true)
+            .write(true)
+            .truncate(true)
+            .open(&file)?;
         probe.write_all(&[0; SAMPLES * WRITE])?;
         probe.sync_all()?;
         probe.rewind()?;
@@ -59,7 +63,11 @@ fn measured(what: &str, mut series: Vec<Duration>) -> Measured {
         let time = series.get(rank.saturating_sub(1)).copied();
         u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
     };
-    Measured { what: what.to_owned(), p50_us: percentile(50), p99_us: percentile(99) }
+    Measured {
+        what: what.to_owned(),
+        p50_us: percentile(50),
+        p99_us: percentile(99),
+    }
 }
 
 #[cfg(test)]

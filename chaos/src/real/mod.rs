@@ -86,9 +86,12 @@ pub fn run(args: &Args) -> ExitCode {
 
 /// Lists each scenario's name and what it needs from the machine.
 pub fn catalog() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
-    scenarios::all()
-        .into_iter()
-        .map(|scenario| (scenario.name, scenario.needs.iter().map(|need| need.name()).collect()))
+    scenarios::all().into_iter().map(|scenario| {
+        (
+            scenario.name,
+            scenario.needs.iter().map(|need| need.name()).collect(),
+        )
+    })
 }
 
 fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
@@ -110,7 +113,11 @@ fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
     }
 }
 
-fn start(args: &Args, limit: Option<Duration>, chosen: &[Scenario]) -> Result<ExitCode, ScenarioError> {
+fn start(
+    args: &Args,
+    limit: Option<Duration>,
+    chosen: &[Scenario],
+) -> Result<ExitCode, ScenarioError> {
     let dir = results_dir();
     let place = test_kit::place_for_nodes(&dir);
     stale::sweep(place);
@@ -185,13 +192,19 @@ async fn run_all(
         }
     }
     let may_skip = has_recorded_skip && tally.failed() == 0;
-    Ok(if (tally.is_ok() || may_skip) && written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if (tally.is_ok() || may_skip) && written.is_ok() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Removes the results of an earlier run, so that nobody reads them if this run is interrupted.
 fn remove_old_results(file: &Path) -> Result<(), ScenarioError> {
     match std::fs::remove_file(file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(ScenarioError::file(file)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(ScenarioError::file(file)(error))
+        }
         Ok(()) | Err(_) => Ok(()),
     }
 }
@@ -265,8 +278,13 @@ mod tests {
         raft_store::disk::write_atomically(&file, &[b"{}".as_slice()]).unwrap();
         remove_old_results(&file).unwrap();
         assert!(!file.exists());
-        let error = remove_old_results(directory.path()).unwrap_err().to_string();
-        assert!(error.contains(directory.path().to_str().unwrap()), "{error}");
+        let error = remove_old_results(directory.path())
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains(directory.path().to_str().unwrap()),
+            "{error}"
+        );
     }
 
     #[test]

@@ -74,13 +74,20 @@ impl Network {
         let (mut namespaces, mut devices) = (BTreeMap::new(), BTreeMap::new());
         for host in NODES.into_iter().chain([LOAD_BALANCER]) {
             let namespace = namespace()?;
-            let device = device(&namespace).map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")));
+            let device = device(&namespace)
+                .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")));
             devices.insert(host, Arc::new(device?));
             namespaces.insert(host, namespace);
         }
-        let network = Self { namespaces, cables: Cables::connect(&devices), load_balancer: None };
+        let network = Self {
+            namespaces,
+            cables: Cables::connect(&devices),
+            load_balancer: None,
+        };
         for host in devices.keys() {
-            let address = format!("ip address add 10.0.0.{host}/24 dev eth0; ip link set eth0 up; ip link set lo up");
+            let address = format!(
+                "ip address add 10.0.0.{host}/24 dev eth0; ip link set eth0 up; ip link set lo up"
+            );
             network.run(*host, &address)?;
         }
         Ok(network)
@@ -91,10 +98,12 @@ impl Network {
         let machine = world.machine(id)?;
         let config = machine.process().config();
         let text = fs::read_to_string(&config).map_err(ScenarioError::file(&config))?;
-        let text = text
-            .replace("127.0.0.1", &format!("10.0.0.{id}"))
-            .replace("signer.listen", "signer.allow_plain_http = \"anyone\"\nsigner.listen");
-        disk::write_atomically(&config, &[text.as_bytes()]).map_err(ScenarioError::file(&config))?;
+        let text = text.replace("127.0.0.1", &format!("10.0.0.{id}")).replace(
+            "signer.listen",
+            "signer.allow_plain_http = \"anyone\"\nsigner.listen",
+        );
+        disk::write_atomically(&config, &[text.as_bytes()])
+            .map_err(ScenarioError::file(&config))?;
 
         let program = machine.directory().join("quorate");
         let script = format!(
@@ -105,7 +114,9 @@ impl Network {
         disk::write_atomically(&program, &[script.as_bytes()])
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .map_err(ScenarioError::file(&program))?;
-        self.conditions().disks.extend(machine.disk().map(|disk| (id, disk)));
+        self.conditions()
+            .disks
+            .extend(machine.disk().map(|disk| (id, disk)));
         world.process_mut(id)?.program = program;
         Ok(())
     }
@@ -135,10 +146,15 @@ impl Network {
         for machine in machines {
             let Ports { signer, ops, .. } = machine.process().ports();
             let host = format!("10.0.0.{}", machine.id());
-            text = text.replace(&format!("{host}:6732 check port 7201"), &format!("{host}:{signer} check port {ops}"));
+            text = text.replace(
+                &format!("{host}:6732 check port 7201"),
+                &format!("{host}:{signer} check port {ops}"),
+            );
             let mut direct = |port| {
                 let bind = listen(port)?;
-                Ok::<_, ScenarioError>(format!("\nlisten port{port}\n{bind}{DIRECT}    server node {host}:{port}\n"))
+                Ok::<_, ScenarioError>(format!(
+                    "\nlisten port{port}\n{bind}{DIRECT}    server node {host}:{port}\n"
+                ))
             };
             text.push_str(&direct(ops)?);
             match requests {
@@ -174,7 +190,10 @@ impl Network {
 
     /// Drops all packets from and to a host.
     pub(crate) fn pull_cable(&self, host: u64) {
-        let ways = self.namespaces.keys().flat_map(|other| [(host, *other), (*other, host)]);
+        let ways = self
+            .namespaces
+            .keys()
+            .flat_map(|other| [(host, *other), (*other, host)]);
         self.conditions().cut.extend(ways);
     }
 
@@ -256,7 +275,9 @@ pub(crate) fn namespace() -> Result<File, ScenarioError> {
         let error = String::from_utf8_lossy(&output.stderr);
         match output.status.success() {
             true => Ok(()),
-            false => Err(ScenarioError::Missing(format!("no network namespaces: {error}"))),
+            false => Err(ScenarioError::Missing(format!(
+                "no network namespaces: {error}"
+            ))),
         }
     };
     ip("add")?;

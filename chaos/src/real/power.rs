@@ -13,7 +13,12 @@ use super::error::ScenarioError;
 const REFUSED: &str = "exit status: 65";
 
 /// How a disk can lose unsynced writes. After the last one, a node may refuse to start.
-pub(crate) const MODES: [Survival; 4] = [Survival::Drop, Survival::Prefix, Survival::Torn, Survival::Random];
+pub(crate) const MODES: [Survival; 4] = [
+    Survival::Drop,
+    Survival::Prefix,
+    Survival::Torn,
+    Survival::Random,
+];
 
 /// How long to wait for the fsync at which the power is cut.
 const FSYNC_LIMIT: Duration = Duration::from_secs(20);
@@ -58,7 +63,12 @@ impl ScenarioContext {
     }
 
     /// Cuts the power of one machine at a chosen fsync.
-    pub(crate) async fn cut_power_at(&mut self, name: &str, node: u64, fsync: Fsync) -> Result<Cut, ScenarioError> {
+    pub(crate) async fn cut_power_at(
+        &mut self,
+        name: &str,
+        node: u64,
+        fsync: Fsync,
+    ) -> Result<Cut, ScenarioError> {
         let machine = self.world()?.machine(node)?;
         arm_power_cut(&machine.disk()?, fsync);
         machine.wait_frozen(name, FSYNC_LIMIT).await?;
@@ -66,28 +76,50 @@ impl ScenarioContext {
     }
 
     /// Kills the processes after their disks were frozen, and records what was not synced.
-    pub(crate) fn kill_after_cut(&mut self, name: &str, nodes: &[u64], at_us: u64) -> Result<Cut, ScenarioError> {
+    pub(crate) fn kill_after_cut(
+        &mut self,
+        name: &str,
+        nodes: &[u64],
+        at_us: u64,
+    ) -> Result<Cut, ScenarioError> {
         self.world_mut()?.kill(nodes)?;
         let mut proof = Vec::new();
         for id in nodes {
             let stats = self.world()?.machine(*id)?.disk()?.stats();
             if !stats.is_cut {
-                return Err(ScenarioError::no_effect(name, format!("the disk of node {id} is not frozen")));
+                return Err(ScenarioError::no_effect(
+                    name,
+                    format!("the disk of node {id} is not frozen"),
+                ));
             }
             proof.push(format!(
                 "node {id}: frozen after {} fsyncs with {} changes ({} bytes) not synced",
                 stats.fsyncs, stats.pending_ops, stats.pending_bytes
             ));
         }
-        Ok(Cut { name: name.to_owned(), nodes: nodes.to_vec(), at_us, proof })
+        Ok(Cut {
+            name: name.to_owned(),
+            nodes: nodes.to_vec(),
+            at_us,
+            proof,
+        })
     }
 
     /// Restores the disks, but starts no process.
     ///
     /// Only one machine loses random writes. After that, a file that RocksDB needs may be missing,
     /// so the node refuses to start. The others must remain a majority.
-    pub(crate) fn restore_disks(&mut self, cut: Cut, survival: Survival) -> Result<(), ScenarioError> {
-        let Cut { name, nodes, at_us, mut proof } = cut;
+    pub(crate) fn restore_disks(
+        &mut self,
+        cut: Cut,
+        survival: Survival,
+    ) -> Result<(), ScenarioError> {
+        let Cut {
+            name,
+            nodes,
+            at_us,
+            mut proof,
+        } = cut;
         for (number, id) in nodes.iter().enumerate() {
             let survival = match (survival, number) {
                 (Survival::Random, 1..) => Survival::Torn,
@@ -106,7 +138,11 @@ impl ScenarioContext {
     }
 
     /// Restores the power and starts the processes.
-    pub(crate) fn restore_power(&mut self, cut: Cut, survival: Survival) -> Result<(), ScenarioError> {
+    pub(crate) fn restore_power(
+        &mut self,
+        cut: Cut,
+        survival: Survival,
+    ) -> Result<(), ScenarioError> {
         let nodes = cut.nodes.clone();
         self.restore_disks(cut, survival)?;
         self.world_mut()?.start(&nodes)
@@ -114,7 +150,11 @@ impl ScenarioContext {
 
     /// Waits until these nodes are ready. After a random loss, a node may refuse to start with exit
     /// code 65, and is added to `lost`.
-    pub(crate) async fn wait_until_back(&mut self, nodes: &[u64], survival: Survival) -> Result<(), ScenarioError> {
+    pub(crate) async fn wait_until_back(
+        &mut self,
+        nodes: &[u64],
+        survival: Survival,
+    ) -> Result<(), ScenarioError> {
         for id in nodes {
             let ready = self.world_mut()?.ready(&[*id]).await;
             let Err(ScenarioError::Node(ended)) = &ready else {
@@ -128,7 +168,10 @@ impl ScenarioContext {
                 return ready;
             }
             self.lost.insert(*id);
-            self.journal.record(Event::Ended { node: *id, code: Some(65) });
+            self.journal.record(Event::Ended {
+                node: *id,
+                code: Some(65),
+            });
         }
         Ok(())
     }

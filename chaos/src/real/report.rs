@@ -1,6 +1,10 @@
 //! Prints the progress and the results of scenarios.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this module prints to the terminal")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "this module prints to the terminal"
+)]
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,7 +46,12 @@ pub(super) fn ended(row: &ScenarioResult, histories: &Path) {
 
 /// Prints the counts after each round.
 pub(super) fn progress(tally: &Tally) {
-    eprintln!("{} passed, {} failed in {} s", tally.passed(), tally.failed(), tally.elapsed().as_secs());
+    eprintln!(
+        "{} passed, {} failed in {} s",
+        tally.passed(),
+        tally.failed(),
+        tally.elapsed().as_secs()
+    );
 }
 
 /// Prints a table with one row for each scenario.

@@ -59,8 +59,16 @@ impl ScenarioRunner {
             },
             None => self.run_and_check(scenario, seed).await,
         };
-        let Checked { outcome, violations, lines, measured } = checked;
-        let is_failure = matches!(outcome, ScenarioOutcome::Broken | ScenarioOutcome::Failed(_));
+        let Checked {
+            outcome,
+            violations,
+            lines,
+            measured,
+        } = checked;
+        let is_failure = matches!(
+            outcome,
+            ScenarioOutcome::Broken | ScenarioOutcome::Failed(_)
+        );
         let history = match is_failure {
             true => self.save_history(scenario, seed, &lines),
             false => None,
@@ -81,8 +89,13 @@ impl ScenarioRunner {
     }
 
     async fn run_and_check(&self, scenario: &Scenario, seed: u64) -> Checked {
-        let mut context =
-            ScenarioContext::new(scenario.name, seed, &self.dir(seed), &self.program, Arc::clone(&self.test_keys));
+        let mut context = ScenarioContext::new(
+            scenario.name,
+            seed,
+            &self.dir(seed),
+            &self.program,
+            Arc::clone(&self.test_keys),
+        );
         let result = run_and_heal(scenario, &mut context).await;
         let logs = context.last_log_lines();
         let history = context.history();
@@ -94,10 +107,18 @@ impl ScenarioRunner {
             Err(error) => (Vec::new(), Err(error)),
         };
         let violations = violations(&lines);
-        let other = self.test_keys.other_signature(&lines).map_or(Ok(()), |what| Err(ScenarioError::step(what)));
+        let other = self
+            .test_keys
+            .other_signature(&lines)
+            .map_or(Ok(()), |what| Err(ScenarioError::step(what)));
         let result = result.and(history).and(other);
         let outcome = outcome(scenario, result, &violations, &lines, &logs);
-        Checked { outcome, violations, lines, measured }
+        Checked {
+            outcome,
+            violations,
+            lines,
+            measured,
+        }
     }
 
     fn dir(&self, seed: u64) -> PathBuf {
@@ -134,7 +155,10 @@ fn relative(file: &Path) -> String {
 }
 
 /// Runs a scenario and heals the cluster, within the time limit.
-async fn run_and_heal(scenario: &Scenario, context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn run_and_heal(
+    scenario: &Scenario,
+    context: &mut ScenarioContext,
+) -> Result<(), ScenarioError> {
     let whole = async {
         (scenario.run)(context).await?;
         context.heal().await
@@ -161,14 +185,18 @@ fn outcome(
     lines: &[Line],
     logs: &str,
 ) -> ScenarioOutcome {
-    let promises = violations.iter().filter(|broken| broken.invariant != "evidence");
+    let promises = violations
+        .iter()
+        .filter(|broken| broken.invariant != "evidence");
     match (scenario.must_fail, promises.count(), result) {
         // Such a scenario may also fail in another way.
         (true, 1.., _) => ScenarioOutcome::FoundAsExpected(names(violations)),
         (false, 1.., _) => ScenarioOutcome::Broken,
         (_, 0, Err(ScenarioError::Missing(what))) => ScenarioOutcome::Skipped(what),
         (_, 0, Err(error)) => ScenarioOutcome::Failed(format!("{error}\n{logs}")),
-        (true, 0, Ok(())) => ScenarioOutcome::Failed("the checker found no broken promise".to_owned()),
+        (true, 0, Ok(())) => {
+            ScenarioOutcome::Failed("the checker found no broken promise".to_owned())
+        }
         (false, 0, Ok(())) => check_evidence(violations, lines),
     }
 }
@@ -192,10 +220,19 @@ fn check_evidence(violations: &[Broken], lines: &[Line]) -> ScenarioOutcome {
 /// Finds an answer that no request of the load should get. All requests are valid and allowed.
 fn unexpected_answer(lines: &[Line]) -> Option<String> {
     lines.iter().find_map(|line| {
-        let Event::Answered { status, signature, text, .. } = &line.event else {
+        let Event::Answered {
+            status,
+            signature,
+            text,
+            ..
+        } = &line.event
+        else {
             return None;
         };
-        let is_expected = matches!((status, signature), (200, Some(_)) | (0 | 409 | 500 | 502 | 503, None));
+        let is_expected = matches!(
+            (status, signature),
+            (200, Some(_)) | (0 | 409 | 500 | 502 | 503, None)
+        );
         (!is_expected).then(|| format!("a baker got the answer {status}: {text}"))
     })
 }

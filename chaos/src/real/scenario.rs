@@ -56,7 +56,9 @@ impl Need {
         match self {
             Self::Fuse => lossyfs::available().err().map(|error| error.to_string()),
             Self::Root => (!rustix::process::geteuid().is_root()).then(|| "not root".to_owned()),
-            Self::File(path, package) => (!Path::new(path).exists()).then(|| format!("no {path} (package {package})")),
+            Self::File(path, package) => {
+                (!Path::new(path).exists()).then(|| format!("no {path} (package {package})"))
+            }
         }
     }
 }

@@ -43,20 +43,28 @@ impl Drop for Scratch {
 pub(crate) fn sweep(out: &Path) {
     for directory in stale(out, PREFIX, THIS_PROGRAM) {
         match remove(&directory) {
-            Ok(0) => screen::note(&format!("removed {} of an interrupted run", directory.display())),
-            Ok(mounts) => {
-                screen::note(&format!("removed {} of an interrupted run, with {mounts} mounts", directory.display()))
-            }
-            Err(error) => {
-                screen::note(&format!("cannot remove {} of an interrupted run: {error}", directory.display()))
-            }
+            Ok(0) => screen::note(&format!(
+                "removed {} of an interrupted run",
+                directory.display()
+            )),
+            Ok(mounts) => screen::note(&format!(
+                "removed {} of an interrupted run, with {mounts} mounts",
+                directory.display()
+            )),
+            Err(error) => screen::note(&format!(
+                "cannot remove {} of an interrupted run: {error}",
+                directory.display()
+            )),
         }
     }
     for root in [control_group::VERSION_1, control_group::VERSION_2] {
         for group in stale(Path::new(root), control_group::NAME, NODE) {
             // This fails if the group still contains a process, so it is not stale.
             if fs::remove_dir(&group).is_ok() {
-                screen::note(&format!("removed {} of an interrupted run", group.display()));
+                screen::note(&format!(
+                    "removed {} of an interrupted run",
+                    group.display()
+                ));
             }
         }
     }
@@ -112,7 +120,10 @@ mod tests {
             names
         };
         let comm = fs::read_to_string(format!("/proc/{parent}/comm")).unwrap();
-        let mut dead = vec![out.path().join("quorate-run-4294967295"), out.path().join(format!("quorate-run-{own}"))];
+        let mut dead = vec![
+            out.path().join("quorate-run-4294967295"),
+            out.path().join(format!("quorate-run-{own}")),
+        ];
         dead.sort();
         assert_eq!(of(comm.trim_end()), dead);
         // Another program has the process ID now.

@@ -15,7 +15,10 @@ pub(super) struct Stop {
 impl Stop {
     /// Handles the signals from now on.
     pub(super) fn listen() -> io::Result<Self> {
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
     }
 
     /// Waits for a signal. Returns the usual exit code for it.

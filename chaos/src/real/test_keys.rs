@@ -76,7 +76,9 @@ impl TestKeys {
 
     /// Writes the key files and shares of a node, and fsyncs them.
     pub(crate) fn write_keys(&self, node: u64, directory: &Path) -> Result<(), ScenarioError> {
-        self.keys.iter().try_for_each(|key| key.write(node, directory))
+        self.keys
+            .iter()
+            .try_for_each(|key| key.write(node, directory))
     }
 
     /// Finds a signature of a shared key that is not that of the whole key.
@@ -87,7 +89,13 @@ impl TestKeys {
         });
         let wholes: BTreeMap<_, _> = wholes.collect();
         lines.iter().find_map(|line| {
-            let Event::Released { key, bytes, signature, .. } = &line.event else {
+            let Event::Released {
+                key,
+                bytes,
+                signature,
+                ..
+            } = &line.event
+            else {
                 return None;
             };
             let expected = wholes.get(key)?.sign(&hex::decode(bytes).ok()?);
@@ -99,7 +107,11 @@ impl TestKeys {
 
 impl TestKey {
     /// Creates a key that every node stores in a file.
-    pub(crate) fn whole(curve: Curve, release: state::SignatureMode, password: &str) -> Result<Self, SharingError> {
+    pub(crate) fn whole(
+        curve: Curve,
+        release: state::SignatureMode,
+        password: &str,
+    ) -> Result<Self, SharingError> {
         let secret = SecretKey::generate(curve)?;
         Ok(Self {
             public_key: secret.public_key().clone(),
@@ -114,7 +126,9 @@ impl TestKey {
         let whole = SecretKey::generate(Curve::Bls12_381)?;
         let public_key = whole.public_key().clone();
         let (sharing, secrets) = Sharing::split(&whole, 2, &NODES.into())?;
-        let proof = whole.prove_possession(public_key.as_raw()).ok_or(SharingError::Curve)?;
+        let proof = whole
+            .prove_possession(public_key.as_raw())
+            .ok_or(SharingError::Curve)?;
         let mut shares = BTreeMap::new();
         for (holder, secret) in secrets {
             let share = ShareFile {
@@ -145,9 +159,12 @@ impl TestKey {
         let file = |extension| directory.join(format!("{}.{extension}", self.public_key.hash()));
         match &self.stored {
             Stored::Whole(encrypted) => {
-                disk::write_atomically(&file("key"), &[encrypted.as_bytes()]).map_err(ScenarioError::file(directory))
+                disk::write_atomically(&file("key"), &[encrypted.as_bytes()])
+                    .map_err(ScenarioError::file(directory))
             }
-            Stored::Shares(_, shares) => Ok(shares.get(&node).map_or(Ok(()), |share| share.write(&file("share")))?),
+            Stored::Shares(_, shares) => Ok(shares
+                .get(&node)
+                .map_or(Ok(()), |share| share.write(&file("share")))?),
         }
     }
 

@@ -68,7 +68,12 @@ impl World {
             config::write(&node, settings)?;
             nodes.push(node);
         }
-        Ok(Self { cluster: Cluster::from_nodes(nodes), disks, test_keys, journal })
+        Ok(Self {
+            cluster: Cluster::from_nodes(nodes),
+            disks,
+            test_keys,
+            journal,
+        })
     }
 
     /// Returns a machine.
@@ -78,7 +83,11 @@ impl World {
 
     /// Returns all machines, sorted by ID.
     pub(crate) fn machines(&self) -> Vec<Machine<'_>> {
-        self.cluster.nodes().iter().map(|node| Machine::new(node, self.disks.get(&node.id()))).collect()
+        self.cluster
+            .nodes()
+            .iter()
+            .map(|node| Machine::new(node, self.disks.get(&node.id())))
+            .collect()
     }
 
     /// Returns the process of a node, for example to change its environment.
@@ -122,14 +131,21 @@ impl World {
             let ran = node.pid().is_some();
             node.kill()?;
             if ran {
-                self.journal.record(Event::Ended { node: *id, code: None });
+                self.journal.record(Event::Ended {
+                    node: *id,
+                    code: None,
+                });
             }
         }
         Ok(())
     }
 
     /// Waits until a node exits. Returns its exit code.
-    pub(crate) async fn ended(&mut self, id: u64, limit: Duration) -> Result<Option<i32>, ScenarioError> {
+    pub(crate) async fn ended(
+        &mut self,
+        id: u64,
+        limit: Duration,
+    ) -> Result<Option<i32>, ScenarioError> {
         let status = self.cluster.node(id)?.wait_ended(limit).await?;
         let code = status.code();
         self.journal.record(Event::Ended { node: id, code });
@@ -146,12 +162,19 @@ impl World {
         let admin = node.admin()?;
         let check = || async {
             let status = admin.status().await.map_err(|error| error.to_string())?;
-            accept(&status).then_some(()).ok_or_else(|| format!("its leader is {:?}", status.leader))
+            accept(&status)
+                .then_some(())
+                .ok_or_else(|| format!("its leader is {:?}", status.leader))
         };
 
-        let waited = node.wait_for_or_exit(&format!("node {id} to come up or exit"), PATIENCE, check).await?;
+        let waited = node
+            .wait_for_or_exit(&format!("node {id} to come up or exit"), PATIENCE, check)
+            .await?;
         if let Waited::Exited(status) = waited {
-            self.journal.record(Event::Ended { node: id, code: status.code() });
+            self.journal.record(Event::Ended {
+                node: id,
+                code: status.code(),
+            });
         }
         Ok(waited)
     }

@@ -10,14 +10,23 @@ use super::{Origin, Results, ResultsError};
 impl Results {
     /// Creates empty results for a command.
     pub fn of(origin: Origin) -> Self {
-        Self { origins: vec![origin], ..Self::default() }
+        Self {
+            origins: vec![origin],
+            ..Self::default()
+        }
     }
 
     /// Reads a results file.
     pub fn read(path: &Path) -> Result<Self, ResultsError> {
-        let text =
-            fs::read(path).map_err(|source| ResultsError::File { what: "cannot read", path: path.into(), source })?;
-        serde_json::from_slice(&text).map_err(|source| ResultsError::Format { path: path.into(), source })
+        let text = fs::read(path).map_err(|source| ResultsError::File {
+            what: "cannot read",
+            path: path.into(),
+            source,
+        })?;
+        serde_json::from_slice(&text).map_err(|source| ResultsError::Format {
+            path: path.into(),
+            source,
+        })
     }
 
     /// Reads and combines results files.
@@ -40,7 +49,11 @@ impl Results {
 
     /// Writes a results file.
     pub fn write(&self, path: &Path) -> Result<(), ResultsError> {
-        let fails = |source| ResultsError::File { what: "cannot write", path: path.into(), source };
+        let fails = |source| ResultsError::File {
+            what: "cannot write",
+            path: path.into(),
+            source,
+        };
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory).map_err(fails)?;
         }

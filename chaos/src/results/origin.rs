@@ -58,7 +58,10 @@ impl Origin {
             commit: commit(),
             machine: Machine::here(),
             started: now(),
-            command: std::iter::once(name).chain(text).collect::<Vec<_>>().join(" "),
+            command: std::iter::once(name)
+                .chain(text)
+                .collect::<Vec<_>>()
+                .join(" "),
         }
     }
 
@@ -79,7 +82,11 @@ impl Versions {
         Self {
             quorate: env!("CARGO_PKG_VERSION").into(),
             openraft: locked("openraft"),
-            rocksdb: format!("{} (librocksdb-sys {})", locked("rocksdb"), locked("librocksdb-sys")),
+            rocksdb: format!(
+                "{} (librocksdb-sys {})",
+                locked("rocksdb"),
+                locked("librocksdb-sys")
+            ),
         }
     }
 }
@@ -89,9 +96,14 @@ impl Machine {
     pub fn here() -> Self {
         let system = rustix::system::uname();
         Self {
-            kernel: format!("{} {}", system.sysname().to_string_lossy(), system.release().to_string_lossy()),
+            kernel: format!(
+                "{} {}",
+                system.sysname().to_string_lossy(),
+                system.release().to_string_lossy()
+            ),
             architecture: env::consts::ARCH.into(),
-            cores: available_parallelism().map_or(0, |cores| u64::try_from(cores.get()).unwrap_or(u64::MAX)),
+            cores: available_parallelism()
+                .map_or(0, |cores| u64::try_from(cores.get()).unwrap_or(u64::MAX)),
         }
     }
 }
@@ -101,7 +113,9 @@ fn locked(package: &str) -> String {
     const LOCK: &str = include_str!("../../../Cargo.lock");
     let name = format!("name = \"{package}\"");
     let mut lines = LOCK.lines().skip_while(|line| *line != name);
-    let version = lines.nth(1).and_then(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
+    let version = lines
+        .nth(1)
+        .and_then(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
     version.unwrap_or("not in Cargo.lock").to_owned()
 }
 
@@ -119,9 +133,13 @@ fn commit() -> Option<String> {
 }
 
 fn now() -> u64 {
-    #[expect(clippy::disallowed_methods, reason = "the date of a report decides nothing")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the date of a report decides nothing"
+    )]
     let now = SystemTime::now();
-    now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    now.duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs())
 }
 
 #[cfg(test)]
@@ -132,7 +150,10 @@ mod tests {
     fn the_versions_are_those_of_the_lock_file() {
         let versions = Versions::here();
         assert!(versions.openraft.starts_with("0.10."), "{versions:?}");
-        assert!(versions.rocksdb.contains("0.25.0 (librocksdb-sys 0."), "{versions:?}");
+        assert!(
+            versions.rocksdb.contains("0.25.0 (librocksdb-sys 0."),
+            "{versions:?}"
+        );
         assert_eq!(locked("no-such-package"), "not in Cargo.lock");
     }
 

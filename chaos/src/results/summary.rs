@@ -34,15 +34,28 @@ impl Summary {
         let headline = match grade {
             Grade::Held => "Quorate did not double sign, and all invariants held.",
             Grade::Partly => "All invariants held, but not all tests ran.",
-            Grade::NotShown if count.anything() => "No invariant was violated, but some tests failed to run.",
-            Grade::NotShown if count.failed > 0 || count.skipped > 0 => "Nothing was tested: all tests failed to run.",
+            Grade::NotShown if count.anything() => {
+                "No invariant was violated, but some tests failed to run."
+            }
+            Grade::NotShown if count.failed > 0 || count.skipped > 0 => {
+                "Nothing was tested: all tests failed to run."
+            }
             Grade::NotShown => "Nothing was tested.",
             Grade::Broken if twice(results) => "Quorate double signed. Do not use this version.",
             Grade::Broken => "Quorate did not double sign, but another invariant was violated.",
         };
-        let sentences =
-            [count.real(results), count.simulated(results), count.mutants(results), count.skips(), count.missing()];
-        Self { grade, headline: headline.into(), sentences: sentences.into_iter().flatten().collect() }
+        let sentences = [
+            count.real(results),
+            count.simulated(results),
+            count.mutants(results),
+            count.skips(),
+            count.missing(),
+        ];
+        Self {
+            grade,
+            headline: headline.into(),
+            sentences: sentences.into_iter().flatten().collect(),
+        }
     }
 }
 
@@ -73,9 +86,17 @@ impl Count {
             failed: scenarios(|outcome| matches!(outcome, ScenarioOutcome::Failed(_))),
             skipped: scenarios(|outcome| matches!(outcome, ScenarioOutcome::Skipped(_))),
             seeds: results.simulations.iter().map(|range| range.seeds).sum(),
-            failing_seeds: results.simulations.iter().map(|range| range.failing.len()).sum(),
+            failing_seeds: results
+                .simulations
+                .iter()
+                .map(|range| range.failing.len())
+                .sum(),
             mutants: results.mutants.len(),
-            caught: results.mutants.iter().filter(|mutant| mutant.caught > 0).count(),
+            caught: results
+                .mutants
+                .iter()
+                .filter(|mutant| mutant.caught > 0)
+                .count(),
         }
     }
 
@@ -102,17 +123,33 @@ impl Count {
 
     /// Returns the parts of the suite that did not run.
     fn parts(&self) -> Vec<&'static str> {
-        let parts = [(self.seeds > 0, "simulation"), (self.mutants > 0, "mutants"), (self.ran() > 0, "real nodes")];
-        parts.into_iter().filter(|(is_there, _)| !is_there).map(|(_, part)| part).collect()
+        let parts = [
+            (self.seeds > 0, "simulation"),
+            (self.mutants > 0, "mutants"),
+            (self.ran() > 0, "real nodes"),
+        ];
+        parts
+            .into_iter()
+            .filter(|(is_there, _)| !is_there)
+            .map(|(_, part)| part)
+            .collect()
     }
 
     fn real(&self, results: &Results) -> Vec<String> {
         let ran: Vec<&ScenarioResult> = results
             .scenarios
             .iter()
-            .filter(|scenario| matches!(scenario.outcome, ScenarioOutcome::Held | ScenarioOutcome::Broken))
+            .filter(|scenario| {
+                matches!(
+                    scenario.outcome,
+                    ScenarioOutcome::Held | ScenarioOutcome::Broken
+                )
+            })
             .collect();
-        let faults: usize = ran.iter().map(|scenario| scenario.figures.faults.len()).sum();
+        let faults: usize = ran
+            .iter()
+            .map(|scenario| scenario.figures.faults.len())
+            .sum();
         let mut sentences = Vec::new();
         if self.ran() > 0 {
             sentences.push(format!(
@@ -133,7 +170,10 @@ impl Count {
             ));
         }
         if self.failed > 0 {
-            sentences.push(format!("{} failed to run and proved nothing.", many(self.failed, "scenario")));
+            sentences.push(format!(
+                "{} failed to run and proved nothing.",
+                many(self.failed, "scenario")
+            ));
         }
         sentences
     }
@@ -142,8 +182,12 @@ impl Count {
         if self.seeds == 0 {
             return Vec::new();
         }
-        let minutes =
-            results.simulations.iter().map(|range| range.seeds.saturating_mul(range.virtual_ms)).sum::<u64>() / 60_000;
+        let minutes = results
+            .simulations
+            .iter()
+            .map(|range| range.seeds.saturating_mul(range.virtual_ms))
+            .sum::<u64>()
+            / 60_000;
         vec![format!(
             "The simulator ran {} schedules covering {minutes} minutes of virtual time: {}.",
             self.seeds,
@@ -158,9 +202,16 @@ impl Count {
         if self.mutants == 0 {
             return Vec::new();
         }
-        let missed: Vec<&str> =
-            results.mutants.iter().filter(|mutant| mutant.caught == 0).map(|mutant| mutant.name.as_str()).collect();
-        let mut sentences = vec![format!("{} of {} mutants (deliberate bugs) were caught.", self.caught, self.mutants)];
+        let missed: Vec<&str> = results
+            .mutants
+            .iter()
+            .filter(|mutant| mutant.caught == 0)
+            .map(|mutant| mutant.name.as_str())
+            .collect();
+        let mut sentences = vec![format!(
+            "{} of {} mutants (deliberate bugs) were caught.",
+            self.caught, self.mutants
+        )];
         if !missed.is_empty() {
             sentences.push(format!("Not caught: {}.", missed.join(", ")));
         }
@@ -177,7 +228,12 @@ impl Count {
 
     fn skips(&self) -> Vec<String> {
         (self.skipped > 0)
-            .then(|| format!("{} could not run on this machine.", many(self.skipped, "scenario")))
+            .then(|| {
+                format!(
+                    "{} could not run on this machine.",
+                    many(self.skipped, "scenario")
+                )
+            })
             .into_iter()
             .collect()
     }
@@ -193,18 +249,24 @@ fn twice(results: &Results) -> bool {
         .flat_map(|scenario| &scenario.violations);
     let failing = results.simulations.iter().flat_map(|range| &range.failing);
     let simulated = failing.flat_map(|seed| &seed.violations);
-    real.chain(simulated).any(|broken| broken.invariant == "I1" || broken.invariant == "I7")
+    real.chain(simulated)
+        .any(|broken| broken.invariant == "I1" || broken.invariant == "I7")
 }
 
 /// Describes the longest gap and the lost messages.
 fn worst(ran: &[&ScenarioResult]) -> Option<String> {
-    let worst = ran.iter().max_by_key(|scenario| scenario.figures.worst_gap_ms())?;
+    let worst = ran
+        .iter()
+        .max_by_key(|scenario| scenario.figures.worst_gap_ms())?;
     let lost: u64 = ran.iter().map(|scenario| scenario.figures.lost).sum();
     let requests: u64 = ran.iter().map(|scenario| scenario.figures.requests).sum();
     let missed = match lost {
         0 => "every message was signed or refused".into(),
         lost => {
-            format!("{} were neither signed nor refused", many(usize::try_from(lost).unwrap_or(usize::MAX), "message"))
+            format!(
+                "{} were neither signed nor refused",
+                many(usize::try_from(lost).unwrap_or(usize::MAX), "message")
+            )
         }
     };
     Some(format!(

@@ -12,12 +12,20 @@ pub struct Tally {
 impl Tally {
     /// Starts counting and measuring the time.
     pub fn start() -> Self {
-        Self { started: Instant::now(), passed: 0, failed: 0 }
+        Self {
+            started: Instant::now(),
+            passed: 0,
+            failed: 0,
+        }
     }
 
     /// Counts a test.
     pub const fn count(&mut self, passed: bool) {
-        let counter = if passed { &mut self.passed } else { &mut self.failed };
+        let counter = if passed {
+            &mut self.passed
+        } else {
+            &mut self.failed
+        };
         *counter = counter.saturating_add(1);
     }
 
@@ -71,6 +79,10 @@ mod tests {
             )
         );
         tally.count(false);
-        assert!(tally.to_string().starts_with("test result: FAILED. 1 passed; 1 failed;"));
+        assert!(
+            tally
+                .to_string()
+                .starts_with("test result: FAILED. 1 passed; 1 failed;")
+        );
     }
 }

@@ -84,7 +84,9 @@ impl Baker {
     fn current_step(&self, began: Instant) -> u32 {
         let level = self.world.plan.level.as_millis().max(1);
         let passed = began.elapsed().as_millis().checked_div(level);
-        passed.and_then(|passed| u32::try_from(passed).ok()).unwrap_or(0)
+        passed
+            .and_then(|passed| u32::try_from(passed).ok())
+            .unwrap_or(0)
     }
 
     /// Draws the messages of one level: attestations, and some blocks and preattestations.
@@ -179,7 +181,11 @@ impl Baker {
             self.request(MAINNET, kind, level, round).await;
         }
         if self.plan.first_level == 0 && self.dice.chance(100) {
-            let edge = if self.dice.chance(500) { 0 } else { Level::MAX.get() };
+            let edge = if self.dice.chance(500) {
+                0
+            } else {
+                Level::MAX.get()
+            };
             let kind = Kind::Preattestation;
             self.request(OTHER_CHAIN, kind, edge, 0).await;
         }
@@ -196,8 +202,15 @@ impl Baker {
         } else {
             SERVER_TIMEOUT
         };
-        let timing = RequestTiming { one_way: self.dice.micros(100, 2_000), client_timeout };
-        let request = SigningRequest { client: self.client, key: self.key, bytes };
+        let timing = RequestTiming {
+            one_way: self.dice.micros(100, 2_000),
+            client_timeout,
+        };
+        let request = SigningRequest {
+            client: self.client,
+            key: self.key,
+            bytes,
+        };
         send(&self.world, machine, &request, timing).await
     }
 

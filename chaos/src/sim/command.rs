@@ -62,7 +62,10 @@ pub fn run(args: &Args) -> ExitCode {
 fn hide_assertions_of_openraft() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if !panic.location().is_some_and(|at| at.file().contains("/openraft-")) {
+        if !panic
+            .location()
+            .is_some_and(|at| at.file().contains("/openraft-"))
+        {
             print(panic);
         }
     }));
@@ -142,7 +145,13 @@ fn print(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()>
     if !outcome.is_ok() {
         writeln!(out, "seed {seed} ({}) FAILED", outcome.theme.name())?;
         for violation in result.violations.iter().take(SHOWN) {
-            writeln!(out, "  {:?} at {} ms: {}", violation.invariant, violation.at_us / 1000, violation.text)?;
+            writeln!(
+                out,
+                "  {:?} at {} ms: {}",
+                violation.invariant,
+                violation.at_us / 1000,
+                violation.text
+            )?;
         }
         for text in &outcome.unexplained {
             writeln!(out, "  unexplained: {text}")?;
@@ -152,7 +161,12 @@ fn print(seed: u64, outcome: &Outcome, args: &Args, done: u64) -> io::Result<()>
         writeln!(out, "  trace {}; run it again: {again}", outcome.trace)?;
     } else if args.count <= FEW {
         let lines = outcome.lines.len();
-        writeln!(out, "seed {seed} ({}): {lines} lines, trace {}", outcome.theme.name(), outcome.trace)?;
+        writeln!(
+            out,
+            "seed {seed} ({}): {lines} lines, trace {}",
+            outcome.theme.name(),
+            outcome.trace
+        )?;
     } else if done.is_multiple_of(EVERY) {
         writeln!(out, "{done} of {} schedules", args.count)?;
     }

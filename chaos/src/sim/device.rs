@@ -39,7 +39,10 @@ pub(super) struct Device {
 
 impl Device {
     pub(super) fn new(delay: Duration) -> Self {
-        Self { delay, ..Self::default() }
+        Self {
+            delay,
+            ..Self::default()
+        }
     }
 }
 
@@ -53,12 +56,18 @@ pub(super) struct Cable {
 }
 
 fn refused(status: u16) -> WireError {
-    WireError::Refused { status: Some(status), text: "no".to_owned() }
+    WireError::Refused {
+        status: Some(status),
+        text: "no".to_owned(),
+    }
 }
 
 impl Cable {
     fn pair(&self, key: PublicKeyHash) -> Result<&Arc<Pair>, WireError> {
-        self.pairs.iter().find(|pair| pair.public().hash() == key).ok_or_else(|| refused(404))
+        self.pairs
+            .iter()
+            .find(|pair| pair.public().hash() == key)
+            .ok_or_else(|| refused(404))
     }
 
     fn has(&self, trouble: Trouble) -> bool {
@@ -93,20 +102,41 @@ impl Wire for Cable {
         self.work(Duration::ZERO).boxed()
     }
 
-    fn sign<'a>(&'a self, key: &'a PublicKey, message: &'a Allowed) -> BoxFuture<'a, Result<Signature, WireError>> {
+    fn sign<'a>(
+        &'a self,
+        key: &'a PublicKey,
+        message: &'a Allowed,
+    ) -> BoxFuture<'a, Result<Signature, WireError>> {
         async move {
             let Ok(SignableMessage::Consensus(message)) =
                 SignableMessage::decode(key.curve(), message.bytes().to_vec())
             else {
                 return Err(refused(400));
             };
-            let (place, at) = ((key.hash(), message.chain(), message.kind()), message.level_round());
-            if self.has(Trouble::Refuses) || self.hsm.device.lock().watermarks.get(&place) >= Some(&at) {
+            let (place, at) = (
+                (key.hash(), message.chain(), message.kind()),
+                message.level_round(),
+            );
+            if self.has(Trouble::Refuses)
+                || self.hsm.device.lock().watermarks.get(&place) >= Some(&at)
+            {
                 return Err(refused(409));
             }
             self.hsm.device.lock().watermarks.insert(place, at);
-            self.work(Duration::from_secs(if self.has(Trouble::IsLate) { 2 } else { 0 })).await?;
-            let signed = self.hsm.sign(&self.process, (self.pair(key.hash())?, true), message.bytes()).await;
+            self.work(Duration::from_secs(if self.has(Trouble::IsLate) {
+                2
+            } else {
+                0
+            }))
+            .await?;
+            let signed = self
+                .hsm
+                .sign(
+                    &self.process,
+                    (self.pair(key.hash())?, true),
+                    message.bytes(),
+                )
+                .await;
             signed
                 .ok()
                 .filter(|_| !self.has(Trouble::LosesAnswers))

@@ -38,23 +38,49 @@ const KINDS: [Result<Trouble, Crash>; 8] = [
 ];
 
 pub(super) async fn run(world: &Arc<World>) {
-    let set_delay = |delay| world.hosts().iter().for_each(|host| host.hsm.device.lock().delay = delay);
+    let set_delay = |delay| {
+        world
+            .hosts()
+            .iter()
+            .for_each(|host| host.hsm.device.lock().delay = delay)
+    };
     let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 4);
-    let mut level = world.plan.keys.first().map_or(0, |key| key.start_level).saturating_sub(LEVELS);
+    let mut level = world
+        .plan
+        .keys
+        .first()
+        .map_or(0, |key| key.start_level)
+        .saturating_sub(LEVELS);
     // A lost message would be a second fault.
-    world.network.set_conditions(super::network::LinkConditions { lost: 0, ..world.plan.conditions });
+    world
+        .network
+        .set_conditions(super::network::LinkConditions {
+            lost: 0,
+            ..world.plan.conditions
+        });
     set_delay(ms(800));
     sleep(LEVEL).await;
     for _ in 0..FAULTS {
-        let machine = world.leader().filter(|_| dice.chance(500)).unwrap_or_else(|| Machine(dice.between(1, 2)));
-        let Some((host, kind)) = world.host(machine).zip(dice.one_of(&KINDS)) else { break };
+        let machine = world
+            .leader()
+            .filter(|_| dice.chance(500))
+            .unwrap_or_else(|| Machine(dice.between(1, 2)));
+        let Some((host, kind)) = world.host(machine).zip(dice.one_of(&KINDS)) else {
+            break;
+        };
         if let Err(text) = fail(world, &host, *kind, &mut level, &mut dice).await {
-            world.add_unexplained(format!("{text}, with {kind:?} on {machine:?}, at {} us", world.history.at_us()));
+            world.add_unexplained(format!(
+                "{text}, with {kind:?} on {machine:?}, at {} us",
+                world.history.at_us()
+            ));
             break;
         }
     }
     set_delay(ms(5));
-    world.hosts().iter().for_each(|host| host.hsm.device.lock().trouble = None);
+    world
+        .hosts()
+        .iter()
+        .for_each(|host| host.hsm.device.lock().trouble = None);
     world.network.set_conditions(world.plan.conditions);
 }
 
@@ -65,7 +91,10 @@ async fn fail(
     level: &mut u32,
     dice: &mut Dice,
 ) -> Ended {
-    let is_long = matches!(kind, Ok(Trouble::Unplugged | Trouble::Locked | Trouble::Hangs)) && dice.chance(300);
+    let is_long = matches!(
+        kind,
+        Ok(Trouble::Unplugged | Trouble::Locked | Trouble::Hangs)
+    ) && dice.chance(300);
     let fault = async {
         sleep(dice.millis(0, 2_500)).await;
         match kind {
@@ -73,8 +102,14 @@ async fn fail(
             Err(crash) => drop(host.crash(crash)),
         }
         let fault = start_fault(world, "device fails", &[host.machine], "it was set");
-        sleep(if is_long { ms(35_000) } else { dice.millis(100, 9_000) }).await;
-        let is_seen = world.plan.features.devices() > 2 || world.hosts().iter().all(|host| host.may_fail() == Some(0));
+        sleep(if is_long {
+            ms(35_000)
+        } else {
+            dice.millis(100, 9_000)
+        })
+        .await;
+        let is_seen = world.plan.features.devices() > 2
+            || world.hosts().iter().all(|host| host.may_fail() == Some(0));
         host.hsm.device.lock().trouble = None;
         world.start_later(host.machine, Duration::ZERO);
         world.history.fault_ended(fault);
@@ -90,24 +125,53 @@ async fn fail(
     let (seen, baked) = tokio::join!(fault, baker);
     seen.and(baked)?;
     expect(
-        world.leader().is_none_or(|leader| leader.0 <= world.plan.features.devices()),
+        world
+            .leader()
+            .is_none_or(|leader| leader.0 <= world.plan.features.devices()),
         "the node that only votes leads",
     )
 }
 
 /// Asks for both votes of a level, as octez does through a load balancer, and waits for the next level.
 async fn bake(world: &Arc<World>, level: u32) -> Ended {
-    let pair = world.plan.keys.first().and_then(|plan| pair(plan.curve, plan.set)).ok_or("no key")?;
-    let (key, at, began) = (pair.public().hash(), level_round(level, 0).ok_or("no level")?, Instant::now());
+    let pair = world
+        .plan
+        .keys
+        .first()
+        .and_then(|plan| pair(plan.curve, plan.set))
+        .ok_or("no key")?;
+    let (key, at, began) = (
+        pair.public().hash(),
+        level_round(level, 0).ok_or("no level")?,
+        Instant::now(),
+    );
     // Each vote takes three round trips, and a new leader up to twelve if the voter leads first.
     let limit = LEVEL.saturating_add(ms(world.plan.farthest_ms).saturating_mul(12));
     for kind in [Kind::Preattestation, Kind::Attestation] {
-        let request = SigningRequest { client: 0, key, bytes: consensus(key.curve(), kind, MAINNET, at, 0) };
+        let request = SigningRequest {
+            client: 0,
+            key,
+            bytes: consensus(key.curve(), kind, MAINNET, at, 0),
+        };
         for machine in world.machines().into_iter().cycle() {
-            let answer =
-                send(world, machine, &request, RequestTiming { one_way: ms(5), client_timeout: SERVER_TIMEOUT }).await;
+            let answer = send(
+                world,
+                machine,
+                &request,
+                RequestTiming {
+                    one_way: ms(5),
+                    client_timeout: SERVER_TIMEOUT,
+                },
+            )
+            .await;
             let is_lost = ![0, 200, 502].contains(&answer.status) || began.elapsed() > limit;
-            expect(!is_lost, &format!("level {level} is lost after {:?}: {answer:?}", began.elapsed()))?;
+            expect(
+                !is_lost,
+                &format!(
+                    "level {level} is lost after {:?}: {answer:?}",
+                    began.elapsed()
+                ),
+            )?;
             if answer.status == 200 {
                 break;
             }

@@ -40,7 +40,12 @@ impl Dice {
     /// Creates the stream with this number for this use.
     pub fn new(seed: u64, stream: RngStream, index: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        rng.set_stream(stream.number().saturating_mul(STREAMS).saturating_add(index));
+        rng.set_stream(
+            stream
+                .number()
+                .saturating_mul(STREAMS)
+                .saturating_add(index),
+        );
         Self(rng)
     }
 

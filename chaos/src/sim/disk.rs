@@ -192,7 +192,8 @@ impl Driver for SyncHook {
                     candidate: vote.leader_id.voted_for,
                 }),
                 // A copy of a disk must not count in any majority.
-                Synced::Entry(_) | Synced::Truncated(_) | Synced::Purged(_) if machine.is_copy() => {}
+                Synced::Entry(_) | Synced::Truncated(_) | Synced::Purged(_)
+                    if machine.is_copy() => {}
                 Synced::Entry(logged) => history.write(durable(node, logged)),
                 Synced::Truncated(from) => {
                     coverage.count("event: tail truncated");

@@ -62,7 +62,10 @@ fn term(host: &Host) -> Option<u64> {
 impl Drill {
     fn new(world: &Arc<World>) -> Option<Self> {
         let leader = world.leader()?;
-        let followers = world.others(leader).into_iter().filter_map(|one| world.host(one));
+        let followers = world
+            .others(leader)
+            .into_iter()
+            .filter_map(|one| world.host(one));
         Some(Self {
             world: Arc::clone(world),
             leader: world.host(leader)?,
@@ -91,7 +94,14 @@ impl Drill {
             _ => return self.disks_stall().await,
         };
         let stopped = (self.leader.machine, Crash::Kill);
-        try_promise(&self.world, &self.world.machines(), Some(harm), stopped, self.level).await;
+        try_promise(
+            &self.world,
+            &self.world.machines(),
+            Some(harm),
+            stopped,
+            self.level,
+        )
+        .await;
         Ok(())
     }
 
@@ -113,9 +123,15 @@ impl Drill {
         let (began, first) = (Instant::now(), term(&self.leader));
         while began.elapsed() < ms(time_ms) {
             sleep(ms(50)).await;
-            expect(term(&self.leader) == first && self.leader.is_leader(), "a healthy leader was replaced")?;
+            expect(
+                term(&self.leader) == first && self.leader.is_leader(),
+                "a healthy leader was replaced",
+            )?;
             let mut hosts = self.world.hosts().into_iter();
-            expect(hosts.all(|host| host.may_fail() == Some(1)), "a healthy cluster says that no node may fail")?;
+            expect(
+                hosts.all(|host| host.may_fail() == Some(1)),
+                "a healthy cluster says that no node may fail",
+            )?;
         }
         Ok(())
     }
@@ -135,20 +151,35 @@ impl Drill {
     async fn leader_hangs(&mut self) -> Ended {
         let (leader, began) = (self.leader.machine, Instant::now());
         Harm::Disk(leader).start(&self.world);
-        expect(self.signs(leader, 100).await, "the followers need the disk of the leader")?;
+        expect(
+            self.signs(leader, 100).await,
+            "the followers need the disk of the leader",
+        )?;
         while !self.followers.iter().any(|host| host.is_leader()) {
-            expect(began.elapsed() < ms(1_500), "a leader whose disk hangs stays")?;
+            expect(
+                began.elapsed() < ms(1_500),
+                "a leader whose disk hangs stays",
+            )?;
             sleep(ms(1)).await;
         }
-        expect(self.signs(leader, 200).await, "a request does not follow the new leader")
+        expect(
+            self.signs(leader, 200).await,
+            "a request does not follow the new leader",
+        )
     }
 
     async fn follower_is_restored(&self) -> Ended {
         let ([restored, _], first) = (&self.followers, term(&self.leader));
         let mut dice = Dice::new(self.world.plan.seed, RngStream::Nemesis, 0);
         restore_with_memory(&self.world, restored, &mut dice).await;
-        expect(term(&self.leader) == first, "a restored follower has ended the leader")?;
-        expect(restored.process().is_none(), "a restored follower still runs")
+        expect(
+            term(&self.leader) == first,
+            "a restored follower has ended the leader",
+        )?;
+        expect(
+            restored.process().is_none(),
+            "a restored follower still runs",
+        )
     }
 
     /// The third node could be far away, and know that the restarted one was restored.
@@ -159,7 +190,10 @@ impl Drill {
         sleep(ms(50)).await;
         restarted.start();
         sleep(ms(1_900)).await;
-        expect(term(restarted) == first, "a node has voted before a far one could tell it anything")
+        expect(
+            term(restarted) == first,
+            "a node has voted before a far one could tell it anything",
+        )
     }
 
     /// Each request takes one round trip, although those before it are still on their way. Closer together, their
@@ -173,7 +207,10 @@ impl Drill {
                 attest(&self.world, self.leader.machine, self.level, ms(within_ms)).await
             };
             let signed = join_all((0..12).map(request)).await;
-            expect(!signed.contains(&false), "a request has waited for the one before it")?;
+            expect(
+                !signed.contains(&false),
+                "a request has waited for the one before it",
+            )?;
         }
         Ok(())
     }
@@ -198,9 +235,15 @@ impl Drill {
         let missed = applied(asked);
         self.leader.start();
         sleep(ms(9 * 300)).await;
-        expect(applied(&self.leader) >= missed, "a node that returns takes more than nine round trips to catch up")?;
+        expect(
+            applied(&self.leader) >= missed,
+            "a node that returns takes more than nine round trips to catch up",
+        )?;
         sleep(ms(5_300)).await;
-        expect(term(asked) == next, "a node that returns causes an election")
+        expect(
+            term(asked) == next,
+            "a node that returns causes an election",
+        )
     }
 
     /// The next leader of a long log must send its first entries again.
@@ -226,21 +269,33 @@ impl Drill {
         )?;
         harm.end(&self.world);
         self.world.history.fault_ended(fault);
-        expect(self.signs(one, 2_000).await, "one lost message delays a new leader for long")
+        expect(
+            self.signs(one, 2_000).await,
+            "one lost message delays a new leader for long",
+        )
     }
 
     async fn baker_asks_far_followers(&mut self) -> Ended {
         self.move_apart(100).await;
         let [one, other] = self.followers.each_ref().map(|host| host.machine);
         for machine in [one, other, one] {
-            expect(self.signs(machine, 500).await, "a far follower gets no signature")?;
+            expect(
+                self.signs(machine, 500).await,
+                "a far follower gets no signature",
+            )?;
             self.stays_calm(5_800).await?;
         }
         for _ in 0..2 {
-            expect(self.signs(one, 500).await, "a far follower gets no signature")?;
+            expect(
+                self.signs(one, 500).await,
+                "a far follower gets no signature",
+            )?;
             sleep(ms(5_800)).await;
         }
-        expect(self.world.leader() == Some(one), "the leader has not moved to the baker")?;
+        expect(
+            self.world.leader() == Some(one),
+            "the leader has not moved to the baker",
+        )?;
         // Each of the other two may try that node once, although its disk stalls again and again.
         for stall in 0..3 {
             let harm = Harm::Disk(one);
@@ -263,7 +318,12 @@ impl Drill {
     /// cost the message in flight, and the checker makes sure that it never produces a second signature.
     async fn keystore_changes(&mut self) -> Ended {
         let world = Arc::clone(&self.world);
-        let key = world.plan.keys.first().and_then(|plan| pair(plan.curve, plan.set)).ok_or("there is no key")?;
+        let key = world
+            .plan
+            .keys
+            .first()
+            .and_then(|plan| pair(plan.curve, plan.set))
+            .ok_or("there is no key")?;
         let machine = self.leader.machine;
 
         for delay_ms in [100, 16, 8, 4, 2, 0] {
@@ -280,7 +340,10 @@ impl Drill {
                 attest(&world, machine, self.level, ms(500)).await;
                 sleep(ms(1_000)).await;
                 attest(&world, machine, self.level, ms(500)).await;
-                expect(self.signs(machine, 500).await, "a key doesn't sign the next level after it has moved")?;
+                expect(
+                    self.signs(machine, 500).await,
+                    "a key doesn't sign the next level after it has moved",
+                )?;
             }
         }
         Ok(())
@@ -291,7 +354,10 @@ impl Drill {
         for machine in self.world.machines() {
             let harm = Harm::Disk(machine);
             let fault = harm.start(&self.world);
-            expect(self.signs(self.leader.machine, 100).await, "one slow disk delays a signature")?;
+            expect(
+                self.signs(self.leader.machine, 100).await,
+                "one slow disk delays a signature",
+            )?;
             self.stays_calm(950).await?;
             harm.end(&self.world);
             self.world.history.fault_ended(fault);

@@ -56,7 +56,12 @@ impl Environment {
             mempool: SimMempool::default(),
             boots: Boots::default(),
             overheard: Mutex::default(),
-            old_machines: Mutex::new(plan.upgrade.iter().flat_map(|upgrade| upgrade.machines.clone()).collect()),
+            old_machines: Mutex::new(
+                plan.upgrade
+                    .iter()
+                    .flat_map(|upgrade| upgrade.machines.clone())
+                    .collect(),
+            ),
             nodes: Mutex::default(),
             signed: Mutex::default(),
             unexplained: Mutex::default(),
@@ -75,7 +80,11 @@ impl Environment {
     /// Moves the wall clock of all machines forward or back.
     pub fn jump_clock(&self, forward: bool, seconds: u64) {
         let now = self.clock_s.load(Ordering::Relaxed);
-        let then = if forward { now.saturating_add(seconds) } else { now.saturating_sub(seconds) };
+        let then = if forward {
+            now.saturating_add(seconds)
+        } else {
+            now.saturating_sub(seconds)
+        };
         self.clock_s.store(then, Ordering::Relaxed);
     }
 

@@ -60,7 +60,12 @@ struct ArmedFault {
 impl ProcessRun {
     /// Creates a running process.
     pub fn new() -> Self {
-        Self { is_alive: AtomicBool::new(true), tasks: Process::new(), ended: Notify::new(), armed: Mutex::default() }
+        Self {
+            is_alive: AtomicBool::new(true),
+            tasks: Process::new(),
+            ended: Notify::new(),
+            armed: Mutex::default(),
+        }
     }
 
     /// Returns the tasks of the process. They stop when it is paused or ended.
@@ -100,7 +105,11 @@ impl ProcessRun {
     /// Runs `fault` when the process reaches `fault_point` for the `passes`-th time from now.
     /// Replaces an earlier fault.
     pub fn arm(&self, fault_point: FaultPoint, passes: u64, fault: impl FnOnce() + Send + 'static) {
-        let armed = ArmedFault { fault_point, passes, fault: Box::new(fault) };
+        let armed = ArmedFault {
+            fault_point,
+            passes,
+            fault: Box::new(fault),
+        };
         *self.armed.lock() = Some(armed);
     }
 
@@ -130,7 +139,9 @@ impl ProcessRun {
     /// Returns the fault instead of running it: it may need the lock.
     fn take_fault(&self, fault_point: FaultPoint) -> Option<Box<dyn FnOnce() + Send>> {
         let mut armed = self.armed.lock();
-        let waiting = armed.as_mut().filter(|waiting| waiting.fault_point == fault_point)?;
+        let waiting = armed
+            .as_mut()
+            .filter(|waiting| waiting.fault_point == fault_point)?;
         waiting.passes = waiting.passes.saturating_sub(1);
         if waiting.passes > 0 {
             return None;
@@ -147,7 +158,9 @@ impl Default for ProcessRun {
 
 impl fmt::Debug for ProcessRun {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("ProcessRun").field("alive", &self.is_alive()).finish_non_exhaustive()
+        out.debug_struct("ProcessRun")
+            .field("alive", &self.is_alive())
+            .finish_non_exhaustive()
     }
 }
 

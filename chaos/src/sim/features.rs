@@ -46,7 +46,13 @@ impl Features {
         } else {
             SignatureMode::Recorded
         };
-        Self { keystore, signatures, turn_ms: None, redundant_bakers: false, membership_changes: false }
+        Self {
+            keystore,
+            signatures,
+            turn_ms: None,
+            redundant_bakers: false,
+            membership_changes: false,
+        }
     }
 
     /// Returns the features of a theme that doesn't draw them.
@@ -75,9 +81,14 @@ impl Features {
             (8, Keystore::Threshold),
         ];
         let defaults = Self::with(*dice.weighted(&keystores).unwrap_or(&Keystore::Files));
-        let is_deterministic = dice.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
+        let is_deterministic =
+            dice.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
         Self {
-            signatures: if is_deterministic { SignatureMode::Deterministic } else { SignatureMode::Recorded },
+            signatures: if is_deterministic {
+                SignatureMode::Deterministic
+            } else {
+                SignatureMode::Recorded
+            },
             turn_ms: dice.one_of(turns_ms).copied().filter(|_| dice.chance(300)),
             redundant_bakers: dice.chance(350),
             membership_changes: dice.chance(300),
@@ -98,7 +109,11 @@ impl Features {
     pub(super) fn key(&self, set: usize) -> KeyPlan {
         let is_shared = self.keystore == Keystore::Threshold;
         KeyPlan {
-            curve: if is_shared { Curve::Bls12_381 } else { Curve::Ed25519 },
+            curve: if is_shared {
+                Curve::Bls12_381
+            } else {
+                Curve::Ed25519
+            },
             set,
             signatures: self.signatures,
             start_level: 1_000,

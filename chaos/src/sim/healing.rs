@@ -69,33 +69,61 @@ pub async fn heal(world: &Arc<World>) {
     let level = start.saturating_add(steps);
     if healed.len() >= 3 && world.plan.theme != Theme::Drills {
         spare::try_any(world, &healed, level.saturating_add(1)).await;
-        must_sign(world, healed.clone(), level.saturating_add(spare::LEVELS + 1)).await;
+        must_sign(
+            world,
+            healed.clone(),
+            level.saturating_add(spare::LEVELS + 1),
+        )
+        .await;
     }
     for key in world.plan.keys.iter().filter(|key| key.locking_bakers > 0) {
-        tenderbake::must_sign(world, &healed, key, key.start_level.saturating_add(steps).saturating_add(1)).await;
+        tenderbake::must_sign(
+            world,
+            &healed,
+            key,
+            key.start_level.saturating_add(steps).saturating_add(1),
+        )
+        .await;
     }
 }
 
 /// Attests with every key until fault tolerance is restored, because a failed device needs requests to prove itself.
 ///
 /// `steps` is how far the keys are above their start levels. Returns its new value.
-async fn bake_until_devices_recover(world: &Arc<World>, machines: &[Machine], mut steps: u32) -> u32 {
+async fn bake_until_devices_recover(
+    world: &Arc<World>,
+    machines: &[Machine],
+    mut steps: u32,
+) -> u32 {
     let end_us = world.history.at_us_after(DEVICE_RECOVERY_LIMIT);
     while !world.tolerates_a_failure(machines) {
         if world.history.at_us() >= end_us {
-            world.add_unexplained(format!("fault tolerance is still 0 after baking for {DEVICE_RECOVERY_LIMIT:?}"));
+            world.add_unexplained(format!(
+                "fault tolerance is still 0 after baking for {DEVICE_RECOVERY_LIMIT:?}"
+            ));
             break;
         }
 
         steps = steps.saturating_add(1);
         for plan in &world.plan.keys {
-            let Some((key, at)) = plan.hash().zip(level_round(plan.start_level.saturating_add(steps), 0)) else {
+            let Some((key, at)) = plan
+                .hash()
+                .zip(level_round(plan.start_level.saturating_add(steps), 0))
+            else {
                 continue;
             };
-            let request =
-                SigningRequest { client: 1, key, bytes: consensus(plan.curve, Kind::Attestation, MAINNET, at, 0) };
-            if request_until_decided(world, machines, &request).await.is_none() {
-                world.add_unexplained(format!("after healing, requests for {key} failed for {BOUND:?}"));
+            let request = SigningRequest {
+                client: 1,
+                key,
+                bytes: consensus(plan.curve, Kind::Attestation, MAINNET, at, 0),
+            };
+            if request_until_decided(world, machines, &request)
+                .await
+                .is_none()
+            {
+                world.add_unexplained(format!(
+                    "after healing, requests for {key} failed for {BOUND:?}"
+                ));
                 return steps;
             }
         }
@@ -108,7 +136,10 @@ async fn bake_until_devices_recover(world: &Arc<World>, machines: &[Machine], mu
 /// watermarks of each node to the history.
 pub(super) async fn must_sign(world: &Arc<World>, healed: Vec<Machine>, level: u32) {
     let bound_us = u64::try_from(BOUND.as_micros()).unwrap_or(u64::MAX);
-    let nodes = healed.iter().filter_map(|one| world.node_of(*one)).collect();
+    let nodes = healed
+        .iter()
+        .filter_map(|one| world.node_of(*one))
+        .collect();
     world.history.write(Event::Healed { bound_us, nodes });
     for machine in &healed {
         world.start_later(*machine, Duration::ZERO);
@@ -171,7 +202,10 @@ pub(super) async fn request_until_decided(
     request: &SigningRequest,
 ) -> Option<Answer> {
     let end_us = world.history.at_us_after(BOUND);
-    let timing = RequestTiming { one_way: Duration::from_millis(1), client_timeout: SERVER_TIMEOUT };
+    let timing = RequestTiming {
+        one_way: Duration::from_millis(1),
+        client_timeout: SERVER_TIMEOUT,
+    };
     for machine in machines.iter().cycle() {
         let answer = send(world, *machine, request, timing).await;
         if is_decision(&answer) {
@@ -186,17 +220,33 @@ pub(super) async fn request_until_decided(
 }
 
 /// Requests an attestation with the first key once. Returns whether it was signed within `limit`.
-pub(super) async fn attest(world: &Arc<World>, machine: Machine, level: u32, limit: Duration) -> bool {
-    let key = world.plan.keys.first().and_then(|plan| pair(plan.curve, plan.set));
+pub(super) async fn attest(
+    world: &Arc<World>,
+    machine: Machine,
+    level: u32,
+    limit: Duration,
+) -> bool {
+    let key = world
+        .plan
+        .keys
+        .first()
+        .and_then(|plan| pair(plan.curve, plan.set));
     let Some((pair, at)) = key.zip(level_round(level, 0)) else {
         return false;
     };
     let request = SigningRequest {
-        client: if world.plan.has_locking_bakers(pair.public().hash()) { 1 } else { 0 },
+        client: if world.plan.has_locking_bakers(pair.public().hash()) {
+            1
+        } else {
+            0
+        },
         key: pair.public().hash(),
         bytes: consensus(pair.public().curve(), Kind::Attestation, MAINNET, at, 0),
     };
-    let timing = RequestTiming { one_way: Duration::from_millis(1), client_timeout: limit };
+    let timing = RequestTiming {
+        one_way: Duration::from_millis(1),
+        client_timeout: limit,
+    };
     send(world, machine, &request, timing).await.status == 200
 }
 
@@ -204,7 +254,11 @@ pub(super) async fn attest(world: &Arc<World>, machine: Machine, level: u32, lim
 async fn wait_until_equal(world: &Arc<World>, healed: &[Machine]) {
     let end_us = world.history.at_us_after(SETTLE_LIMIT);
     loop {
-        let last = world.machines().into_iter().filter_map(|one| applied(world, one)).max();
+        let last = world
+            .machines()
+            .into_iter()
+            .filter_map(|one| applied(world, one))
+            .max();
         let is_equal = last.is_some() && healed.iter().all(|one| applied(world, *one) == last);
         if is_equal || world.history.at_us() >= end_us {
             return;
@@ -237,14 +291,20 @@ fn write_state_hashes(world: &World) {
         Some((host.node()?, replica))
     });
     let replicas: Vec<_> = replicas.collect();
-    let applied = replicas.iter().filter_map(|(_, replica)| replica.state().applied());
+    let applied = replicas
+        .iter()
+        .filter_map(|(_, replica)| replica.state().applied());
     let Some(index) = applied.map(|id| id.index).min() else {
         return;
     };
     for (node, replica) in replicas {
         let hash = replica.state().hash_at(index);
         if let Some(Ok(hash)) = hash.map(|hash| codec::encode(&hash)) {
-            world.history.write(Event::StateHash { node, index, hash: hex::encode(hash) });
+            world.history.write(Event::StateHash {
+                node,
+                index,
+                hash: hex::encode(hash),
+            });
         }
     }
 }
@@ -261,7 +321,11 @@ fn write_state(world: &World, machine: Machine) {
         for ((chain, kind), now) in &key.watermarks {
             let (digest, _) = now.granted();
             let place = (*hash, *chain, *kind);
-            watermarks.push(watermark(AuditedWatermark::new(place, now.level_round, digest)));
+            watermarks.push(watermark(AuditedWatermark::new(
+                place,
+                now.level_round,
+                digest,
+            )));
         }
     }
     if let Some(node) = world.node_of(machine) {

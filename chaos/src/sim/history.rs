@@ -25,7 +25,10 @@ struct State {
 impl History {
     /// Creates the history of a run that starts now.
     pub fn new() -> Self {
-        Self { began: Instant::now(), state: Mutex::default() }
+        Self {
+            began: Instant::now(),
+            state: Mutex::default(),
+        }
     }
 
     /// Adds an event that happens now.
@@ -65,7 +68,12 @@ impl History {
     pub fn fault(&self, name: &str, nodes: Vec<u64>, proof: String) -> u64 {
         let fault = next(&mut self.state.lock().faults);
         let name = name.to_owned();
-        self.write(Event::Fault { fault, name, nodes, proof });
+        self.write(Event::Fault {
+            fault,
+            name,
+            nodes,
+            proof,
+        });
         fault
     }
 

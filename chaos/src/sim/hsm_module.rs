@@ -24,11 +24,17 @@ pub(super) struct HsmModule {
 
 impl HsmModule {
     pub(super) fn new() -> Self {
-        Self { latency: watch::Sender::new(Some(Duration::ZERO)), is_open: watch::Sender::new(true) }
+        Self {
+            latency: watch::Sender::new(Some(Duration::ZERO)),
+            is_open: watch::Sender::new(true),
+        }
     }
 
     /// Runs a request, and closes the token if it times out.
-    pub(super) async fn call<T>(&self, request: impl Future<Output = Result<T, SignError>>) -> Result<T, SignError> {
+    pub(super) async fn call<T>(
+        &self,
+        request: impl Future<Output = Result<T, SignError>>,
+    ) -> Result<T, SignError> {
         if *self.is_open.borrow() {
             let delayed = async {
                 self.round_trip().await;
@@ -39,14 +45,20 @@ impl HsmModule {
             }
             self.is_open.send_replace(false);
         }
-        Err(SignError { what: "the module did not respond".to_owned(), restarting: true })
+        Err(SignError {
+            what: "the module did not respond".to_owned(),
+            restarting: true,
+        })
     }
 
     /// Checks the token and reopens it, until the process ends.
     pub(super) async fn supervise(&self) {
         let mut is_open = self.is_open.subscribe();
         loop {
-            while timeout(CHECK_INTERVAL, is_open.wait_for(|is_open| !is_open)).await.is_err() {
+            while timeout(CHECK_INTERVAL, is_open.wait_for(|is_open| !is_open))
+                .await
+                .is_err()
+            {
                 self.call(async { Ok(()) }).await.ok();
             }
 
@@ -59,7 +71,13 @@ impl HsmModule {
     }
 
     async fn round_trip(&self) {
-        let latency = self.latency.subscribe().wait_for(Option::is_some).await.ok().and_then(|latency| *latency);
+        let latency = self
+            .latency
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|latency| *latency);
         sleep(latency.unwrap_or_default()).await;
     }
 }

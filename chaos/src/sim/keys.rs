@@ -96,8 +96,12 @@ fn read(text: &str) -> Option<Pair> {
     let scalar = decoded.get(4..36)?;
     let in_hsm = match secret.public_key().curve() {
         Curve::Ed25519 | Curve::Bls12_381 => None,
-        Curve::Secp256k1 => Some(InHsm::Secp256k1(k256::ecdsa::SigningKey::from_slice(scalar).ok()?)),
-        Curve::P256 => Some(InHsm::P256(p256::ecdsa::SigningKey::from_slice(scalar).ok()?)),
+        Curve::Secp256k1 => Some(InHsm::Secp256k1(
+            k256::ecdsa::SigningKey::from_slice(scalar).ok()?,
+        )),
+        Curve::P256 => Some(InHsm::P256(
+            p256::ecdsa::SigningKey::from_slice(scalar).ok()?,
+        )),
     };
     Some(Pair { secret, in_hsm })
 }
@@ -126,7 +130,12 @@ mod tests {
     #[test]
     fn every_curve_has_three_keys_that_sign_in_an_hsm() {
         let mut dice = Dice::new(1, RngStream::Signer, 0);
-        for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381] {
+        for curve in [
+            Curve::Ed25519,
+            Curve::Secp256k1,
+            Curve::P256,
+            Curve::Bls12_381,
+        ] {
             for set in 0..3 {
                 let pair = pair(curve, set).unwrap();
                 let [one, two] = [(); 2].map(|()| pair.sign_in_hsm(b"\x13message", &mut dice));

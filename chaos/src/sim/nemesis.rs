@@ -67,7 +67,11 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         tokio::spawn(traitor::run(Arc::clone(&world)));
     }
 
-    let mut nemesis = Nemesis { world: Arc::clone(&world), operator, disk_replaced: false };
+    let mut nemesis = Nemesis {
+        world: Arc::clone(&world),
+        operator,
+        disk_replaced: false,
+    };
     let mut count = 0_u64;
     loop {
         let (min, max) = world.plan.gap_ms;
@@ -256,7 +260,11 @@ const OPERATORS: &[(u64, Fault)] = &[
     (3, Fault::Lossy),
 ];
 
-const DISKS: &[(u64, Fault)] = &[(20, Fault::ReplaceDisk), (6, Fault::Slow), (4, Fault::SlowDisk)];
+const DISKS: &[(u64, Fault)] = &[
+    (20, Fault::ReplaceDisk),
+    (6, Fault::Slow),
+    (4, Fault::SlowDisk),
+];
 
 const MEMBERS: &[(u64, Fault)] = &[
     (10, Fault::Kill),

@@ -152,20 +152,38 @@ impl Network {
         let conditions = state.link_conditions.get(&(from, to));
         let conditions = *conditions.unwrap_or(&state.conditions);
         let is_cut = state.cut.contains(&(from, to))
-            || state.filters.get(&(from, to)).is_some_and(|filter| filter.loses(packet))
+            || state
+                .filters
+                .get(&(from, to))
+                .is_some_and(|filter| filter.loses(packet))
             || [from, to].iter().any(|end| state.dark.contains(end));
-        let far_us: u64 = [from, to].iter().filter_map(|end| state.distances_us.get(end)).sum();
+        let far_us: u64 = [from, to]
+            .iter()
+            .filter_map(|end| state.distances_us.get(end))
+            .sum();
         let index = from.0.saturating_mul(1000).saturating_add(to.0);
         let seed = state.seed;
-        let dice = state.dice.entry((from, to)).or_insert_with(|| Dice::new(seed, RngStream::Network, index));
+        let dice = state
+            .dice
+            .entry((from, to))
+            .or_insert_with(|| Dice::new(seed, RngStream::Network, index));
         let (min, max) = conditions.delay_us;
         let jitter_us = far_us / 10;
         let min = min.saturating_add(far_us).saturating_sub(jitter_us);
         let max = max.saturating_add(far_us).saturating_add(jitter_us);
         let (delay, repeat_after) = (dice.micros(min, max), dice.micros(min, max));
         let (is_lost, is_repeated) = (dice.chance(conditions.lost), dice.chance(conditions.twice));
-        let delay = delay.saturating_add(state.congestion.get(&(from, to)).copied().unwrap_or_default());
-        (!is_cut && !is_lost).then_some(Delivery { delay, repeat_after: is_repeated.then_some(repeat_after) })
+        let delay = delay.saturating_add(
+            state
+                .congestion
+                .get(&(from, to))
+                .copied()
+                .unwrap_or_default(),
+        );
+        (!is_cut && !is_lost).then_some(Delivery {
+            delay,
+            repeat_after: is_repeated.then_some(repeat_after),
+        })
     }
 
     /// Lets one direction lose a kind of message, or ends that.
@@ -191,7 +209,10 @@ impl Network {
     /// Sets how much longer than usual a round trip between two machines takes.
     pub fn set_congestion(&self, one: Machine, other: Machine, round_trip: Duration) {
         let one_way = round_trip.checked_div(2).unwrap_or_default();
-        self.0.lock().congestion.extend([((one, other), one_way), ((other, one), one_way)]);
+        self.0
+            .lock()
+            .congestion
+            .extend([((one, other), one_way), ((other, one), one_way)]);
     }
 
     /// Cuts one direction.
@@ -297,7 +318,8 @@ impl State {
     /// Returns all other machines, except those with a copied disk.
     fn others(&self, machine: Machine) -> Vec<Machine> {
         let all = self.addresses.keys().copied();
-        all.filter(|other| *other != machine && !other.is_copy()).collect()
+        all.filter(|other| *other != machine && !other.is_copy())
+            .collect()
     }
 }
 
@@ -305,7 +327,11 @@ impl State {
 mod tests {
     use super::*;
 
-    const CONDITIONS: LinkConditions = LinkConditions { delay_us: (100, 900), lost: 0, twice: 500 };
+    const CONDITIONS: LinkConditions = LinkConditions {
+        delay_us: (100, 900),
+        lost: 0,
+        twice: 500,
+    };
     const ONE: Machine = Machine(1);
     const TWO: Machine = Machine(2);
 
@@ -328,7 +354,10 @@ mod tests {
 
     #[test]
     fn some_messages_are_lost_and_some_repeated() {
-        let conditions = LinkConditions { lost: 300, ..CONDITIONS };
+        let conditions = LinkConditions {
+            lost: 300,
+            ..CONDITIONS
+        };
         let all = deliveries(&Network::new(3, conditions), 1000);
         let arrived: Vec<Delivery> = all.into_iter().flatten().collect();
         assert!((600..800).contains(&arrived.len()), "{}", arrived.len());

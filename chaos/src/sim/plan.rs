@@ -20,7 +20,9 @@ use super::shares;
 use super::upgrade::Upgrade;
 
 /// The theme of a schedule.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, clap::ValueEnum)]
+#[derive(
+    Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, clap::ValueEnum,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Theme {
     /// All faults.
@@ -131,7 +133,10 @@ impl KeyPlan {
         if self.is_shared && self.locking_bakers == 0 {
             return shares::bakers();
         }
-        (1..=self.locking_bakers).filter_map(request_key).map(|pair| pair.public().clone()).collect()
+        (1..=self.locking_bakers)
+            .filter_map(request_key)
+            .map(|pair| pair.public().clone())
+            .collect()
     }
 }
 
@@ -168,9 +173,12 @@ impl Plan {
         };
         let gap_ms = match theme {
             Theme::Elections | Theme::Restarts => (50, 700),
-            Theme::Mixed | Theme::Signers | Theme::Devices | Theme::Operators | Theme::Snapshots | Theme::Shares => {
-                (100, 900)
-            }
+            Theme::Mixed
+            | Theme::Signers
+            | Theme::Devices
+            | Theme::Operators
+            | Theme::Snapshots
+            | Theme::Shares => (100, 900),
             Theme::Disks => (200, 600),
             Theme::Members
             | Theme::Bakers
@@ -180,19 +188,30 @@ impl Plan {
             | Theme::Slow
             | Theme::Combined => (300, 1_500),
         };
-        let short = theme == Theme::Snapshots || dice.chance(if theme == Theme::Bakers { 500 } else { 200 });
+        let short = theme == Theme::Snapshots
+            || dice.chance(if theme == Theme::Bakers { 500 } else { 200 });
         let (snapshot_every, snapshot_keep) = if short {
             (dice.between(8, 40), dice.between(0, 12))
         } else {
             (dice.between(100, 400), dice.between(0, 100))
         };
-        let level_ms = *dice.weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)]).unwrap_or(&1_000);
+        let level_ms = *dice
+            .weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)])
+            .unwrap_or(&1_000);
         // BLS takes real time, and a traitor needs few levels.
         let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
         // For these bakers, this is a round.
-        let level_ms = if features.redundant_bakers { 300 } else { level_ms };
-        let keys = match theme == Theme::Drills && seed % drills::COUNT == drills::KEYSTORE_CHANGES {
-            true => vec![KeyPlan { signatures: SignatureMode::Auto, ..moved(&mut dice, 0) }],
+        let level_ms = if features.redundant_bakers {
+            300
+        } else {
+            level_ms
+        };
+        let keys = match theme == Theme::Drills && seed % drills::COUNT == drills::KEYSTORE_CHANGES
+        {
+            true => vec![KeyPlan {
+                signatures: SignatureMode::Auto,
+                ..moved(&mut dice, 0)
+            }],
             false => keys(&mut dice, theme, features),
         };
         let mut plan = Self {
@@ -223,7 +242,8 @@ impl Plan {
             return;
         }
         for key in &mut self.keys {
-            if key.signatures == SignatureMode::Deterministic && !key.is_shared && dice.chance(500) {
+            if key.signatures == SignatureMode::Deterministic && !key.is_shared && dice.chance(500)
+            {
                 key.signatures = SignatureMode::Auto;
             }
         }
@@ -264,24 +284,39 @@ impl Plan {
     /// Returns whether a key has several bakers with separate authorized keys.
     #[must_use]
     pub fn has_locking_bakers(&self, key: PublicKeyHash) -> bool {
-        self.keys.iter().any(|plan| plan.locking_bakers > 0 && plan.hash() == Some(key))
+        self.keys
+            .iter()
+            .any(|plan| plan.locking_bakers > 0 && plan.hash() == Some(key))
     }
 
     /// Returns the newest log format that every node can read at the start.
     pub fn common_format(&self) -> u16 {
-        self.upgrade.as_ref().map_or(FORMAT, |upgrade| upgrade.format)
+        self.upgrade
+            .as_ref()
+            .map_or(FORMAT, |upgrade| upgrade.format)
     }
 
     /// Returns the `[times]` settings of every node.
     pub fn times(&self) -> Times {
-        Times { turn_ms: self.features.turn_ms, ..Times::default() }
+        Times {
+            turn_ms: self.features.turn_ms,
+            ..Times::default()
+        }
     }
 
     /// Returns the scenario text for the history.
     pub fn text(&self) -> String {
         let draws_features = matches!(self.theme, Theme::Slow | Theme::Combined);
-        let features = if draws_features { format!(" with {:?}", self.features) } else { String::new() };
-        let upgrade = self.upgrade.as_ref().map(|upgrade| format!(" and {upgrade:?}")).unwrap_or_default();
+        let features = if draws_features {
+            format!(" with {:?}", self.features)
+        } else {
+            String::new()
+        };
+        let upgrade = self
+            .upgrade
+            .as_ref()
+            .map(|upgrade| format!(" and {upgrade:?}"))
+            .unwrap_or_default();
         format!(
             "simulation, {:?}{features}{upgrade}: {} ms of faults, a level every {} ms, delays of {:?} us, \
              up to {} ms apart, fsyncs of {:?} us, a snapshot every {} entries, {} keys",
@@ -342,7 +377,11 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
     let (lost, twice) = match theme {
         Theme::Disks => (0, 0),
         Theme::Drills | Theme::Slow => {
-            return LinkConditions { delay_us: (100, 900), lost: 0, twice: 0 };
+            return LinkConditions {
+                delay_us: (100, 900),
+                lost: 0,
+                twice: 0,
+            };
         }
         Theme::Mixed
         | Theme::Elections
@@ -358,14 +397,22 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Rivals
         | Theme::Traitor => (dice.between(0, 20), dice.between(0, 30)),
     };
-    LinkConditions { delay_us, lost, twice }
+    LinkConditions {
+        delay_us,
+        lost,
+        twice,
+    }
 }
 
 /// Draws the keys. The first one is never disabled.
 fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
     let first = |dice: &mut Dice| u32::try_from(dice.between(10, 100_000)).unwrap_or(10);
     let anchor = KeyPlan {
-        curve: if dice.chance(60) { Curve::Bls12_381 } else { Curve::Ed25519 },
+        curve: if dice.chance(60) {
+            Curve::Bls12_381
+        } else {
+            Curve::Ed25519
+        },
         set: 0,
         signatures: SignatureMode::Deterministic,
         start_level: first(dice),
@@ -378,7 +425,11 @@ fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
         locking_bakers: 0,
     };
     let hsm_key = |dice: &mut Dice, set: usize| KeyPlan {
-        curve: if dice.chance(200) { Curve::P256 } else { Curve::Secp256k1 },
+        curve: if dice.chance(200) {
+            Curve::P256
+        } else {
+            Curve::Secp256k1
+        },
         set,
         signatures: SignatureMode::Recorded,
         start_level: first(dice),
@@ -399,7 +450,13 @@ fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
         }
         Theme::Devices => {
             let start_level = first(dice).saturating_add(super::device_drill::LEVELS);
-            return vec![KeyPlan { start_level, ..hsm_key(dice, 0) }, hsm_key(dice, 1)];
+            return vec![
+                KeyPlan {
+                    start_level,
+                    ..hsm_key(dice, 0)
+                },
+                hsm_key(dice, 1),
+            ];
         }
         Theme::Combined => return combined_keys(dice, features),
         Theme::Rivals => return vec![hsm_key(dice, 0), shared(dice, 0, 1)],
@@ -431,15 +488,26 @@ fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
 
 /// Draws two keys that suit the features. The operator's commands and any redundant bakers use the second one.
 fn combined_keys(dice: &mut Dice, features: Features) -> Vec<KeyPlan> {
-    let mut first = KeyPlan { bakers: 2, conflicting: true, ..features.key(0) };
+    let mut first = KeyPlan {
+        bakers: 2,
+        conflicting: true,
+        ..features.key(0)
+    };
     if !first.is_shared && first.signatures == SignatureMode::Recorded && dice.chance(500) {
         // ECDSA yields a different signature each time, which recording must hide.
         first.curve = Curve::Secp256k1;
     }
 
     let second = match features.redundant_bakers {
-        true => KeyPlan { locking_bakers: dice.between(2, 3), ..features.key(1) },
-        false => KeyPlan { bakers: 2, conflicting: dice.chance(400), ..features.key(1) },
+        true => KeyPlan {
+            locking_bakers: dice.between(2, 3),
+            ..features.key(1)
+        },
+        false => KeyPlan {
+            bakers: 2,
+            conflicting: dice.chance(400),
+            ..features.key(1)
+        },
     };
     vec![first, second]
 }
@@ -486,11 +554,21 @@ fn moved(dice: &mut Dice, set: usize) -> KeyPlan {
 /// Draws a key that another signer has used before. It is enrolled during the run.
 fn imported(dice: &mut Dice, set: usize) -> KeyPlan {
     let start_level = u32::try_from(dice.between(50, 5_000)).unwrap_or(50);
-    let round = dice.chance(600).then(|| u32::try_from(dice.between(0, 2)).unwrap_or(0));
+    let round = dice
+        .chance(600)
+        .then(|| u32::try_from(dice.between(0, 2)).unwrap_or(0));
     KeyPlan {
-        curve: if dice.chance(500) { Curve::Ed25519 } else { Curve::Secp256k1 },
+        curve: if dice.chance(500) {
+            Curve::Ed25519
+        } else {
+            Curve::Secp256k1
+        },
         set,
-        signatures: if dice.chance(500) { SignatureMode::Deterministic } else { SignatureMode::Recorded },
+        signatures: if dice.chance(500) {
+            SignatureMode::Deterministic
+        } else {
+            SignatureMode::Recorded
+        },
         start_level,
         first_level: start_level.saturating_sub(1),
         import: Some((start_level, round)),
@@ -509,5 +587,10 @@ fn with_locks(key: KeyPlan, dice: &mut Dice) -> KeyPlan {
         1..=3 => (Curve::Ed25519, key.signatures),
         _ => (Curve::Ed25519, SignatureMode::Deterministic),
     };
-    KeyPlan { curve, signatures, locking_bakers: if dice.chance(200) { 3 } else { 2 }, ..key }
+    KeyPlan {
+        curve,
+        signatures,
+        locking_bakers: if dice.chance(200) { 3 } else { 2 },
+        ..key
+    }
 }

@@ -73,12 +73,18 @@ impl Range {
 
     /// Runs each seed in its own thread, with its own runtime and clock.
     fn run_parallel(&self, first: u64, upto: u64) -> Vec<Outcome> {
-        let schedule = |seed| Schedule { seed, span: self.span, theme: self.theme };
+        let schedule = |seed| Schedule {
+            seed,
+            span: self.span,
+            theme: self.theme,
+        };
         if upto.saturating_sub(first) == 1 {
             return vec![schedule(first).run()];
         }
         thread::scope(|scope| {
-            let running: Vec<_> = (first..upto).map(|seed| scope.spawn(move || schedule(seed).run())).collect();
+            let running: Vec<_> = (first..upto)
+                .map(|seed| scope.spawn(move || schedule(seed).run()))
+                .collect();
             let done = running.into_iter().map(|one| match one.join() {
                 Ok(outcome) => outcome,
                 Err(panic) => std::panic::resume_unwind(panic),
@@ -93,20 +99,28 @@ impl Report {
     pub fn per_minute(&self) -> u64 {
         let duration = self.duration.as_millis().max(1);
         let count = u128::from(self.range.count).saturating_mul(60_000);
-        count.checked_div(duration).and_then(|rate| u64::try_from(rate).ok()).unwrap_or(u64::MAX)
+        count
+            .checked_div(duration)
+            .and_then(|rate| u64::try_from(rate).ok())
+            .unwrap_or(u64::MAX)
     }
 
     /// Returns the result for the results file.
     pub fn result(&self) -> results::Simulation {
-        let Range { first, count, span, .. } = self.range;
+        let Range {
+            first, count, span, ..
+        } = self.range;
         let failing = self.failing.iter().map(|(seed, outcome)| {
             let broken = |violation: &checker::Violation| results::Broken {
                 invariant: format!("{:?}", violation.invariant),
                 at_ms: violation.at_us / 1000,
                 text: violation.text.clone(),
             };
-            let unexplained =
-                |text: &String| results::Broken { invariant: "unexplained".to_owned(), at_ms: 0, text: text.clone() };
+            let unexplained = |text: &String| results::Broken {
+                invariant: "unexplained".to_owned(),
+                at_ms: 0,
+                text: text.clone(),
+            };
             let violations = outcome.result.violations.iter().map(broken);
             let unexplained = outcome.unexplained.iter().map(unexplained);
             results::FailingSeed {
@@ -133,7 +147,10 @@ impl Report {
 #[must_use]
 pub fn reproduce(first: u64, count: u64, span: Duration, theme: Option<Theme>) -> String {
     let theme = theme.map_or_else(String::new, |theme| format!(" --theme {}", theme.name()));
-    format!("quorate-chaos sim --seed {first} --count {count} --seconds {}{theme}", span.as_secs())
+    format!(
+        "quorate-chaos sim --seed {first} --count {count} --seconds {}{theme}",
+        span.as_secs()
+    )
 }
 
 fn millis(time: Duration) -> u64 {

@@ -24,8 +24,16 @@ pub struct HistoryRecorder {
 
 impl HistoryRecorder {
     /// Creates the recorder of a process.
-    pub fn new(environment: &Arc<Environment>, machine: Machine, process: &Arc<ProcessRun>) -> Arc<Self> {
-        Arc::new(Self { environment: Arc::downgrade(environment), machine, process: Arc::clone(process) })
+    pub fn new(
+        environment: &Arc<Environment>,
+        machine: Machine,
+        process: &Arc<ProcessRun>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            environment: Arc::downgrade(environment),
+            machine,
+            process: Arc::clone(process),
+        })
     }
 }
 
@@ -42,7 +50,11 @@ impl AuditSink for HistoryRecorder {
                 history.write(Event::Boot { node, counter });
             }
             AuditEvent::Vote { term, candidate } => {
-                let vote = Event::Vote { node, term, candidate };
+                let vote = Event::Vote {
+                    node,
+                    term,
+                    candidate,
+                };
                 history.write(vote);
                 if candidate != node {
                     self.process.pass(FaultPoint::VoteLeaves).ok();
@@ -52,15 +64,30 @@ impl AuditSink for HistoryRecorder {
                 coverage.count("event: leader changed");
                 history.write(Event::BecameLeader { node, term });
             }
-            AuditEvent::Applied { entry: at, watermark: now, .. } => {
+            AuditEvent::Applied {
+                entry: at,
+                watermark: now,
+                ..
+            } => {
                 // A copied disk may be older, so its watermarks would seem to go down.
                 if !self.machine.is_copy() {
-                    history.write(Event::Applied { node, entry: entry(at), watermark: watermark(now) });
+                    history.write(Event::Applied {
+                        node,
+                        entry: entry(at),
+                        watermark: watermark(now),
+                    });
                 }
             }
             // No baker asks for the order that stops a lost cluster.
             AuditEvent::Released { bytes, .. } if bytes.starts_with(b"Quorate: ") => {}
-            AuditEvent::Released { entry: at, replayed, key, bytes, signature, .. } => {
+            AuditEvent::Released {
+                entry: at,
+                replayed,
+                key,
+                bytes,
+                signature,
+                ..
+            } => {
                 environment.mempool.add(key, bytes, signature);
                 let bytes = hex::encode(bytes);
                 // Several nodes may have signed. Only the recorded signature is released.
@@ -79,40 +106,67 @@ impl AuditSink for HistoryRecorder {
                 }
                 self.process.pass(FaultPoint::SignatureReleased).ok();
             }
-            AuditEvent::Membership { entry: at, voters, keys } => {
+            AuditEvent::Membership {
+                entry: at,
+                voters,
+                keys,
+            } => {
                 let keys = keys.into_iter().map(|(id, key)| (id, key.to_string()));
                 history.write(Event::Membership {
                     node,
                     entry: entry(at),
-                    voters: voters.iter().map(|set| set.iter().copied().collect()).collect(),
+                    voters: voters
+                        .iter()
+                        .map(|set| set.iter().copied().collect())
+                        .collect(),
                     keys: keys.collect(),
                 });
             }
-            AuditEvent::OtherSigner { key, bytes, .. } => {
-                history.write(Event::OtherSigner { node, key: key_text(key), bytes: hex::encode(bytes) })
-            }
+            AuditEvent::OtherSigner { key, bytes, .. } => history.write(Event::OtherSigner {
+                node,
+                key: key_text(key),
+                bytes: hex::encode(bytes),
+            }),
             AuditEvent::Part { key, bytes, .. } => {
                 coverage.count("event: partial signature");
-                history.write(Event::Part { node, key: key_text(key), bytes: hex::encode(bytes) });
-            }
-            // No simulated signer has made the sum of the parts.
-            AuditEvent::Signed { key, bytes, signature } if environment.plan.is_shared(key) => {
-                history.write(Event::Signed {
+                history.write(Event::Part {
                     node,
                     key: key_text(key),
                     bytes: hex::encode(bytes),
-                    signature: signature.to_string(),
-                })
+                });
             }
+            // No simulated signer has made the sum of the parts.
+            AuditEvent::Signed {
+                key,
+                bytes,
+                signature,
+            } if environment.plan.is_shared(key) => history.write(Event::Signed {
+                node,
+                key: key_text(key),
+                bytes: hex::encode(bytes),
+                signature: signature.to_string(),
+            }),
             // The simulated signers and disks record these themselves.
             AuditEvent::Proved { .. }
             | AuditEvent::Signed { .. }
             | AuditEvent::Durable { .. }
             | AuditEvent::Truncated { .. } => {}
-            AuditEvent::Refused { entry: at, key, bytes, reason, .. } => {
+            AuditEvent::Refused {
+                entry: at,
+                key,
+                bytes,
+                reason,
+                ..
+            } => {
                 coverage.count(&format!("refused: {reason}"));
                 let (key, bytes, reason) = (key_text(key), hex::encode(bytes), reason.to_owned());
-                history.write(Event::Refused { node, entry: at.map(entry), key, bytes, reason });
+                history.write(Event::Refused {
+                    node,
+                    entry: at.map(entry),
+                    key,
+                    bytes,
+                    reason,
+                });
             }
         }
     }
@@ -137,7 +191,10 @@ pub fn durable(node: u64, logged: &types::Entry) -> Event {
 /// Converts the ID of an entry.
 #[must_use]
 pub const fn entry(id: EntryId) -> Entry {
-    Entry { term: id.term, index: id.index }
+    Entry {
+        term: id.term,
+        index: id.index,
+    }
 }
 
 /// Converts a high watermark.

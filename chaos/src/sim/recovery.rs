@@ -51,8 +51,11 @@ pub(super) async fn run(world: &Arc<World>) {
 
 async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Error + Send + Sync>> {
     let old = world.machines();
-    let clusters = old.iter().filter_map(|machine| world.host(*machine)?.running());
-    let backup = clusters.filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false));
+    let clusters = old
+        .iter()
+        .filter_map(|machine| world.host(*machine)?.running());
+    let backup =
+        clusters.filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false));
     let backup = backup.max_by_key(|backup| backup.applied);
     let backup = backup.ok_or("no node runs")?;
     let key = world.plan.keys.first().ok_or("no key")?;
@@ -68,8 +71,11 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     exports.extend(lose(world, dice, &old)?);
     let head = Level::new(later.end.saturating_sub(1)).ok_or("no such level")?;
     let lost = OldCluster::new(exports)?;
-    let enrollments =
-        lost.enrollments(FirstLevels { heads: BTreeMap::from([(MAINNET, head)]), given: Vec::new(), margin: MARGIN });
+    let enrollments = lost.enrollments(FirstLevels {
+        heads: BTreeMap::from([(MAINNET, head)]),
+        given: Vec::new(),
+        margin: MARGIN,
+    });
     let Ok(enrollments) = enrollments else {
         // The key has signed the highest level that exists, on another chain.
         world.coverage.count("operator: no level left");
@@ -92,14 +98,26 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     let must_stop: BTreeSet<_> = nodes.map(|node| node.member.address.clone()).collect();
     for (id, nodes) in lost.lost {
         let add = Box::new(nodes);
-        operator.insist(OperatorCommand::LostCluster { id, add, signed: Vec::new() }).await?;
+        operator
+            .insist(OperatorCommand::LostCluster {
+                id,
+                add,
+                signed: Vec::new(),
+            })
+            .await?;
     }
     operator.enroll_all(enrollments).await?;
     for level in later {
         request(world, key, &new, level, 2).await;
     }
     // Not earlier: the old nodes are asked for the first level, which must be new when the cluster is healed.
-    let returning = tokio::spawn(return_power(Arc::clone(world), old, must_stop, first_level, dice.between(0, 5_000)));
+    let returning = tokio::spawn(return_power(
+        Arc::clone(world),
+        old,
+        must_stop,
+        first_level,
+        dice.between(0, 5_000),
+    ));
     must_sign(world, new, first_level.get()).await;
     returning.await?;
     world.coverage.count("operator: keys recovered");
@@ -154,7 +172,13 @@ fn lose(
 /// Gives the old machines their power back one after the other, up to `pause` milliseconds apart, and
 /// requests a message from them that the new cluster signs otherwise. Those with the addresses `must_stop`
 /// must stop.
-async fn return_power(world: Arc<World>, old: Vec<Machine>, must_stop: BTreeSet<Address>, level: Level, pause: u64) {
+async fn return_power(
+    world: Arc<World>,
+    old: Vec<Machine>,
+    must_stop: BTreeSet<Address>,
+    level: Level,
+    pause: u64,
+) {
     let Some(key) = world.plan.keys.first().cloned() else {
         return;
     };
@@ -177,7 +201,13 @@ async fn return_power(world: Arc<World>, old: Vec<Machine>, must_stop: BTreeSet<
 }
 
 /// Requests a message with this content from one machine after the other, until it is signed.
-async fn request(world: &Arc<World>, key: &KeyPlan, machines: &[Machine], level: u32, content: u64) {
+async fn request(
+    world: &Arc<World>,
+    key: &KeyPlan,
+    machines: &[Machine],
+    level: u32,
+    content: u64,
+) {
     let (Some(pair), Some(at)) = (pair(key.curve, key.set), level_round(level, 0)) else {
         return;
     };
@@ -186,7 +216,10 @@ async fn request(world: &Arc<World>, key: &KeyPlan, machines: &[Machine], level:
         key: pair.public().hash(),
         bytes: consensus(key.curve, Kind::Attestation, MAINNET, at, content),
     };
-    let timing = RequestTiming { one_way: Duration::from_millis(1), client_timeout: SERVER_TIMEOUT };
+    let timing = RequestTiming {
+        one_way: Duration::from_millis(1),
+        client_timeout: SERVER_TIMEOUT,
+    };
     for machine in machines {
         if send(world, *machine, &request, timing).await.status == 200 {
             return;

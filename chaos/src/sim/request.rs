@@ -56,7 +56,12 @@ pub struct RequestTiming {
 pub const SERVER_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Sends a request to a machine and records request and answer.
-pub async fn send(world: &Arc<World>, machine: Machine, signing: &SigningRequest, timing: RequestTiming) -> Answer {
+pub async fn send(
+    world: &Arc<World>,
+    machine: Machine,
+    signing: &SigningRequest,
+    timing: RequestTiming,
+) -> Answer {
     let request = world.history.next_request();
     world.history.write(Event::Asked {
         request,
@@ -96,13 +101,18 @@ pub async fn send(world: &Arc<World>, machine: Machine, signing: &SigningRequest
 fn authenticate(world: &World, signing: &SigningRequest) -> Option<String> {
     if world.plan.has_locking_bakers(signing.key) {
         let own = request_key(signing.client)?;
-        return shares::signed_request(Some(&own), signing.key, signing.bytes.clone()).authentication;
+        return shares::signed_request(Some(&own), signing.key, signing.bytes.clone())
+            .authentication;
     }
     if !world.plan.is_shared(signing.key) {
         return None;
     }
 
-    let signed = shares::signed_request(shares::baker().as_deref(), signing.key, signing.bytes.clone());
+    let signed = shares::signed_request(
+        shares::baker().as_deref(),
+        signing.key,
+        signing.bytes.clone(),
+    );
     world.overheard.lock().push(signed.clone());
     signed.authentication
 }
@@ -114,7 +124,10 @@ async fn post(running: &Running, request: Request) -> Answer {
         return no_response("connection refused");
     };
     let service = Arc::clone(signer);
-    let serving = running.process.tasks().spawn(async move { service.respond(request).await });
+    let serving = running
+        .process
+        .tasks()
+        .spawn(async move { service.respond(request).await });
     let serving = AbortOnDrop(serving);
     let Ok(Ok(response)) = running.process.outlives(serving).await else {
         return no_response("connection reset");
@@ -157,7 +170,11 @@ where
 }
 
 fn no_response(reason: &str) -> Answer {
-    Answer { status: 0, signature: None, text: reason.to_owned() }
+    Answer {
+        status: 0,
+        signature: None,
+        text: reason.to_owned(),
+    }
 }
 
 /// A task that is aborted with its handle, as a server drops a request when the connection closes.
@@ -166,7 +183,10 @@ struct AbortOnDrop<T>(tokio::task::JoinHandle<T>);
 impl<T> Future for AbortOnDrop<T> {
     type Output = Result<T, tokio::task::JoinError>;
 
-    fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut std::task::Context<'_>) -> std::task::Poll<Self::Output> {
+    fn poll(
+        mut self: std::pin::Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Self::Output> {
         std::pin::Pin::new(&mut self.0).poll(context)
     }
 }

@@ -55,12 +55,19 @@ pub enum SavedSeedError {
 impl SavedSeed {
     /// Returns the schedule of the seed.
     pub const fn schedule(&self) -> Schedule {
-        Schedule { seed: self.seed, span: Duration::from_secs(self.seconds), theme: self.theme }
+        Schedule {
+            seed: self.seed,
+            span: Duration::from_secs(self.seconds),
+            theme: self.theme,
+        }
     }
 
     /// Reads all saved seeds of a directory, sorted by file name.
     pub fn all(directory: &Path) -> Result<Vec<(String, Self)>, SavedSeedError> {
-        let failed = |path: &Path, error: io::Error| SavedSeedError::File { path: path.to_owned(), error };
+        let failed = |path: &Path, error: io::Error| SavedSeedError::File {
+            path: path.to_owned(),
+            error,
+        };
         let mut all = Vec::new();
         let entries = fs::read_dir(directory).map_err(|error| failed(directory, error))?;
         for entry in entries {
@@ -69,8 +76,10 @@ impl SavedSeed {
                 continue;
             }
             let text = fs::read(&path).map_err(|error| failed(&path, error))?;
-            let saved =
-                serde_json::from_slice(&text).map_err(|error| SavedSeedError::Content { path: path.clone(), error })?;
+            let saved = serde_json::from_slice(&text).map_err(|error| SavedSeedError::Content {
+                path: path.clone(),
+                error,
+            })?;
             let name = path.file_stem().unwrap_or_default();
             all.push((name.to_string_lossy().into_owned(), saved));
         }
@@ -81,11 +90,18 @@ impl SavedSeed {
     /// Writes the seed to a directory.
     pub fn save(&self, directory: &Path, name: &str) -> Result<PathBuf, SavedSeedError> {
         let path = directory.join(format!("{name}.json"));
-        let content = |error| SavedSeedError::Content { path: path.clone(), error };
+        let content = |error| SavedSeedError::Content {
+            path: path.clone(),
+            error,
+        };
         let mut text = serde_json::to_vec_pretty(self).map_err(content)?;
         text.push(b'\n');
-        raft_store::disk::write_atomically(&path, &[&text])
-            .map_err(|error| SavedSeedError::File { path: path.clone(), error })?;
+        raft_store::disk::write_atomically(&path, &[&text]).map_err(|error| {
+            SavedSeedError::File {
+                path: path.clone(),
+                error,
+            }
+        })?;
         Ok(path)
     }
 }

@@ -74,14 +74,26 @@ impl Schedule {
         let (lines, counts, unexplained) = in_virtual_time(self.seed, simulate(plan));
         let mut result = checker::check(&lines);
         // The other promises are about the log of one cluster, which this history does not have.
-        result.violations.retain(|it| theme != Theme::Rivals || it.invariant == Invariant::I1);
+        result
+            .violations
+            .retain(|it| theme != Theme::Rivals || it.invariant == Invariant::I1);
         let trace = json_lines(&lines).map_or_else(|error| error.to_string(), |all| trace(&all));
-        Outcome { theme, result, unexplained, trace, lines, counts }
+        Outcome {
+            theme,
+            result,
+            unexplained,
+            trace,
+            lines,
+            counts,
+        }
     }
 }
 
 /// Runs a simulation on a new runtime, whose clock and random numbers depend only on the seed.
-#[expect(clippy::expect_used, reason = "a runtime without I/O and threads needs nothing from the system")]
+#[expect(
+    clippy::expect_used,
+    reason = "a runtime without I/O and threads needs nothing from the system"
+)]
 pub(super) fn in_virtual_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
     let _random = raft_store::runtime::seed(seed);
     let runtime = Builder::new_current_thread()
@@ -175,7 +187,11 @@ fn start_bakers(world: &Arc<World>) {
             continue;
         };
         if plan.locking_bakers > 0 {
-            tokio::spawn(super::tenderbake::bake(Arc::clone(world), plan.clone(), pair.public().hash()));
+            tokio::spawn(super::tenderbake::bake(
+                Arc::clone(world),
+                plan.clone(),
+                pair.public().hash(),
+            ));
         }
         for _ in 0..plan.bakers {
             client = client.saturating_add(1);

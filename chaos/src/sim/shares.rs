@@ -22,8 +22,11 @@ pub struct Split {
 }
 
 /// The consensus key and the companion key. The third tz4 key stands for their random coefficient.
-static SPLITS: LazyLock<Vec<Split>> =
-    LazyLock::new(|| (0..2).filter_map(|set| split(set, 2, &BTreeSet::from([1, 2, 3]))).collect());
+static SPLITS: LazyLock<Vec<Split>> = LazyLock::new(|| {
+    (0..2)
+        .filter_map(|set| split(set, 2, &BTreeSet::from([1, 2, 3])))
+        .collect()
+});
 
 /// Splits a key again for three nodes. The other threshold key serves as the new coefficient.
 pub(super) fn split_again(set: usize, holders: &BTreeSet<u64>) -> Option<Split> {
@@ -41,13 +44,19 @@ fn split(set: usize, coefficient: usize, holders: &BTreeSet<u64>) -> Option<Spli
         let share = Share::new(sharing.clone(), holder, proof.clone(), secret).ok()?;
         Some((holder, Arc::new(share)))
     });
-    Some(Split { shares: shares.collect::<Option<_>>()?, sharing, secrets })
+    Some(Split {
+        shares: shares.collect::<Option<_>>()?,
+        sharing,
+        secrets,
+    })
 }
 
 /// Returns how a key is split in the plans that share it.
 #[must_use]
 pub fn of(key: PublicKeyHash) -> Option<&'static Split> {
-    SPLITS.iter().find(|split| split.sharing.public_key().hash() == key)
+    SPLITS
+        .iter()
+        .find(|split| split.sharing.public_key().hash() == key)
 }
 
 /// Returns the key that signs the baker's requests.
@@ -91,6 +100,9 @@ mod tests {
         let key = pair(Curve::Bls12_381, 0).unwrap().public().hash();
         assert!(of(key).is_some());
         let decoded = SignableMessage::decode(key.curve(), drain(key));
-        assert!(matches!(decoded, Ok(SignableMessage::Operation(_))), "{decoded:?}");
+        assert!(
+            matches!(decoded, Ok(SignableMessage::Operation(_))),
+            "{decoded:?}"
+        );
     }
 }

@@ -88,7 +88,10 @@ impl Hsm {
     /// Stores a key in a key file or in an HSM.
     pub fn store(&self, pair: &Arc<Pair>, in_hsm: bool) {
         let key = pair.public().hash();
-        self.state.lock().keys.insert(key, (Arc::clone(pair), in_hsm));
+        self.state
+            .lock()
+            .keys
+            .insert(key, (Arc::clone(pair), in_hsm));
     }
 
     /// Replaces the share of a threshold key, from the next start on.
@@ -114,15 +117,39 @@ impl Hsm {
     pub fn keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Arc<Keyring> {
         let pairs: Vec<_> = self.state.lock().keys.values().cloned().collect();
         let environment = self.environment.upgrade();
-        if environment.as_ref().is_some_and(|environment| environment.plan.features.devices() > 0) {
-            let (keys, pairs): (Vec<_>, _) = pairs.into_iter().map(|(pair, _)| (pair.public().hash(), pair)).unzip();
-            let (environment, hsm, process) = (Weak::clone(&self.environment), Arc::clone(self), Arc::clone(process));
-            let cable = Box::new(Cable { environment, hsm, process, pairs, busy: tokio::sync::Mutex::default() });
-            return Arc::new(if self.is_voting_only() { Keyring::default() } else { Keyring::of_device(cable, keys) });
+        if environment
+            .as_ref()
+            .is_some_and(|environment| environment.plan.features.devices() > 0)
+        {
+            let (keys, pairs): (Vec<_>, _) = pairs
+                .into_iter()
+                .map(|(pair, _)| (pair.public().hash(), pair))
+                .unzip();
+            let (environment, hsm, process) = (
+                Weak::clone(&self.environment),
+                Arc::clone(self),
+                Arc::clone(process),
+            );
+            let cable = Box::new(Cable {
+                environment,
+                hsm,
+                process,
+                pairs,
+                busy: tokio::sync::Mutex::default(),
+            });
+            return Arc::new(if self.is_voting_only() {
+                Keyring::default()
+            } else {
+                Keyring::of_device(cable, keys)
+            });
         }
         let plans = environment.iter().flat_map(|it| &it.plan.keys);
         let mut bakers = shares::bakers();
-        for baker in plans.clone().filter(|plan| plan.is_shared).flat_map(KeyPlan::authorized_keys) {
+        for baker in plans
+            .clone()
+            .filter(|plan| plan.is_shared)
+            .flat_map(KeyPlan::authorized_keys)
+        {
             if !bakers.contains(&baker) {
                 bakers.push(baker);
             }
@@ -145,11 +172,21 @@ impl Hsm {
 
     /// Returns the keyring of a node whose token is closed. An unrelated key distinguishes it from a voting-only node.
     pub(super) fn closed_keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Arc<Keyring> {
-        Arc::new(Keyring::of(pair(Curve::P256, 2).map(|pair| self.token(process, pair))))
+        Arc::new(Keyring::of(
+            pair(Curve::P256, 2).map(|pair| self.token(process, pair)),
+        ))
     }
 
-    fn token(self: &Arc<Self>, process: &Arc<ProcessRun>, pair: Arc<Pair>) -> Arc<dyn node::keys::Keystore> {
-        Arc::new(Token { hsm: Arc::clone(self), process: Arc::clone(process), pair })
+    fn token(
+        self: &Arc<Self>,
+        process: &Arc<ProcessRun>,
+        pair: Arc<Pair>,
+    ) -> Arc<dyn node::keys::Keystore> {
+        Arc::new(Token {
+            hsm: Arc::clone(self),
+            process: Arc::clone(process),
+            pair,
+        })
     }
 
     /// Signs, and writes the signature to the history, even if it is never released.
@@ -163,7 +200,11 @@ impl Hsm {
         let (time, mut behavior) = {
             let mut state = self.state.lock();
             let (usual, long) = (state.dice.micros(300, 4_000), state.dice.millis(100, 500));
-            let time = if state.behavior == SignerBehavior::Slow { long } else { usual };
+            let time = if state.behavior == SignerBehavior::Slow {
+                long
+            } else {
+                usual
+            };
             (time, state.behavior)
         };
         sleep(time).await;
@@ -254,7 +295,9 @@ impl Signer for Token {
                 Some(module) => module.call(signing).await?,
                 None => signing.await?,
             };
-            grant.into_signed(signature).map_err(|_wrong| SignError::wrong_signature())
+            grant
+                .into_signed(signature)
+                .map_err(|_wrong| SignError::wrong_signature())
         }
         .boxed()
     }
@@ -265,8 +308,12 @@ impl Signer for Token {
             if permit.is_possession() {
                 return Err(SignError::new("proofs of possession are not simulated"));
             }
-            let signature = hsm.sign(&process, (&pair, in_hsm), permit.message()).await?;
-            permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
+            let signature = hsm
+                .sign(&process, (&pair, in_hsm), permit.message())
+                .await?;
+            permit
+                .into_released(signature)
+                .map_err(|_wrong| SignError::wrong_signature())
         }
         .boxed()
     }

@@ -39,8 +39,14 @@ pub(super) async fn try_any(world: &Arc<World>, machines: &[Machine], level: u32
     let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 3);
     let mut any = || *dice.one_of(machines).unwrap_or(&Machine(1));
     let (harmed, stopped) = (any(), any());
-    let harm = dice.chance(500).then(|| Harm::draw(world, harmed, &mut dice));
-    let crash = if dice.chance(500) { Crash::Kill } else { Crash::PowerCut };
+    let harm = dice
+        .chance(500)
+        .then(|| Harm::draw(world, harmed, &mut dice));
+    let crash = if dice.chance(500) {
+        Crash::Kill
+    } else {
+        Crash::PowerCut
+    };
     try_promise(world, machines, harm, (stopped, crash), level).await;
 }
 
@@ -60,14 +66,25 @@ pub(super) async fn try_promise(
         }
     };
     let began = Instant::now();
-    let gap_max = if world.plan.features.turn_ms.is_some() { TRANSFER_GAP } else { Duration::ZERO };
+    let gap_max = if world.plan.features.turn_ms.is_some() {
+        TRANSFER_GAP
+    } else {
+        Duration::ZERO
+    };
     let mut green = BTreeMap::<Machine, Range<Instant>>::new();
     let mut leader = world.leader();
-    while green.values().all(|period| period.end.duration_since(period.start) < GREEN) {
+    while green
+        .values()
+        .all(|period| period.end.duration_since(period.start) < GREEN)
+    {
         let now = Instant::now();
         let previous = std::mem::replace(&mut leader, world.leader());
         let has_rotated = previous != leader && world.plan.features.turn_ms.is_some();
-        if has_rotated && harm.as_ref().is_some_and(|(_, harm)| is_dormant(harm, previous)) {
+        if has_rotated
+            && harm
+                .as_ref()
+                .is_some_and(|(_, harm)| is_dormant(harm, previous))
+        {
             green.values_mut().for_each(|period| *period = now..now);
         }
 
@@ -90,8 +107,17 @@ pub(super) async fn try_promise(
     world.host(stopped).inspect(|host| {
         host.crash(crash);
     });
-    let fault = start_fault(world, "spare node stopped", &[stopped], "the process has ended");
-    let others: Vec<_> = machines.iter().copied().filter(|one| *one != stopped).collect();
+    let fault = start_fault(
+        world,
+        "spare node stopped",
+        &[stopped],
+        "the process has ended",
+    );
+    let others: Vec<_> = machines
+        .iter()
+        .copied()
+        .filter(|one| *one != stopped)
+        .collect();
     let began = Instant::now();
     let mut signs = sign_level(world, &others, level).await;
     let last = level.saturating_add(LEVELS - 1);
@@ -121,7 +147,11 @@ fn explain(world: &World) {
     let lacks_key = |node: &Cluster| node.capabilities().can_sign.values().any(|can| !can);
     if !nodes.iter().all(lacks_key) {
         let views = nodes.iter().map(|node| node.view().borrow().clone());
-        let seen: Vec<_> = views.map(|view| (view.me, view.leader, view.stuck, view.unreachable)).collect();
-        world.add_unexplained(format!("no status says for long that a node may fail: {seen:?}"));
+        let seen: Vec<_> = views
+            .map(|view| (view.me, view.leader, view.stuck, view.unreachable))
+            .collect();
+        world.add_unexplained(format!(
+            "no status says for long that a node may fail: {seen:?}"
+        ));
     }
 }

@@ -42,9 +42,18 @@ impl std::fmt::Debug for SimTransport {
 }
 
 impl Transport for SimTransport {
-    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
+    fn serve(
+        &self,
+        pins: PinSet,
+        service: Arc<dyn PeerService>,
+    ) -> Result<BoxFuture<'static, ()>, TransportError> {
         let environment = self.environment.upgrade().ok_or("the run is over")?;
-        let listener = ListeningProcess { key: self.key, process: Arc::clone(&self.process), pins, service };
+        let listener = ListeningProcess {
+            key: self.key,
+            process: Arc::clone(&self.process),
+            pins,
+            service,
+        };
         let guard = ListenGuard {
             ticket: environment.network.listen(&self.address, listener),
             environment: Arc::downgrade(&environment),
@@ -71,7 +80,13 @@ impl Transport for SimTransport {
             let Some(environment) = self.environment.upgrade() else {
                 return Err(CallError::NotHandled("the run is over".to_owned()));
             };
-            let route = Route { from: self.machine, process: Arc::clone(&self.process), key: self.key, member, time };
+            let route = Route {
+                from: self.machine,
+                process: Arc::clone(&self.process),
+                key: self.key,
+                member,
+                time,
+            };
             // A message arrives even if its sender has ended meanwhile.
             tokio::spawn(route.carry(environment, request, answer));
             match timeout(time, answered).await {
@@ -91,7 +106,10 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
         async move {
             let (fingerprint, address) = (self.found_at(address).await??, address.parse().ok()?);
-            let member = Member { address, fingerprint };
+            let member = Member {
+                address,
+                fingerprint,
+            };
             Some((fingerprint, self.call(0, &member, request, time).await))
         }
         .boxed()
@@ -109,10 +127,19 @@ impl SimTransport {
         let environment = self.environment.upgrade()?;
         let to = environment.network.machine_at(address);
         let deadline = after(CONNECT_TIMEOUT);
-        let connecting = Packet { request: Some(RequestKind::Watch), bytes: 0 };
+        let connecting = Packet {
+            request: Some(RequestKind::Watch),
+            bytes: 0,
+        };
         arrives(&environment, (self.machine, to), connecting, deadline).await?;
         let listener = environment.network.listener(address);
-        arrives(&environment, (to, self.machine), Packet::default(), deadline).await?;
+        arrives(
+            &environment,
+            (to, self.machine),
+            Packet::default(),
+            deadline,
+        )
+        .await?;
         Some(listener.map(|listener| listener.key))
     }
 }
@@ -127,7 +154,9 @@ struct ListenGuard {
 impl Drop for ListenGuard {
     fn drop(&mut self) {
         if let Some(environment) = self.environment.upgrade() {
-            environment.network.stop_listening(&self.address, self.ticket);
+            environment
+                .network
+                .stop_listening(&self.address, self.ticket);
         }
     }
 }
@@ -146,11 +175,19 @@ pub(super) type Answer = Result<PeerMessage, CallError>;
 
 impl Route {
     /// Delivers a message and returns the answer to the sender.
-    async fn carry(self, environment: Arc<Environment>, request: PeerRequest, mut answered: oneshot::Sender<Answer>) {
+    async fn carry(
+        self,
+        environment: Arc<Environment>,
+        request: PeerRequest,
+        mut answered: oneshot::Sender<Answer>,
+    ) {
         let to = environment.network.machine_at(&self.member.address);
         let deadline = after(self.time);
         let kind = request.kind;
-        let packet = Packet { request: Some(kind), bytes: request.message.body.len() };
+        let packet = Packet {
+            request: Some(kind),
+            bytes: request.message.body.len(),
+        };
         let Some(delivery) = arrives(&environment, (self.from, to), packet, deadline).await else {
             return drop(answered);
         };
@@ -174,15 +211,25 @@ impl Route {
         };
         let is_snapshot = kind == RequestKind::Snapshot;
         let closed = async {
-            self.connection_closed(&environment, to, kind, &mut answered).await;
-            environment.coverage.count(&format!("network: {kind:?} handler canceled"));
+            self.connection_closed(&environment, to, kind, &mut answered)
+                .await;
+            environment
+                .coverage
+                .count(&format!("network: {kind:?} handler canceled"));
         };
         let answer = deliver(&listener, request, closed).await;
-        let body = answer.iter().flatten().map(|answer| answer.body.len()).next();
+        let body = answer
+            .iter()
+            .flatten()
+            .map(|answer| answer.body.len())
+            .next();
         if is_snapshot && body.is_some() {
             environment.coverage.count("event: snapshot installed");
         }
-        let packet = Packet { request: None, bytes: body.unwrap_or_default() };
+        let packet = Packet {
+            request: None,
+            bytes: body.unwrap_or_default(),
+        };
         let arrived = arrives(&environment, (to, self.from), packet, deadline).await;
         // Without an answer, the connection has broken with the process. That must arrive too.
         let Some(answer) = arrived.and(answer) else {
@@ -212,9 +259,10 @@ impl Route {
 
         let caller_hangs_up = async {
             match kind {
-                RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {
-                    answered.closed().await
-                }
+                RequestKind::Watch
+                | RequestKind::Snapshot
+                | RequestKind::Stop
+                | RequestKind::Card => answered.closed().await,
                 RequestKind::Hello
                 | RequestKind::HelloDelta
                 | RequestKind::Raft
@@ -225,7 +273,13 @@ impl Route {
         self.process.outlives(caller_hangs_up).await.ok();
 
         // Either the FIN arrives, or the receiver's keepalive expires.
-        arrives(environment, (self.from, to), Packet::default(), after(DEAD_AFTER)).await;
+        arrives(
+            environment,
+            (self.from, to),
+            Packet::default(),
+            after(DEAD_AFTER),
+        )
+        .await;
     }
 }
 
@@ -278,7 +332,9 @@ fn connect(
     kind: RequestKind,
 ) -> Result<(ListeningProcess, Peer), CallError> {
     let refused = |text: &str| CallError::NotHandled(text.to_owned());
-    let listener = network.listener(&member.address).ok_or_else(|| refused("connection refused"))?;
+    let listener = network
+        .listener(&member.address)
+        .ok_or_else(|| refused("connection refused"))?;
     if listener.key != member.fingerprint {
         return Err(refused("the peer has another key"));
     }

@@ -48,8 +48,9 @@ impl World {
     pub fn install(&self, cluster: ClusterState) -> Result<Arc<Host>, DataDirError> {
         let last = self.hosts().iter().map(|host| host.machine.0).max();
         let machine = Machine(last.unwrap_or_default().saturating_add(1));
-        let key = NodeKey::from_seed(&Dice::new(self.plan.seed, RngStream::Product, machine.0).bytes())
-            .map_err(std::io::Error::other)?;
+        let key =
+            NodeKey::from_seed(&Dice::new(self.plan.seed, RngStream::Product, machine.0).bytes())
+                .map_err(std::io::Error::other)?;
         let disk = MemoryDisk::new();
         disk.create_node(key.clone(), cluster)?;
         let host = Host::new(&self.environment, machine, None, key, disk);
@@ -70,7 +71,8 @@ impl World {
     /// Adds a machine.
     pub fn add(&self, host: Arc<Host>) {
         self.network.add_machine(host.machine, &host.address());
-        self.network.set_distance(host.machine, self.plan.round_trip_ms(host.machine));
+        self.network
+            .set_distance(host.machine, self.plan.round_trip_ms(host.machine));
         self.hosts.lock().insert(host.machine, host);
     }
 
@@ -139,7 +141,9 @@ impl World {
     /// Returns whether all of these machines report a fault tolerance of at least one.
     #[must_use]
     pub fn tolerates_a_failure(&self, machines: &[Machine]) -> bool {
-        machines.iter().all(|machine| self.host(*machine).and_then(|host| host.may_fail()) >= Some(1))
+        machines
+            .iter()
+            .all(|machine| self.host(*machine).and_then(|host| host.may_fail()) >= Some(1))
     }
 
     /// Starts the process of a machine after a delay.

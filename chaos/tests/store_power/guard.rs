@@ -33,7 +33,9 @@ pub(crate) async fn start_and_stop(directory: &Path) {
         println!("vote {term}");
 
         let address = format!("paris:{term}");
-        opened.peer_records().set_address(PEER, &address.parse().unwrap());
+        opened
+            .peer_records()
+            .set_address(PEER, &address.parse().unwrap());
         let is_written = || {
             let guard = fs::read(directory.join("rollback-guard")).unwrap();
             contains(&guard, address.as_bytes())
@@ -62,20 +64,41 @@ async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1
             let (status, heard) = Running::start(&path, "start-and-stop").wait();
             let case = format!("fsync {number}, {survival}, {heard:?}");
             if machine.control.is_cut().is_none() {
-                assert!(status.success() && heard.vote == LAST_TERM, "{case}: {status}");
+                assert!(
+                    status.success() && heard.vote == LAST_TERM,
+                    "{case}: {status}"
+                );
                 break;
             }
             machine.control.reboot(survival, number);
 
-            if let Ok(format_1) = codec::decode::<RollbackGuard>(&fs::read(path.join("rollback-guard")).unwrap()) {
-                assert_eq!(format_1.vote.map_or(0, |vote| vote.leader_id.term), heard.vote, "{case}");
+            if let Ok(format_1) =
+                codec::decode::<RollbackGuard>(&fs::read(path.join("rollback-guard")).unwrap())
+            {
+                assert_eq!(
+                    format_1.vote.map_or(0, |vote| vote.leader_id.term),
+                    heard.vote,
+                    "{case}"
+                );
             }
 
-            let opened = DataDir::open(&path, Some(&mirror(&path))).unwrap_or_else(|error| panic!("{case}: {error}"));
-            let port = opened.peer_records().address(PEER).map_or(0, |address| address.port());
-            assert!(port >= heard.peer_port, "{case}: the peer record went back to port {port}");
-            let log = opened.open_store(&Auditor::default()).unwrap_or_else(|error| panic!("{case}: {error}"));
-            assert!(log.durable().vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote, "{case}");
+            let opened = DataDir::open(&path, Some(&mirror(&path)))
+                .unwrap_or_else(|error| panic!("{case}: {error}"));
+            let port = opened
+                .peer_records()
+                .address(PEER)
+                .map_or(0, |address| address.port());
+            assert!(
+                port >= heard.peer_port,
+                "{case}: the peer record went back to port {port}"
+            );
+            let log = opened
+                .open_store(&Auditor::default())
+                .unwrap_or_else(|error| panic!("{case}: {error}"));
+            assert!(
+                log.durable().vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote,
+                "{case}"
+            );
         }
     }
 }

@@ -15,19 +15,27 @@ use test_kit::releases::{releases, unpack};
 #[ignore = "needs FUSE"]
 async fn an_interrupted_init_is_refused_or_completed_r9() {
     let _turn = TURN.lock().await;
-    for (when, survival) in
-        [(When::Before, Survival::Drop), (When::After, Survival::Random), (When::Before, Survival::Keep)]
-    {
+    for (when, survival) in [
+        (When::Before, Survival::Drop),
+        (When::After, Survival::Random),
+        (When::Before, Survival::Keep),
+    ] {
         for number in 1.. {
             let machine = Machine::start(Options::strict());
             machine.control.cut_at_fsync(number, when);
             let (status, heard) = Running::start(&machine.path(), "create").wait();
             if machine.control.is_cut().is_none() {
                 assert!(status.success() && heard.created, "{status}");
-                assert!(number > 5, "{number}: identity, guard and store have fsyncs");
+                assert!(
+                    number > 5,
+                    "{number}: identity, guard and store have fsyncs"
+                );
                 break;
             }
-            assert!(!heard.created, "{when:?} {number}: acknowledged in the dark");
+            assert!(
+                !heard.created,
+                "{when:?} {number}: acknowledged in the dark"
+            );
             machine.control.reboot(survival, number);
             if look(&machine.path()).await.is_err() {
                 DataDir::create(&machine.path()).unwrap();
@@ -41,7 +49,10 @@ async fn an_interrupted_init_is_refused_or_completed_r9() {
 fn copy(from: &Path, to: &Path) {
     disk::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
-        let (from, to) = (entry.as_ref().unwrap().path(), to.join(entry.unwrap().file_name()));
+        let (from, to) = (
+            entry.as_ref().unwrap().path(),
+            to.join(entry.unwrap().file_name()),
+        );
         match from.is_dir() {
             true => copy(&from, &to),
             false => {
@@ -58,15 +69,19 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
     let _turn = TURN.lock().await;
     let released = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let releases = releases();
-    let mut oldest = releases.iter().filter(|release| release.ends_with("5d0fd31"));
+    let mut oldest = releases
+        .iter()
+        .filter(|release| release.ends_with("5d0fd31"));
     unpack(oldest.next().unwrap(), released.path());
     let old = released.path().join("node1/data");
     let converted = released.path().join("converted");
     copy(&old, &converted);
     let wanted = state(&converted);
-    for (when, survival) in
-        [(When::Before, Survival::Drop), (When::After, Survival::Random), (When::Before, Survival::Keep)]
-    {
+    for (when, survival) in [
+        (When::Before, Survival::Drop),
+        (When::After, Survival::Random),
+        (When::Before, Survival::Keep),
+    ] {
         for number in (1..).step_by(6) {
             let machine = Machine::start(Options::strict());
             copy(&old, &machine.path());
@@ -77,7 +92,11 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
                 break;
             }
             machine.control.reboot(survival, number);
-            assert_eq!(state(&machine.path()), wanted, "{when:?} {number} {survival}");
+            assert_eq!(
+                state(&machine.path()),
+                wanted,
+                "{when:?} {number} {survival}"
+            );
         }
     }
 }

@@ -53,13 +53,19 @@ static TURN: Mutex<()> = Mutex::const_new(());
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: term.into(), index }
+    LogId {
+        leader_id: term.into(),
+        index,
+    }
 }
 
 /// Creates an entry whose content depends on its index.
 fn entry(term: u64, index: u64) -> Entry {
     let act = Action::Command(StoredCommand::Format { format: 1 });
-    let proposal = Proposal { at_s: index, action: act };
+    let proposal = Proposal {
+        at_s: index,
+        action: act,
+    };
     Entry::new(id(term, index), EntryPayload::Normal(proposal))
 }
 
@@ -101,7 +107,10 @@ async fn subprocess_main() {
         println!("entry {index}");
         log.save_committed(Some(id(term, index))).await.unwrap();
         if index % 50 == 49 && index > start + 20 {
-            let meta = SnapshotMeta { last_log_id: Some(id(term, index)), ..SnapshotMeta::default() };
+            let meta = SnapshotMeta {
+                last_log_id: Some(id(term, index)),
+                ..SnapshotMeta::default()
+            };
             log.publish_snapshot(&meta, b"state").unwrap();
             log.purge(id(term, index - 20)).await.unwrap();
         }
@@ -132,7 +141,13 @@ impl Running {
     fn start(directory: &Path, job: &str) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
         command
-            .args(["--exact", "--ignored", "subprocess_main", "--nocapture", "--test-threads=1"])
+            .args([
+                "--exact",
+                "--ignored",
+                "subprocess_main",
+                "--nocapture",
+                "--test-threads=1",
+            ])
             .env(DIRECTORY, directory)
             .env(JOB, job)
             .stdout(Stdio::piped())
@@ -181,7 +196,11 @@ impl Machine {
         test_kit::require_ok("FUSE", lossyfs::available());
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
-        Self { control: mount.control(), _mount: mount, directory }
+        Self {
+            control: mount.control(),
+            _mount: mount,
+            directory,
+        }
     }
 
     fn path(&self) -> PathBuf {
@@ -216,10 +235,18 @@ async fn look(path: &Path) -> Result<Found, DataDirError> {
 }
 
 /// Runs the store until a power cut at a random fsync or operation. Returns what it acknowledged.
-fn run_until_cut(machine: &Machine, random: &mut ChaCha8Rng, survivals: &[Survival]) -> (Acknowledged, Survival) {
+fn run_until_cut(
+    machine: &Machine,
+    random: &mut ChaCha8Rng,
+    survivals: &[Survival],
+) -> (Acknowledged, Survival) {
     match random.random_range(0..3) {
-        0 => machine.control.cut_at_fsync(random.random_range(1..150), When::Before),
-        1 => machine.control.cut_at_fsync(random.random_range(1..150), When::After),
+        0 => machine
+            .control
+            .cut_at_fsync(random.random_range(1..150), When::Before),
+        1 => machine
+            .control
+            .cut_at_fsync(random.random_range(1..150), When::After),
         _ => machine.control.cut_at_op(random.random_range(1..600)),
     }
     let running = Running::start(&machine.path(), "use");
@@ -235,7 +262,9 @@ fn run_until_cut(machine: &Machine, random: &mut ChaCha8Rng, survivals: &[Surviv
 /// refuses to start.
 fn is_nameless(error: &DataDirError) -> bool {
     let words = error.to_string();
-    error.exit_code() == 65 && words.contains("db/MANIFEST-") && words.contains("No such file or directory")
+    error.exit_code() == 65
+        && words.contains("db/MANIFEST-")
+        && words.contains("No such file or directory")
 }
 
 /// Cuts the power repeatedly. After each cut, the node must have all that it acknowledged.
@@ -278,7 +307,10 @@ async fn restarts(options: Options, survivals: &[Survival]) {
          logs with an end that could not be read; {nameless} databases without a manifest",
         seeds * 8
     );
-    assert!(entries > 200, "{entries} entries are too few to prove anything");
+    assert!(
+        entries > 200,
+        "{entries} entries are too few to prove anything"
+    );
     assert!(dropped > 40, "the cuts dropped only {dropped} changes");
 }
 
@@ -309,7 +341,10 @@ async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
         assert_eq!(status.code(), Some(74), "fsync {number}: {heard:?}");
         machine.control.reboot(Survival::Keep, 0);
         let found = look(&machine.path()).await.unwrap();
-        assert!(found.vote >= heard.vote && found.last >= heard.entry, "fsync {number}: {found:?}, {heard:?}");
+        assert!(
+            found.vote >= heard.vote && found.last >= heard.entry,
+            "fsync {number}: {found:?}, {heard:?}"
+        );
     }
 }
 

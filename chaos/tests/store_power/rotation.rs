@@ -21,8 +21,12 @@ const ALL_ENTRIES: u64 = 20;
 const PAUSED: &str = "paused";
 
 fn count_logs(directory: &Path) -> usize {
-    let paths = fs::read_dir(directory.join("db")).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.extension() == Some("log".as_ref())).count()
+    let paths = fs::read_dir(directory.join("db"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.extension() == Some("log".as_ref()))
+        .count()
 }
 
 /// Runs in the child process.
@@ -31,7 +35,9 @@ pub(crate) async fn rotate(directory: &Path) {
     let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
     println!("opened");
     log.save_vote(&vote(1, 1)).await.unwrap();
-    log.blocking_append((0..LARGE_ENTRIES).map(|index| large_entry(1, index, 1100 << 10))).await.unwrap();
+    log.blocking_append((0..LARGE_ENTRIES).map(|index| large_entry(1, index, 1100 << 10)))
+        .await
+        .unwrap();
     println!("entry {}", LARGE_ENTRIES - 1);
 
     assert_eq!(count_logs(directory), 1);
@@ -47,10 +53,15 @@ pub(crate) async fn rotate(directory: &Path) {
 
 /// Pads the only log with durable zeros, which the large entries have used up.
 fn extend_log(directory: &Path) {
-    let mut paths = fs::read_dir(directory.join("db")).unwrap().map(|entry| entry.unwrap().path());
-    let path = paths.find(|path| path.extension() == Some("log".as_ref())).unwrap();
+    let mut paths = fs::read_dir(directory.join("db"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let path = paths
+        .find(|path| path.extension() == Some("log".as_ref()))
+        .unwrap();
     let log = fs::File::options().write(true).open(path).unwrap();
-    log.set_len(log.metadata().unwrap().len().next_multiple_of(1 << 20)).unwrap();
+    log.set_len(log.metadata().unwrap().len().next_multiple_of(1 << 20))
+        .unwrap();
     log.sync_all().unwrap();
 }
 
@@ -65,7 +76,10 @@ async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
             let path = machine.path();
             DataDir::create(&path).unwrap();
             let running = Running::start(&path, "rotate");
-            wait_for_blocking("the first log to fill up", LIMIT, || path.join(PAUSED).exists()).unwrap();
+            wait_for_blocking("the first log to fill up", LIMIT, || {
+                path.join(PAUSED).exists()
+            })
+            .unwrap();
             extend_log(&path);
             machine.control.cut_at_op(operation);
             // The guard's writes are operations too, so the power can already be off.
@@ -79,8 +93,11 @@ async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
             }
             machine.control.reboot(survival, operation);
 
-            let opened = DataDir::open(&path, None).unwrap_or_else(|error| panic!("{case}: {error}"));
-            let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(|error| panic!("{case}: {error}"));
+            let opened =
+                DataDir::open(&path, None).unwrap_or_else(|error| panic!("{case}: {error}"));
+            let mut log = opened
+                .open_store(&Auditor::default())
+                .unwrap_or_else(|error| panic!("{case}: {error}"));
             assert!(indexes(&mut log).await.pop() >= heard.entry, "{case}");
         }
     }

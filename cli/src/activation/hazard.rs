@@ -70,7 +70,9 @@ impl Hazard {
                  Otherwise, stop that signer for good, wait a minute, and run the same command again."
             ),
             Self::OctezNodeUnavailable(_) => {
-                format!("no key was activated.\n{self}\nTo use another octez-node, add --octez-node ADDRESS.")
+                format!(
+                    "no key was activated.\n{self}\nTo use another octez-node, add --octez-node ADDRESS."
+                )
             }
             Self::BlocksUnreadable(_) => format!(
                 "no key was activated.\n{self}\nUse another --octez-node, or run this in a terminal without --yes."
@@ -82,7 +84,9 @@ impl Hazard {
 impl fmt::Display for Hazard {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OldSigner(text) | Self::UnknownListener(text) | Self::OldNodeRunning(text) => out.write_str(text),
+            Self::OldSigner(text) | Self::UnknownListener(text) | Self::OldNodeRunning(text) => {
+                out.write_str(text)
+            }
             Self::CompetingCluster(rival) => rival.fmt(out),
             Self::ReportedRemoved(reporter) => write!(
                 out,
@@ -91,7 +95,11 @@ impl fmt::Display for Hazard {
                 reporter.short()
             ),
             Self::RecentSignature { age_s } => {
-                write!(out, "Another signer uses this key now: its last signature is {} old.", duration(*age_s))
+                write!(
+                    out,
+                    "Another signer uses this key now: its last signature is {} old.",
+                    duration(*age_s)
+                )
             }
             Self::OctezNodeUnavailable(reason) | Self::BlocksUnreadable(reason) => {
                 write!(out, "The chain cannot show another signer: {reason}")
@@ -108,7 +116,11 @@ mod tests {
     use crate::local::old_signer::NO_KEY;
 
     fn competing_cluster(verdict: Verdict, address: &str) -> Hazard {
-        Hazard::CompetingCluster(Rival { verdict, key: NO_KEY.parse().unwrap(), address: address.parse().unwrap() })
+        Hazard::CompetingCluster(Rival {
+            verdict,
+            key: NO_KEY.parse().unwrap(),
+            address: address.parse().unwrap(),
+        })
     }
 
     #[test]

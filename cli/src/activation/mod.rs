@@ -44,12 +44,20 @@ pub(crate) struct Preflight {
 
 impl Preflight {
     /// Prepares the check for the node with this configuration. `yes` is the command's `--yes` option.
-    pub(crate) fn new(config: &Config, entry_point: EntryPoint, yes: bool) -> Result<Self, ExitError> {
+    pub(crate) fn new(
+        config: &Config,
+        entry_point: EntryPoint,
+        yes: bool,
+    ) -> Result<Self, ExitError> {
         Ok(Self {
             node: AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?,
             config: config.clone(),
             entry_point,
-            operator: if prompt::is_attended(yes) { Operator::Present } else { Operator::Absent },
+            operator: if prompt::is_attended(yes) {
+                Operator::Present
+            } else {
+                Operator::Absent
+            },
             octez_nodes: config.octez_node.iter().cloned().collect(),
             named_signers: Vec::new(),
             old_cluster: None,
@@ -85,7 +93,9 @@ impl Preflight {
 
             // A question can stay open for hours, so the findings from before it are stale.
             if !has_asked {
-                return Ok(Clearance { keys: keys.to_vec() });
+                return Ok(Clearance {
+                    keys: keys.to_vec(),
+                });
             }
         }
     }
@@ -107,7 +117,10 @@ impl Preflight {
     }
 
     /// Checks only for other clusters, so that a guided command can stop before it asks for a secret key.
-    pub(crate) async fn check_other_clusters(&mut self, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
+    pub(crate) async fn check_other_clusters(
+        &mut self,
+        keys: &[PublicKeyHash],
+    ) -> Result<(), ExitError> {
         let hazards = self.cluster_hazards(keys).await?;
         self.resolve(hazards).await?;
         Ok(())
@@ -133,9 +146,14 @@ impl Preflight {
 
     /// Checks only the chain, for a guided command that can wait for the old signer to stop. If an operator is there to
     /// stop it, a recent signature is returned rather than refused.
-    pub(crate) async fn signature_to_wait_for(&mut self, keys: &[PublicKeyHash]) -> Result<Option<Hazard>, ExitError> {
+    pub(crate) async fn signature_to_wait_for(
+        &mut self,
+        keys: &[PublicKeyHash],
+    ) -> Result<Option<Hazard>, ExitError> {
         let hazards = self.chain_hazards(keys).await;
-        let signature = hazards.iter().find(|hazard| matches!(hazard, Hazard::RecentSignature { .. }));
+        let signature = hazards
+            .iter()
+            .find(|hazard| matches!(hazard, Hazard::RecentSignature { .. }));
         if signature.is_some() && self.operator == Operator::Present {
             return Ok(signature.cloned());
         }
@@ -160,7 +178,11 @@ impl Preflight {
     async fn signer_hazards(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Vec<Hazard> {
         let scan = old_signer::scan(&self.named_signers, keys, node).await;
         let doubts = scan.doubts.into_iter().map(Hazard::UnknownListener);
-        scan.dangers.into_iter().map(Hazard::OldSigner).chain(doubts).collect()
+        scan.dangers
+            .into_iter()
+            .map(Hazard::OldSigner)
+            .chain(doubts)
+            .collect()
     }
 
     async fn cluster_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>, ExitError> {
@@ -177,17 +199,26 @@ impl Preflight {
     async fn chain_hazards(&self, keys: &[PublicKeyHash]) -> Vec<Hazard> {
         // Running without an octez-node is a valid choice, but during a recovery the operator should know what it costs.
         if self.octez_nodes.is_empty() && self.old_cluster.is_some() {
-            return vec![Hazard::OctezNodeUnavailable("no octez-node is configured".to_owned())];
+            return vec![Hazard::OctezNodeUnavailable(
+                "no octez-node is configured".to_owned(),
+            )];
         }
 
         let mut hazards = Vec::new();
         for octez_node in &self.octez_nodes {
             let probe = probes::chain(octez_node, keys);
             let hazard = match self.entry_point {
-                EntryPoint::KeyCommand => timeout(ADVISORY_CHAIN_TIMEOUT, probe).await.unwrap_or_else(|_elapsed| {
-                    Some(Hazard::BlocksUnreadable(format!("{} did not respond in time", octez_node.name())))
-                }),
-                EntryPoint::ManualRecovery | EntryPoint::Guided | EntryPoint::Restart => probe.await,
+                EntryPoint::KeyCommand => timeout(ADVISORY_CHAIN_TIMEOUT, probe)
+                    .await
+                    .unwrap_or_else(|_elapsed| {
+                        Some(Hazard::BlocksUnreadable(format!(
+                            "{} did not respond in time",
+                            octez_node.name()
+                        )))
+                    }),
+                EntryPoint::ManualRecovery | EntryPoint::Guided | EntryPoint::Restart => {
+                    probe.await
+                }
             };
             hazards.extend(hazard);
         }
@@ -196,7 +227,10 @@ impl Preflight {
 
     /// Refuses, asks or warns as the policy says. Returns whether it asked the operator a question.
     async fn resolve(&mut self, hazards: Vec<Hazard>) -> Result<bool, ExitError> {
-        if let Some(hazard) = hazards.iter().find(|hazard| self.response_to(hazard) == Response::Refuse) {
+        if let Some(hazard) = hazards
+            .iter()
+            .find(|hazard| self.response_to(hazard) == Response::Refuse)
+        {
             return Err(ExitError::failed(hazard.refusal()));
         }
 
@@ -225,7 +259,12 @@ impl Preflight {
         } else {
             format!("no key was enrolled, because {hazard}.")
         };
-        prompt::require("Two signers with one key get you slashed. Continue anyway?", false, &declined).await
+        prompt::require(
+            "Two signers with one key get you slashed. Continue anyway?",
+            false,
+            &declined,
+        )
+        .await
     }
 
     const fn response_to(&self, hazard: &Hazard) -> Response {
@@ -241,8 +280,15 @@ pub(crate) struct Clearance {
 
 impl Clearance {
     /// Commits a command, which may enroll or enable one of the cleared keys.
-    #[expect(clippy::disallowed_methods, reason = "this is the one place that activates keys")]
-    pub(crate) async fn propose(&self, node: &AdminClient, command: OperatorCommand) -> Result<Committed, ExitError> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the one place that activates keys"
+    )]
+    pub(crate) async fn propose(
+        &self,
+        node: &AdminClient,
+        command: OperatorCommand,
+    ) -> Result<Committed, ExitError> {
         match activated_key(&command) {
             Some(key) if self.keys.contains(&key) => node.propose_unchecked(command).await,
             Some(_) | None => node.propose(command).await,
@@ -259,13 +305,24 @@ mod tests {
     #[tokio::test]
     async fn only_a_cleared_key_is_sent_to_the_node_for_activation_r42() {
         let dir = tempfile::tempdir().unwrap();
-        let node = AdminClient::new(&dir.path().join("admin.sock"), Duration::from_secs(1)).unwrap();
-        let [cleared, other] = [(); 2].map(|()| SecretKey::generate(Curve::Ed25519).unwrap().public_key().hash());
-        let clearance = Clearance { keys: vec![cleared] };
+        let node =
+            AdminClient::new(&dir.path().join("admin.sock"), Duration::from_secs(1)).unwrap();
+        let [cleared, other] = [(); 2].map(|()| {
+            SecretKey::generate(Curve::Ed25519)
+                .unwrap()
+                .public_key()
+                .hash()
+        });
+        let clearance = Clearance {
+            keys: vec![cleared],
+        };
         let enable = |key| OperatorCommand::Enable { key, generation: 1 };
 
         let without_clearance = node.propose(enable(cleared)).await.unwrap_err();
-        assert!(without_clearance.what.contains("preflight"), "{without_clearance}");
+        assert!(
+            without_clearance.what.contains("preflight"),
+            "{without_clearance}"
+        );
 
         let wrong_key = clearance.propose(&node, enable(other)).await.unwrap_err();
         assert!(wrong_key.what.contains("preflight"), "{wrong_key}");

@@ -31,8 +31,15 @@ pub(super) enum Response {
     Warn,
 }
 
-#[expect(clippy::match_same_arms, reason = "each row of the table has its own reason")]
-pub(super) const fn respond(hazard: &Hazard, entry_point: EntryPoint, operator: Operator) -> Response {
+#[expect(
+    clippy::match_same_arms,
+    reason = "each row of the table has its own reason"
+)]
+pub(super) const fn respond(
+    hazard: &Hazard,
+    entry_point: EntryPoint,
+    operator: Operator,
+) -> Response {
     use EntryPoint::{Guided, KeyCommand, ManualRecovery, Restart};
     use Response::{Confirm, Refuse, Warn};
 
@@ -56,7 +63,11 @@ pub(super) const fn respond(hazard: &Hazard, entry_point: EntryPoint, operator: 
         (Hazard::RecentSignature { .. }, ManualRecovery | Guided, _) => Refuse,
 
         // These commands accept an explicit first level precisely so that they work without an octez-node.
-        (Hazard::OctezNodeUnavailable(_) | Hazard::BlocksUnreadable(_), KeyCommand | ManualRecovery, _) => Warn,
+        (
+            Hazard::OctezNodeUnavailable(_) | Hazard::BlocksUnreadable(_),
+            KeyCommand | ManualRecovery,
+            _,
+        ) => Warn,
         (Hazard::OctezNodeUnavailable(_), Guided, _) => Refuse,
 
         // The operator is about to be asked whether the old signer is off, and can take the warning into account.
@@ -76,23 +87,56 @@ mod tests {
 
     #[test]
     fn every_entry_point_has_the_documented_response_to_every_hazard_r42() {
-        let rival = Rival { verdict: Verdict::Elsewhere, key: NO_KEY.parse().unwrap(), address: Address::default() };
-        let entry_points = [EntryPoint::KeyCommand, EntryPoint::ManualRecovery, EntryPoint::Guided];
+        let rival = Rival {
+            verdict: Verdict::Elsewhere,
+            key: NO_KEY.parse().unwrap(),
+            address: Address::default(),
+        };
+        let entry_points = [
+            EntryPoint::KeyCommand,
+            EntryPoint::ManualRecovery,
+            EntryPoint::Guided,
+        ];
 
         // The hazard, the responses with an operator present, and the responses without one.
         let table = [
             (Hazard::OldSigner(String::new()), [Refuse; 3], [Refuse; 3]),
-            (Hazard::OldNodeRunning(String::new()), [Refuse; 3], [Refuse; 3]),
+            (
+                Hazard::OldNodeRunning(String::new()),
+                [Refuse; 3],
+                [Refuse; 3],
+            ),
             (Hazard::UnknownListener(String::new()), [Warn; 3], [Warn; 3]),
-            (Hazard::CompetingCluster(rival), [Warn, Confirm, Confirm], [Warn, Refuse, Refuse]),
-            (Hazard::ReportedRemoved(Address::default()), [Warn, Confirm, Confirm], [Warn, Refuse, Refuse]),
-            (Hazard::RecentSignature { age_s: 6 }, [Warn, Refuse, Refuse], [Warn, Refuse, Refuse]),
-            (Hazard::OctezNodeUnavailable(String::new()), [Warn, Warn, Refuse], [Warn, Warn, Refuse]),
-            (Hazard::BlocksUnreadable(String::new()), [Warn; 3], [Warn, Warn, Refuse]),
+            (
+                Hazard::CompetingCluster(rival),
+                [Warn, Confirm, Confirm],
+                [Warn, Refuse, Refuse],
+            ),
+            (
+                Hazard::ReportedRemoved(Address::default()),
+                [Warn, Confirm, Confirm],
+                [Warn, Refuse, Refuse],
+            ),
+            (
+                Hazard::RecentSignature { age_s: 6 },
+                [Warn, Refuse, Refuse],
+                [Warn, Refuse, Refuse],
+            ),
+            (
+                Hazard::OctezNodeUnavailable(String::new()),
+                [Warn, Warn, Refuse],
+                [Warn, Warn, Refuse],
+            ),
+            (
+                Hazard::BlocksUnreadable(String::new()),
+                [Warn; 3],
+                [Warn, Warn, Refuse],
+            ),
         ];
 
         for (hazard, present, absent) in table {
-            let responses = |operator| entry_points.map(|entry_point| respond(&hazard, entry_point, operator));
+            let responses =
+                |operator| entry_points.map(|entry_point| respond(&hazard, entry_point, operator));
             assert_eq!(responses(Operator::Present), present, "{hazard:?}");
             assert_eq!(responses(Operator::Absent), absent, "{hazard:?}");
         }
@@ -101,8 +145,21 @@ mod tests {
     #[test]
     fn a_restart_asks_about_an_old_signer_but_never_refuses_r42() {
         let old_signer = Hazard::OldSigner(String::new());
-        assert_eq!(respond(&old_signer, EntryPoint::Restart, Operator::Present), Confirm);
-        assert_eq!(respond(&old_signer, EntryPoint::Restart, Operator::Absent), Warn);
-        assert_eq!(respond(&Hazard::UnknownListener(String::new()), EntryPoint::Restart, Operator::Present), Warn);
+        assert_eq!(
+            respond(&old_signer, EntryPoint::Restart, Operator::Present),
+            Confirm
+        );
+        assert_eq!(
+            respond(&old_signer, EntryPoint::Restart, Operator::Absent),
+            Warn
+        );
+        assert_eq!(
+            respond(
+                &Hazard::UnknownListener(String::new()),
+                EntryPoint::Restart,
+                Operator::Present
+            ),
+            Warn
+        );
     }
 }

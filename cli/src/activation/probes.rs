@@ -13,9 +13,19 @@ use crate::recovery::OldCluster;
 
 /// Returns what nodes outside this node's quorum have announced to it.
 pub(super) fn announcements(status: &Status, keys: &[PublicKeyHash]) -> Vec<Hazard> {
-    let removal = status.removal.as_ref().map(|report| Hazard::ReportedRemoved(report.address.clone()));
-    let competitors = status.rivals.iter().filter(|rival| keys.contains(&rival.key));
-    competitors.cloned().map(Hazard::CompetingCluster).chain(removal).collect()
+    let removal = status
+        .removal
+        .as_ref()
+        .map(|report| Hazard::ReportedRemoved(report.address.clone()));
+    let competitors = status
+        .rivals
+        .iter()
+        .filter(|rival| keys.contains(&rival.key));
+    competitors
+        .cloned()
+        .map(Hazard::CompetingCluster)
+        .chain(removal)
+        .collect()
 }
 
 /// Contacts the last known address of every node in the cluster being recovered.
@@ -32,8 +42,12 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
 
     // The new cluster may reuse old addresses. A surviving node also runs this check before it leaves the old cluster.
     let is_this_node = status.member.ends_with(&fingerprint.to_string());
-    let new_cluster = status.cluster_id.as_ref().filter(|cluster| **cluster != old.id);
-    let is_new_member = new_cluster.is_some() && announcement.cluster.map(hex::encode).as_ref() == new_cluster;
+    let new_cluster = status
+        .cluster_id
+        .as_ref()
+        .filter(|cluster| **cluster != old.id);
+    let is_new_member =
+        new_cluster.is_some() && announcement.cluster.map(hex::encode).as_ref() == new_cluster;
     if is_this_node || is_new_member || !announcement.stopped.is_empty() {
         return None;
     }
@@ -43,11 +57,20 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
     } else {
         "that cluster works, so run `quorate invite` there to add this machine"
     };
-    if old.voters.values().any(|voter| voter.fingerprint == fingerprint) {
-        return Some(Hazard::OldNodeRunning(format!("node {id} at {address} of the old cluster is running; {advice}")));
+    if old
+        .voters
+        .values()
+        .any(|voter| voter.fingerprint == fingerprint)
+    {
+        return Some(Hazard::OldNodeRunning(format!(
+            "node {id} at {address} of the old cluster is running; {advice}"
+        )));
     }
 
-    let claim = announcement.claims.iter().find(|claim| claim.enabled && old.keys.contains_key(&claim.key))?;
+    let claim = announcement
+        .claims
+        .iter()
+        .find(|claim| claim.enabled && old.keys.contains_key(&claim.key))?;
     Some(Hazard::OldNodeRunning(format!(
         "the node at {address} is in another cluster that has {}; {advice}. If that address is no longer yours, block it",
         claim.key
@@ -69,5 +92,7 @@ pub(super) async fn chain(octez_node: &OctezNode, keys: &[PublicKeyHash]) -> Opt
 
     // The head contains the attestations for the level before it.
     let levels_ago = head.get().saturating_sub(attested.get()).saturating_sub(1);
-    Some(Hazard::RecentSignature { age_s: u64::from(levels_ago).saturating_mul(LEVEL_S) })
+    Some(Hazard::RecentSignature {
+        age_s: u64::from(levels_ago).saturating_mul(LEVEL_S),
+    })
 }

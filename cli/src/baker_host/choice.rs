@@ -36,15 +36,26 @@ pub(crate) enum Choice {
 }
 
 /// `listen` is the value of `--listen`.
-pub(crate) fn choose(candidates: &[Candidate], new: &Profile, listen: Option<SocketAddr>) -> Choice {
-    let ranked = candidates.iter().enumerate().filter_map(|(index, old)| Some((old.kinship(new, listen)?, index, old)));
+pub(crate) fn choose(
+    candidates: &[Candidate],
+    new: &Profile,
+    listen: Option<SocketAddr>,
+) -> Choice {
+    let ranked = candidates
+        .iter()
+        .enumerate()
+        .filter_map(|(index, old)| Some((old.kinship(new, listen)?, index, old)));
     let Some((_, index, old)) = ranked.min_by_key(|(kinship, index, _)| (*kinship, *index)) else {
         return Choice::Create;
     };
 
     let addresses = &old.cluster.addresses;
     let loses_keys = old.cluster.has_other_keys(new) && !addresses.is_subset(&new.addresses);
-    if addresses.is_disjoint(&new.addresses) || loses_keys { Choice::Replace(index) } else { Choice::Update(index) }
+    if addresses.is_disjoint(&new.addresses) || loses_keys {
+        Choice::Replace(index)
+    } else {
+        Choice::Update(index)
+    }
 }
 
 /// Why a new cluster might take over a load balancer, strongest reason first.
@@ -75,7 +86,11 @@ impl Candidate {
         if listen.is_some() || old.has_other_chains(new) || old.has_other_keys(new) {
             return None;
         }
-        Some(if old.keys.is_empty() { Kinship::NothingKnown } else { Kinship::SameKeys })
+        Some(if old.keys.is_empty() {
+            Kinship::NothingKnown
+        } else {
+            Kinship::SameKeys
+        })
     }
 }
 
@@ -84,7 +99,11 @@ impl Profile {
         let chains: Option<Vec<_>> = roster.keys.iter().map(|key| key.chains.clone()).collect();
         Self {
             id: roster.cluster_id.clone(),
-            addresses: roster.nodes.iter().map(|node| node.signer.clone()).collect(),
+            addresses: roster
+                .nodes
+                .iter()
+                .map(|node| node.signer.clone())
+                .collect(),
             keys: roster.keys.iter().map(|key| key.key).collect(),
             chains: chains.into_iter().flatten().flatten().collect(),
         }
@@ -112,7 +131,10 @@ mod tests {
     fn cluster(id: &str, hosts: &[u8], key: &str, chain: &str) -> Profile {
         Profile {
             id: Some(id.to_owned()),
-            addresses: hosts.iter().map(|host| format!("10.0.0.{host}:6732").parse().unwrap()).collect(),
+            addresses: hosts
+                .iter()
+                .map(|host| format!("10.0.0.{host}:6732").parse().unwrap())
+                .collect(),
             keys: [key.parse().unwrap()].into(),
             chains: [chain.parse().unwrap()].into(),
         }
@@ -124,19 +146,67 @@ mod tests {
 
         // The new cluster, `--listen`, and the choices while the old cluster is running and while it is down.
         for (case, new, port, expected) in [
-            ("a node was replaced", cluster("a", &[1, 2, 4], KEY, MAINNET), None, [Update(0), Update(0)]),
-            ("all nodes moved", cluster("a", &[4, 5, 6], KEY, MAINNET), None, [Replace(0), Replace(0)]),
-            ("recovery on a survivor", cluster("b", &[1], KEY, MAINNET), None, [Update(0), Update(0)]),
-            ("recovery from a backup", cluster("b", &[4], KEY, MAINNET), None, [Replace(0), Replace(0)]),
-            ("another baker", cluster("b", &[4], OTHER_KEY, MAINNET), None, [Create, Create]),
-            ("the same key on a testnet", cluster("b", &[4], KEY, TESTNET), None, [Create, Create]),
-            ("a reused machine", cluster("b", &[3], OTHER_KEY, TESTNET), None, [Create, Replace(0)]),
-            ("the old port", cluster("b", &[4], OTHER_KEY, TESTNET), Some(6732), [Create, Replace(0)]),
-            ("a new port", cluster("b", &[4], KEY, MAINNET), Some(6733), [Create, Create]),
+            (
+                "a node was replaced",
+                cluster("a", &[1, 2, 4], KEY, MAINNET),
+                None,
+                [Update(0), Update(0)],
+            ),
+            (
+                "all nodes moved",
+                cluster("a", &[4, 5, 6], KEY, MAINNET),
+                None,
+                [Replace(0), Replace(0)],
+            ),
+            (
+                "recovery on a survivor",
+                cluster("b", &[1], KEY, MAINNET),
+                None,
+                [Update(0), Update(0)],
+            ),
+            (
+                "recovery from a backup",
+                cluster("b", &[4], KEY, MAINNET),
+                None,
+                [Replace(0), Replace(0)],
+            ),
+            (
+                "another baker",
+                cluster("b", &[4], OTHER_KEY, MAINNET),
+                None,
+                [Create, Create],
+            ),
+            (
+                "the same key on a testnet",
+                cluster("b", &[4], KEY, TESTNET),
+                None,
+                [Create, Create],
+            ),
+            (
+                "a reused machine",
+                cluster("b", &[3], OTHER_KEY, TESTNET),
+                None,
+                [Create, Replace(0)],
+            ),
+            (
+                "the old port",
+                cluster("b", &[4], OTHER_KEY, TESTNET),
+                Some(6732),
+                [Create, Replace(0)],
+            ),
+            (
+                "a new port",
+                cluster("b", &[4], KEY, MAINNET),
+                Some(6733),
+                [Create, Create],
+            ),
         ] {
             let choices = [true, false].map(|is_running| {
-                let old =
-                    Candidate { cluster: cluster("a", &[1, 2, 3], KEY, MAINNET), listen: listen(6732), is_running };
+                let old = Candidate {
+                    cluster: cluster("a", &[1, 2, 3], KEY, MAINNET),
+                    listen: listen(6732),
+                    is_running,
+                };
                 choose(&[old], &new, port.map(listen))
             });
             assert_eq!(choices, expected, "{case}");

@@ -42,10 +42,19 @@ pub(crate) struct Client<'a> {
 impl<'a> Client<'a> {
     /// Opens the wallet that `--base-dir` names.
     pub(crate) fn named(programs: &'a [Program], dir: &Path) -> Result<Self, ExitError> {
-        let wallet = dir.canonicalize().ok().filter(|dir| dir.is_dir()).map(Wallet);
-        wallet.and_then(|wallet| Self::of(programs, wallet)).ok_or_else(|| {
-            ExitError::new(Exit::Config, format!("{} is no wallet of octez that can be read", dir.display()))
-        })
+        let wallet = dir
+            .canonicalize()
+            .ok()
+            .filter(|dir| dir.is_dir())
+            .map(Wallet);
+        wallet
+            .and_then(|wallet| Self::of(programs, wallet))
+            .ok_or_else(|| {
+                ExitError::new(
+                    Exit::Config,
+                    format!("{} is no wallet of octez that can be read", dir.display()),
+                )
+            })
     }
 
     pub(crate) fn of(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
@@ -55,14 +64,21 @@ impl<'a> Client<'a> {
 
         let user = owner(&wallet.0).or_else(|| bakers.first().map(|baker| baker.user))?;
         bakers.retain(|baker| {
-            let is_system_service = baker.service.as_ref().is_some_and(|service| service.unit.user().is_none());
-            baker.user == user || baker.user.is_root() || is_system_service || baker.container.is_some()
+            let is_system_service = baker
+                .service
+                .as_ref()
+                .is_some_and(|service| service.unit.user().is_none());
+            baker.user == user
+                || baker.user.is_root()
+                || is_system_service
+                || baker.container.is_some()
         });
 
         // The program is that of a baker of the same user, so nobody can make another user run it.
         let own_bakers = bakers.iter().copied().chain(all_bakers());
-        let program =
-            own_bakers.filter(|baker| baker.user == user && baker.container.is_none()).find_map(Program::client);
+        let program = own_bakers
+            .filter(|baker| baker.user == user && baker.container.is_none())
+            .find_map(Program::client);
 
         let obstacle = if bakers.iter().any(|baker| baker.container.is_some()) {
             Some("its baker runs in a container")
@@ -76,8 +92,10 @@ impl<'a> Client<'a> {
             None
         };
 
-        let endpoint =
-            bakers.first().and_then(|baker| baker.option(["--endpoint", "-E"])).or_else(|| wallet.endpoint());
+        let endpoint = bakers
+            .first()
+            .and_then(|baker| baker.option(["--endpoint", "-E"]))
+            .or_else(|| wallet.endpoint());
         Some(Self {
             aliases: wallet.aliases()?,
             endpoint: endpoint.unwrap_or_else(|| "http://127.0.0.1:8732".to_owned()),
@@ -95,14 +113,22 @@ impl<'a> Client<'a> {
         let rank = |client: &Self| (client.has_baker(), client.container().is_none());
         let best = all.iter().map(rank).max();
 
-        let what = match Vec::from_iter(all.iter().filter(|client| Some(rank(client)) == best)).as_slice() {
+        let what = match Vec::from_iter(all.iter().filter(|client| Some(rank(client)) == best))
+            .as_slice()
+        {
             [one] => return Ok(one),
             [] => "no baker and no wallet of octez was found here".to_owned(),
             several => {
-                format!("this machine has the wallets {}", and(several.iter().map(|client| client.wallet.0.display())))
+                format!(
+                    "this machine has the wallets {}",
+                    and(several.iter().map(|client| client.wallet.0.display()))
+                )
             }
         };
-        Err(ExitError::new(Exit::Config, format!("{what}.\nName that of your baker: add --base-dir DIR")))
+        Err(ExitError::new(
+            Exit::Config,
+            format!("{what}.\nName that of your baker: add --base-dir DIR"),
+        ))
     }
 
     /// Returns an octez-client command for this wallet.
@@ -112,7 +138,19 @@ impl<'a> Client<'a> {
         if self.obstacle.is_some() {
             return self.command(&[&[OCTEZ_CLIENT, "--base-dir", &dir], &*words].concat());
         }
-        self.command(&[&[&*self.program, "--base-dir", &dir, "--endpoint", &self.endpoint], &*words].concat())
+        self.command(
+            &[
+                &[
+                    &*self.program,
+                    "--base-dir",
+                    &dir,
+                    "--endpoint",
+                    &self.endpoint,
+                ],
+                &*words,
+            ]
+            .concat(),
+        )
     }
 
     /// Returns the command that shows whether octez-client works. It refuses a missing directory.
@@ -133,17 +171,31 @@ impl<'a> Client<'a> {
         if self.obstacle.is_some() {
             return Some(self.line(["--endpoint", "http://127.0.0.1:1", "gen", "keys", REQUESTS]));
         }
-        let is_mainnet = self.rpc("/version").await.is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
-        Some(self.line(["gen", "keys", REQUESTS].into_iter().chain(is_mainnet.then_some("--unencrypted"))))
+        let is_mainnet = self
+            .rpc("/version")
+            .await
+            .is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
+        Some(
+            self.line(
+                ["gen", "keys", REQUESTS]
+                    .into_iter()
+                    .chain(is_mainnet.then_some("--unencrypted")),
+            ),
+        )
     }
 
     /// Returns the command that backs up its keys, if it has any, and the backup's location.
     pub(crate) fn copy(&self) -> Option<(Line, String)> {
         let dir = self.dir_in_commands();
         let names = ["secret_keys", "public_keys", "public_key_hashs"];
-        let existing = names.into_iter().filter(|name| self.wallet.0.join(name).exists());
+        let existing = names
+            .into_iter()
+            .filter(|name| self.wallet.0.join(name).exists());
         let files = Vec::from_iter(existing.map(|name| dir.join(name).display().to_string()));
-        let copy = dir.join(disk::free_path(&self.wallet.0.join(COPY)).file_name()?).display().to_string();
+        let copy = dir
+            .join(disk::free_path(&self.wallet.0.join(COPY)).file_name()?)
+            .display()
+            .to_string();
 
         let mut words = vec!["install", "-D", "-m", "600", "-t", &copy];
         words.extend(files.iter().map(String::as_str));
@@ -161,21 +213,38 @@ impl<'a> Client<'a> {
     }
 
     fn command(&self, words: &[&str]) -> Line {
-        Line::of(if self.obstacle.is_some() { Uid::effective() } else { self.user }, words.iter().copied())
+        Line::of(
+            if self.obstacle.is_some() {
+                Uid::effective()
+            } else {
+                self.user
+            },
+            words.iter().copied(),
+        )
     }
 
     fn dir_in_commands(&self) -> &Path {
-        self.container().and_then(|container| container.wallet.as_deref()).unwrap_or(&self.wallet.0)
+        self.container()
+            .and_then(|container| container.wallet.as_deref())
+            .unwrap_or(&self.wallet.0)
     }
 
     pub(crate) fn container(&self) -> Option<&Container> {
-        self.bakers.iter().find_map(|baker| baker.container.as_ref())
+        self.bakers
+            .iter()
+            .find_map(|baker| baker.container.as_ref())
     }
 
     /// Returns whether its octez-node is on a chain for which the cluster has none of its keys.
     pub(crate) async fn has_other_chain(&self, roster: &Roster) -> bool {
-        let Some(chain) = self.chain().await else { return false };
-        let is_elsewhere = |key: &RosterKey| key.chains.as_ref().is_some_and(|chains| !chains.contains(&chain));
+        let Some(chain) = self.chain().await else {
+            return false;
+        };
+        let is_elsewhere = |key: &RosterKey| {
+            key.chains
+                .as_ref()
+                .is_some_and(|chains| !chains.contains(&chain))
+        };
         !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
     }
 
@@ -187,16 +256,27 @@ impl<'a> Client<'a> {
         if self.chain().await.is_some()
             && let Ok(octez_node) = self.endpoint.parse::<OctezNode>()
         {
-            let addresses = own_keys.iter().filter_map(|key| Some(key.delegate.as_ref()?.address));
+            let addresses = own_keys
+                .iter()
+                .filter_map(|key| Some(key.delegate.as_ref()?.address));
             let addresses = addresses.chain(self.aliases.iter().map(|alias| alias.key));
             for address in BTreeSet::from_iter(addresses.take(DELEGATE_LOOKUPS_MAX)) {
-                delegates.extend(octez_node.keys_of(address).await.map(|keys| (address, keys)));
+                delegates.extend(
+                    octez_node
+                        .keys_of(address)
+                        .await
+                        .map(|keys| (address, keys)),
+                );
             }
         }
 
         delegates.retain(|address, keys| {
             let is_former_key = |key: &&RosterKey| {
-                key.key != *address && key.delegate.as_ref().is_some_and(|delegate| delegate.address == *address)
+                key.key != *address
+                    && key
+                        .delegate
+                        .as_ref()
+                        .is_some_and(|delegate| delegate.address == *address)
             };
             // A wallet with only the manager key and no baker is just used for voting.
             keys.iter().any(|key| self.signs(key.hash))
@@ -204,7 +284,8 @@ impl<'a> Client<'a> {
                 || self.signs(*address) && self.is_in_use()
         });
         self.needed = delegates.into_values().flatten().collect();
-        self.needed.retain(|needed| roster.keys.iter().any(|key| key.key == needed.hash));
+        self.needed
+            .retain(|needed| roster.keys.iter().any(|key| key.key == needed.hash));
     }
 
     async fn chain(&self) -> Option<ChainId> {
@@ -216,13 +297,22 @@ impl<'a> Client<'a> {
         if self.bakers.iter().any(|baker| baker.has_own_network()) {
             return None;
         }
-        get(&format!("{}{path}", self.endpoint.trim_end_matches('/')), None).await.ok().map(|got| got.body)
+        get(
+            &format!("{}{path}", self.endpoint.trim_end_matches('/')),
+            None,
+        )
+        .await
+        .ok()
+        .map(|got| got.body)
     }
 
     /// Returns whether it points at a connection's load balancer, or is meant to.
     pub(crate) fn uses(&self, connection: &Connection) -> bool {
         let frontend = connection.frontend();
-        connection.record.wallets.contains_key(&real_path(&self.wallet.0))
+        connection
+            .record
+            .wallets
+            .contains_key(&real_path(&self.wallet.0))
             || self.aliases.iter().any(|alias| frontend.serves(alias))
     }
 
@@ -231,12 +321,17 @@ impl<'a> Client<'a> {
     }
 
     pub(crate) fn running_bakers(&self) -> impl Iterator<Item = &'a Program> {
-        self.bakers.iter().copied().filter(|baker| baker.pid.is_some())
+        self.bakers
+            .iter()
+            .copied()
+            .filter(|baker| baker.pid.is_some())
     }
 
     /// Returns whether its baker runs, or starts with the machine.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.bakers.iter().any(|baker| baker.pid.is_some() || baker.is_enabled)
+        self.bakers
+            .iter()
+            .any(|baker| baker.pid.is_some() || baker.is_enabled)
     }
 
     /// Returns whether a baker may use it. If no baker was found, any wallet could be the baker's.
@@ -245,11 +340,17 @@ impl<'a> Client<'a> {
     }
 
     pub(crate) fn may_ask(&self, key: &RosterKey) -> bool {
-        key.authorized_keys.is_empty() || key.authorized_keys.iter().any(|authorized| self.signs(authorized.hash()))
+        key.authorized_keys.is_empty()
+            || key
+                .authorized_keys
+                .iter()
+                .any(|authorized| self.signs(authorized.hash()))
     }
 
     pub(crate) fn signs(&self, key: PublicKeyHash) -> bool {
-        self.aliases.iter().any(|alias| alias.key == key && alias.signs != Signs::Never)
+        self.aliases
+            .iter()
+            .any(|alias| alias.key == key && alias.signs != Signs::Never)
     }
 
     /// Returns whether it has this key, or needs it.
@@ -277,7 +378,8 @@ fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash
 }
 
 fn is_in_path(program: &str) -> bool {
-    env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(program).is_file())
+    env::split_paths(&env::var_os("PATH").unwrap_or_default())
+        .any(|dir| dir.join(program).is_file())
 }
 
 #[cfg(test)]
@@ -288,11 +390,19 @@ mod tests {
 
     #[test]
     fn an_outdated_report_does_not_hide_a_pending_key() {
-        let key = |hash: &str, pending| BakerKey { hash: hash.parse().unwrap(), role: KeyRole::Consensus, pending };
+        let key = |hash: &str, pending| BakerKey {
+            hash: hash.parse().unwrap(),
+            role: KeyRole::Consensus,
+            pending,
+        };
         let old = key("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", None);
         let new = key("tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN", Some(9));
 
-        let reports = [vec![old, new], vec![old]].map(|keys| Baker { address: old.hash, keys, is_deactivated: false });
+        let reports = [vec![old, new], vec![old]].map(|keys| Baker {
+            address: old.hash,
+            keys,
+            is_deactivated: false,
+        });
         assert_eq!(merge(reports.iter())[&old.hash], [old, new]);
     }
 }

@@ -51,13 +51,23 @@ impl Slot {
         };
 
         let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
-        let numbers = BTreeSet::from_iter(entries.filter_map(|entry| number(entry.file_name().to_str()?)));
-        numbers.into_iter().map(|number| Self { dir: dir.clone(), number }).collect()
+        let numbers =
+            BTreeSet::from_iter(entries.filter_map(|entry| number(entry.file_name().to_str()?)));
+        numbers
+            .into_iter()
+            .map(|number| Self {
+                dir: dir.clone(),
+                number,
+            })
+            .collect()
     }
 
     pub(crate) fn free(machine: &Machine) -> Self {
         let used = Self::used(machine);
-        let mut slot = Self { dir: directory(machine), number: 1 };
+        let mut slot = Self {
+            dir: directory(machine),
+            number: 1,
+        };
         while used.contains(&slot) {
             slot.number = slot.number.saturating_add(1);
         }
@@ -69,7 +79,8 @@ impl Slot {
     }
 
     pub(crate) fn haproxy_file(&self, extension: &str) -> PathBuf {
-        self.dir.join(format!("haproxy{}.{extension}", self.suffix()))
+        self.dir
+            .join(format!("haproxy{}.{extension}", self.suffix()))
     }
 
     pub(crate) fn unit_name(&self) -> String {
@@ -77,13 +88,20 @@ impl Slot {
     }
 
     fn suffix(&self) -> String {
-        if self.number == 1 { String::new() } else { format!("-{}", self.number) }
+        if self.number == 1 {
+            String::new()
+        } else {
+            format!("-{}", self.number)
+        }
     }
 }
 
 impl Connection {
     pub(crate) fn all(machine: &Machine) -> Vec<Result<Self, ExitError>> {
-        Slot::used(machine).iter().filter_map(|slot| Self::load(slot).transpose()).collect()
+        Slot::used(machine)
+            .iter()
+            .filter_map(|slot| Self::load(slot).transpose())
+            .collect()
     }
 
     /// Reads a slot. A configuration without a record, as version 0.7.0 left it, is adopted.
@@ -91,7 +109,11 @@ impl Connection {
         let record = read_record(&slot.record_file())?;
         let path = slot.haproxy_file("cfg");
         let Some(text) = read(&path)? else {
-            return Ok(record.map(|record| Self { slot: slot.clone(), record, config: None }));
+            return Ok(record.map(|record| Self {
+                slot: slot.clone(),
+                record,
+                config: None,
+            }));
         };
 
         let invalid = |what: &str| ExitError::failed(format!("{} {what}", path.display()));
@@ -99,31 +121,53 @@ impl Connection {
             if record.is_none() && slot.number != 1 {
                 return Ok(None);
             }
-            return Err(invalid("was not written by `quorate connect`; move it away"));
+            return Err(invalid(
+                "was not written by `quorate connect`; move it away",
+            ));
         };
         let Some(listen) = config.binds().first().copied() else {
-            return Err(invalid("needs a frontend with `bind IP:PORT` and `default_backend quorate`"));
+            return Err(invalid(
+                "needs a frontend with `bind IP:PORT` and `default_backend quorate`",
+            ));
         };
 
-        let mut record = record.unwrap_or_else(|| Record::new(listen, config.servers().into_iter().collect()));
+        let mut record =
+            record.unwrap_or_else(|| Record::new(listen, config.servers().into_iter().collect()));
         record.listen = listen;
-        Ok(Some(Self { slot: slot.clone(), record, config: Some(config) }))
+        Ok(Some(Self {
+            slot: slot.clone(),
+            record,
+            config: Some(config),
+        }))
     }
 
     pub(crate) fn frontend(&self) -> Frontend {
         let listen = self.record.listen;
-        Frontend::bound_to(listen, self.config.as_ref().map_or_else(|| vec![listen], HaproxyConfig::binds))
+        Frontend::bound_to(
+            listen,
+            self.config
+                .as_ref()
+                .map_or_else(|| vec![listen], HaproxyConfig::binds),
+        )
     }
 
     /// Returns the nodes that HAProxy is configured with.
     pub(crate) fn servers(&self) -> Vec<Node> {
-        self.config.as_ref().map(HaproxyConfig::servers).unwrap_or_default()
+        self.config
+            .as_ref()
+            .map(HaproxyConfig::servers)
+            .unwrap_or_default()
     }
 
     pub(crate) fn profile(&self) -> Profile {
         Profile {
             id: self.record.cluster_id.clone(),
-            addresses: self.record.nodes.iter().map(|node| node.signer.clone()).collect(),
+            addresses: self
+                .record
+                .nodes
+                .iter()
+                .map(|node| node.signer.clone())
+                .collect(),
             keys: self.record.keys.clone(),
             chains: self.record.chains.clone(),
         }
@@ -131,7 +175,10 @@ impl Connection {
 
     pub(crate) fn move_to(&mut self, listen: SocketAddr) {
         self.record.listen = listen;
-        self.config = self.config.as_ref().map(|config| config.with_listen(listen));
+        self.config = self
+            .config
+            .as_ref()
+            .map(|config| config.with_listen(listen));
     }
 
     /// Returns its configuration, or a new one that suits this machine.
@@ -155,14 +202,21 @@ impl Connection {
         let path = self.slot.haproxy_file("cfg");
         let draft = self.slot.haproxy_file("cfg.draft");
         let old = read(&path)?;
-        let new = self.config.as_ref().map(HaproxyConfig::text).filter(|text| Some(*text) != old.as_deref());
+        let new = self
+            .config
+            .as_ref()
+            .map(HaproxyConfig::text)
+            .filter(|text| Some(*text) != old.as_deref());
         if let Some(text) = new {
             write(&draft, text)?;
             services::validate(&draft)?;
         }
 
         // The record goes first, because the configuration can be rebuilt from it.
-        write(&self.slot.record_file(), &self.record.encode().map_err(ExitError::io)?)?;
+        write(
+            &self.slot.record_file(),
+            &self.record.encode().map_err(ExitError::io)?,
+        )?;
         if new.is_none() {
             return Ok(());
         }
@@ -177,17 +231,24 @@ impl WriteLock {
     pub(crate) fn acquire(machine: &Machine) -> Result<Self, ExitError> {
         let path = machine.beside("connect.lock");
         let locked = || -> std::io::Result<File> {
-            DirBuilder::new().recursive(true).mode(0o755).create(directory(machine))?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o755)
+                .create(directory(machine))?;
             let file = File::options().append(true).create(true).open(&path)?;
             file.lock()?;
             Ok(file)
         };
-        locked().map(|file| Self { _file: file }).map_err(|error| ExitError::io(disk::at(&path, error)))
+        locked()
+            .map(|file| Self { _file: file })
+            .map_err(|error| ExitError::io(disk::at(&path, error)))
     }
 }
 
 fn directory(machine: &Machine) -> PathBuf {
-    std::path::absolute(&machine.file).unwrap_or_default().with_file_name("")
+    std::path::absolute(&machine.file)
+        .unwrap_or_default()
+        .with_file_name("")
 }
 
 fn read_record(path: &Path) -> Result<Option<Record>, ExitError> {

@@ -53,10 +53,23 @@ pub(crate) fn judge(baker: BakerState, signatures: Signatures) -> Verdict {
     };
 
     match (signatures, baker) {
-        (Signatures::ForThisHost { age_s }, _) if age_s <= age_s_max => Verdict::Connected { age_s },
-        (_, BakerState::Running { is_cut_off: true, .. }) => Verdict::CutOff,
+        (Signatures::ForThisHost { age_s }, _) if age_s <= age_s_max => {
+            Verdict::Connected { age_s }
+        }
+        (
+            _,
+            BakerState::Running {
+                is_cut_off: true, ..
+            },
+        ) => Verdict::CutOff,
         (Signatures::ForSomeHost, _) => Verdict::Unverifiable,
-        (_, BakerState::Running { has_stale_keys: true, .. }) => Verdict::NeedsRestart,
+        (
+            _,
+            BakerState::Running {
+                has_stale_keys: true,
+                ..
+            },
+        ) => Verdict::NeedsRestart,
         (Signatures::NotDue, _) => Verdict::WaitingForActivation,
         (_, BakerState::NotFound) => Verdict::WaitingForBaker,
         _ => Verdict::WaitingForRequest,
@@ -69,23 +82,67 @@ mod tests {
 
     #[test]
     fn only_a_recent_signature_for_this_host_counts_as_connected() {
-        let running = |age_s, has_stale_keys, is_cut_off| BakerState::Running { age_s, has_stale_keys, is_cut_off };
+        let running = |age_s, has_stale_keys, is_cut_off| BakerState::Running {
+            age_s,
+            has_stale_keys,
+            is_cut_off,
+        };
         let signed = |age_s| Signatures::ForThisHost { age_s };
 
         for (baker, signatures, expected) in [
-            (running(60, false, false), signed(5), Verdict::Connected { age_s: 5 }),
-            (running(60, true, true), signed(5), Verdict::Connected { age_s: 5 }),
-            (BakerState::NotFound, signed(5), Verdict::Connected { age_s: 5 }),
+            (
+                running(60, false, false),
+                signed(5),
+                Verdict::Connected { age_s: 5 },
+            ),
+            (
+                running(60, true, true),
+                signed(5),
+                Verdict::Connected { age_s: 5 },
+            ),
+            (
+                BakerState::NotFound,
+                signed(5),
+                Verdict::Connected { age_s: 5 },
+            ),
             (BakerState::Stopped, signed(5), Verdict::Stopped),
-            (running(4, false, false), signed(5), Verdict::WaitingForRequest),
-            (running(9000, false, false), signed(601), Verdict::WaitingForRequest),
-            (running(60, true, false), Signatures::None, Verdict::NeedsRestart),
+            (
+                running(4, false, false),
+                signed(5),
+                Verdict::WaitingForRequest,
+            ),
+            (
+                running(9000, false, false),
+                signed(601),
+                Verdict::WaitingForRequest,
+            ),
+            (
+                running(60, true, false),
+                Signatures::None,
+                Verdict::NeedsRestart,
+            ),
             (running(60, false, true), Signatures::None, Verdict::CutOff),
-            (running(60, false, false), Signatures::ForSomeHost, Verdict::Unverifiable),
-            (running(60, false, false), Signatures::NotDue, Verdict::WaitingForActivation),
-            (BakerState::NotFound, Signatures::None, Verdict::WaitingForBaker),
+            (
+                running(60, false, false),
+                Signatures::ForSomeHost,
+                Verdict::Unverifiable,
+            ),
+            (
+                running(60, false, false),
+                Signatures::NotDue,
+                Verdict::WaitingForActivation,
+            ),
+            (
+                BakerState::NotFound,
+                Signatures::None,
+                Verdict::WaitingForBaker,
+            ),
         ] {
-            assert_eq!(judge(baker, signatures), expected, "{baker:?} {signatures:?}");
+            assert_eq!(
+                judge(baker, signatures),
+                expected,
+                "{baker:?} {signatures:?}"
+            );
         }
     }
 }

@@ -23,12 +23,22 @@ pub(crate) struct Frontend {
 impl Frontend {
     /// Describes a load balancer that we know only by its URL.
     pub(crate) fn at(url: &str) -> Self {
-        Self { url: url.to_owned(), binds: Vec::new() }
+        Self {
+            url: url.to_owned(),
+            binds: Vec::new(),
+        }
     }
 
     pub(super) fn bound_to(primary: SocketAddr, binds: Vec<SocketAddr>) -> Self {
-        let ip = if primary.ip().is_unspecified() { USUAL.ip() } else { primary.ip() };
-        Self { url: format!("http://{}", SocketAddr::new(ip, primary.port())), binds }
+        let ip = if primary.ip().is_unspecified() {
+            USUAL.ip()
+        } else {
+            primary.ip()
+        };
+        Self {
+            url: format!("http://{}", SocketAddr::new(ip, primary.port())),
+            binds,
+        }
     }
 
     /// Returns a URL that also works in a container with its own network.
@@ -46,13 +56,20 @@ impl Frontend {
     }
 
     pub(crate) fn key_requested_by(&self, alias: &Alias) -> Option<PublicKeyHash> {
-        let Signs::At(locator) = &alias.signs else { return None };
+        let Signs::At(locator) = &alias.signs else {
+            return None;
+        };
         let (base, key) = locator.rsplit_once('/')?;
-        key.parse().ok().filter(|_| base == self.url || self.listens_at(base))
+        key.parse()
+            .ok()
+            .filter(|_| base == self.url || self.listens_at(base))
     }
 
     fn listens_at(&self, url: &str) -> bool {
-        let Some(address) = url.strip_prefix("http://").and_then(|rest| rest.parse::<Address>().ok()) else {
+        let Some(address) = url
+            .strip_prefix("http://")
+            .and_then(|rest| rest.parse::<Address>().ok())
+        else {
             return false;
         };
 
@@ -60,11 +77,14 @@ impl Frontend {
             return false;
         }
         HOST_NAMES.contains(&address.host())
-            || address.to_socket_addrs().is_ok_and(|mut targets| targets.any(|target| self.accepts(target)))
+            || address
+                .to_socket_addrs()
+                .is_ok_and(|mut targets| targets.any(|target| self.accepts(target)))
     }
 
     pub(crate) fn accepts(&self, target: SocketAddr) -> bool {
-        let is_wildcard = |bind: &SocketAddr| bind.ip().is_unspecified() && bind.port() == target.port();
+        let is_wildcard =
+            |bind: &SocketAddr| bind.ip().is_unspecified() && bind.port() == target.port();
         self.binds.contains(&target) || self.binds.iter().any(is_wildcard) && is_own(target.ip())
     }
 }

@@ -35,7 +35,11 @@ impl HaproxyConfig {
 
     /// Returns the addresses of the frontends that lead to the cluster.
     pub(super) fn binds(&self) -> Vec<SocketAddr> {
-        self.bind_lines().into_iter().flat_map(|(_, addresses)| addresses.split(',')).filter_map(parse_bind).collect()
+        self.bind_lines()
+            .into_iter()
+            .flat_map(|(_, addresses)| addresses.split(','))
+            .filter_map(parse_bind)
+            .collect()
     }
 
     /// Replaces the first of these addresses.
@@ -44,7 +48,11 @@ impl HaproxyConfig {
         if let Some((index, old)) = self.bind_lines().first()
             && let Some(line) = lines.get_mut(*index)
         {
-            *line = line.replacen(old.split(',').next().unwrap_or_default(), &listen.to_string(), 1);
+            *line = line.replacen(
+                old.split(',').next().unwrap_or_default(),
+                &listen.to_string(),
+                1,
+            );
         }
         Self(lines.concat())
     }
@@ -52,31 +60,59 @@ impl HaproxyConfig {
     /// Returns the nodes in the order in which HAProxy prefers them.
     pub(crate) fn servers(&self) -> Vec<Node> {
         let parse = |setting: &Setting<'_>| {
-            let ["server", name, signer, options @ ..] = setting.words.as_slice() else { return None };
-            let ops_port = options.iter().skip_while(|word| **word != "port").nth(1)?.parse().ok()?;
-            Some(Node { name: name.parse().ok()?, signer: signer.parse().ok()?, ops_port, fingerprint: None })
+            let ["server", name, signer, options @ ..] = setting.words.as_slice() else {
+                return None;
+            };
+            let ops_port = options
+                .iter()
+                .skip_while(|word| **word != "port")
+                .nth(1)?
+                .parse()
+                .ok()?;
+            Some(Node {
+                name: name.parse().ok()?,
+                signer: signer.parse().ok()?,
+                ops_port,
+                fingerprint: None,
+            })
         };
-        self.settings().iter().filter(|setting| setting.section == "backend quorate").filter_map(parse).collect()
+        self.settings()
+            .iter()
+            .filter(|setting| setting.section == "backend quorate")
+            .filter_map(parse)
+            .collect()
     }
 
     pub(crate) fn with_servers(&self, nodes: &[Node]) -> Self {
         if self.servers() == nodes {
             return self.clone();
         }
-        let server = |Node { name, signer, ops_port, fingerprint }| Server {
+        let server = |Node {
+                          name,
+                          signer,
+                          ops_port,
+                          fingerprint,
+                      }| Server {
             name,
             signer,
             ops_port,
             fingerprint,
             answers: true,
         };
-        Self(load_balancers::with_servers(&self.0, &Vec::from_iter(nodes.iter().cloned().map(server))))
+        Self(load_balancers::with_servers(
+            &self.0,
+            &Vec::from_iter(nodes.iter().cloned().map(server)),
+        ))
     }
 
     fn bind_lines(&self) -> Vec<(usize, &str)> {
         let settings = self.settings();
-        let routes =
-            settings.iter().filter(|line| matches!(*line.words, ["default_backend" | "use_backend", "quorate", ..]));
+        let routes = settings.iter().filter(|line| {
+            matches!(
+                *line.words,
+                ["default_backend" | "use_backend", "quorate", ..]
+            )
+        });
         let frontends = Vec::from_iter(routes.map(|route| route.section));
 
         let mut lines = Vec::new();
@@ -96,7 +132,13 @@ impl HaproxyConfig {
         let mut settings = Vec::new();
         for line in self.0.lines() {
             let words = Vec::from_iter(line.split_whitespace());
-            if matches!(*words, ["frontend" | "backend" | "listen" | "defaults" | "peers" | "ring", ..]) {
+            if matches!(
+                *words,
+                [
+                    "frontend" | "backend" | "listen" | "defaults" | "peers" | "ring",
+                    ..
+                ]
+            ) {
                 section = line.trim();
             }
             settings.push(Setting { section, words });
@@ -111,7 +153,10 @@ struct Setting<'a> {
 }
 
 fn parse_bind(text: &str) -> Option<SocketAddr> {
-    let (host, port) = text.trim_start_matches("ipv4@").trim_start_matches("ipv6@").rsplit_once(':')?;
+    let (host, port) = text
+        .trim_start_matches("ipv4@")
+        .trim_start_matches("ipv6@")
+        .rsplit_once(':')?;
     let ip = match host {
         "" | "*" => Ipv4Addr::UNSPECIFIED.into(),
         "localhost" => Ipv4Addr::LOCALHOST.into(),
@@ -139,9 +184,15 @@ mod tests {
             ("localhost:1,172.17.0.1:2", &["127.0.0.1:1", "172.17.0.1:2"]),
             ("/run/baker.sock", &[]),
         ] {
-            assert_eq!(Vec::from_iter(edited(bind).binds().iter().map(ToString::to_string)), expected);
+            assert_eq!(
+                Vec::from_iter(edited(bind).binds().iter().map(ToString::to_string)),
+                expected
+            );
         }
-        assert_eq!(edited("*:1").with_listen("10.0.0.9:2".parse().unwrap()).0, edited("10.0.0.9:2").0);
+        assert_eq!(
+            edited("*:1").with_listen("10.0.0.9:2".parse().unwrap()).0,
+            edited("10.0.0.9:2").0
+        );
     }
 
     #[test]

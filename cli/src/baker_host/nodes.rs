@@ -21,27 +21,48 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Asks a node for its cluster. The error is `None` if the node doesn't respond at all.
 pub(crate) async fn roster(ops: &str) -> Result<Roster, Option<&'static str>> {
-    let got = get(&format!("http://{ops}/nodes"), None).await.map_err(|_unreachable| None)?;
+    let got = get(&format!("http://{ops}/nodes"), None)
+        .await
+        .map_err(|_unreachable| None)?;
     match foreign::<Roster>(got.body.as_bytes()) {
-        Ok(roster) if roster.nodes.is_empty() => Err(Some("is in no cluster yet. Finish `quorate setup` there")),
-        Ok(roster) if roster.https => Err(Some("takes requests over HTTPS. Connect your baker as by-hand.md says")),
-        Ok(roster) => Ok(roster),
-        Err(_) => {
-            Err(Some("is no node of this version of Quorate. Copy the line again, or install this version there"))
+        Ok(roster) if roster.nodes.is_empty() => {
+            Err(Some("is in no cluster yet. Finish `quorate setup` there"))
         }
+        Ok(roster) if roster.https => Err(Some(
+            "takes requests over HTTPS. Connect your baker as by-hand.md says",
+        )),
+        Ok(roster) => Ok(roster),
+        Err(_) => Err(Some(
+            "is no node of this version of Quorate. Copy the line again, or install this version there",
+        )),
     }
 }
 
 /// Asks all recorded nodes, and returns the most credible answer. A node that was replaced while it was cut off still
 /// reports the old list, and its address may even belong to another cluster by now.
 pub(crate) async fn best_roster(record: &Record) -> Option<Roster> {
-    let responses = join_all(record.nodes.iter().map(async |node| roster(&node.ops()).await.ok())).await;
+    let responses = join_all(
+        record
+            .nodes
+            .iter()
+            .map(async |node| roster(&node.ops()).await.ok()),
+    )
+    .await;
     let rosters = Vec::from_iter(responses.into_iter().flatten());
 
-    let addresses = |roster: &Roster| BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()));
+    let addresses =
+        |roster: &Roster| BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()));
     let credibility = |roster: &&Roster| {
-        let agreeing = rosters.iter().filter(|other| addresses(other) == addresses(roster)).count();
-        (has_quorum(roster), roster.cluster_id == record.cluster_id, agreeing, responding(roster))
+        let agreeing = rosters
+            .iter()
+            .filter(|other| addresses(other) == addresses(roster))
+            .count();
+        (
+            has_quorum(roster),
+            roster.cluster_id == record.cluster_id,
+            agreeing,
+            responding(roster),
+        )
     };
     rosters.iter().max_by_key(credibility).cloned()
 }
@@ -68,7 +89,8 @@ pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
     let mut all = HostReports::default();
     for got in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
         all.has_old_nodes |= got.status == 404;
-        all.reports.extend(foreign::<HostReport>(got.body.as_bytes()).ok());
+        all.reports
+            .extend(foreign::<HostReport>(got.body.as_bytes()).ok());
     }
     all
 }
@@ -83,14 +105,23 @@ pub(crate) async fn signed_lists(record: &Record) -> Result<Responses, ExitError
     };
 
     let mut responses = Responses::default();
-    responses.0.extend(join_all(record.nodes.iter().map(|node| ask(node.ops()))).await);
+    responses
+        .0
+        .extend(join_all(record.nodes.iter().map(|node| ask(node.ops()))).await);
     let leads = responses.leads(record);
-    responses.0.extend(join_all(leads.into_iter().map(ask)).await);
+    responses
+        .0
+        .extend(join_all(leads.into_iter().map(ask)).await);
     Ok(responses)
 }
 
 async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
-    let Ok(got) = get(&format!("http://{ops}/membership?nonce={}", hex::encode(nonce)), None).await else {
+    let Ok(got) = get(
+        &format!("http://{ops}/membership?nonce={}", hex::encode(nonce)),
+        None,
+    )
+    .await
+    else {
         return Response::Unreachable;
     };
     if got.status == 404 {
@@ -102,7 +133,13 @@ async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
         return Response::Invalid;
     };
     let nodes = membership.nodes.iter().map(Node::from).collect();
-    Response::Signed(signer, NodeList { cluster_id: membership.cluster_id, nodes })
+    Response::Signed(
+        signer,
+        NodeList {
+            cluster_id: membership.cluster_id,
+            nodes,
+        },
+    )
 }
 
 /// Returns the round-trip time to a node, or its unreachable ports.
@@ -112,12 +149,24 @@ pub(crate) async fn try_ports(node: &Node) -> Result<Duration, Vec<u16>> {
 
     let start = Instant::now();
     let if_closed = async |port| {
-        let addresses = Vec::from_iter(addresses.iter().map(|address| SocketAddr::new(address.ip(), port)));
+        let addresses = Vec::from_iter(
+            addresses
+                .iter()
+                .map(|address| SocketAddr::new(address.ip(), port)),
+        );
         (!accepts(&addresses).await).then_some(port)
     };
-    let closed =
-        Vec::from_iter(join_all([node.signer.port(), node.ops_port].map(if_closed)).await.into_iter().flatten());
-    if closed.is_empty() { Ok(start.elapsed()) } else { Err(closed) }
+    let closed = Vec::from_iter(
+        join_all([node.signer.port(), node.ops_port].map(if_closed))
+            .await
+            .into_iter()
+            .flatten(),
+    );
+    if closed.is_empty() {
+        Ok(start.elapsed())
+    } else {
+        Err(closed)
+    }
 }
 
 /// Sorts the nodes for HAProxy, which sends all requests to the first one that is ready.
@@ -126,7 +175,11 @@ pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
     let mut measured = Vec::from_iter(nodes.into_iter().zip(round_trips));
 
     // Small differences are noise.
-    measured.sort_by_key(|(_, round_trip)| round_trip.as_ref().map_or(u128::MAX, |time| time.as_millis() / 20));
+    measured.sort_by_key(|(_, round_trip)| {
+        round_trip
+            .as_ref()
+            .map_or(u128::MAX, |time| time.as_millis() / 20)
+    });
     measured.into_iter().map(|(node, _)| node).collect()
 }
 
@@ -134,8 +187,15 @@ pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
 ///
 /// We resolve names ourselves, because HAProxy's resolver ignores `/etc/hosts` and search domains.
 pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
-    let entry = |signer| Node { signer, fingerprint: None, ..node.clone() };
-    let last_known = current.iter().find(|server| server.name == node.name).map(|server| &server.signer);
+    let entry = |signer| Node {
+        signer,
+        fingerprint: None,
+        ..node.clone()
+    };
+    let last_known = current
+        .iter()
+        .find(|server| server.name == node.name)
+        .map(|server| &server.signer);
     let last_ip = last_known.and_then(|address| address.ip());
 
     let mut addresses = resolve(&node.signer).await;
@@ -147,22 +207,37 @@ pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
             }
         }
     }
-    entry(addresses.first().map_or_else(|| last_known.unwrap_or(&node.signer).clone(), |address| (*address).into()))
+    entry(addresses.first().map_or_else(
+        || last_known.unwrap_or(&node.signer).clone(),
+        |address| (*address).into(),
+    ))
 }
 
 /// Returns whether a plain DNS query, such as HAProxy's, resolves a node's name to the address of its `server` entry.
 pub(crate) async fn is_in_dns(node: &Node, server: &Node) -> bool {
     // The trailing dot turns off search domains, and keeps entries in `/etc/hosts` from matching.
-    let absolute = format!("{}.:{}", node.signer.host().trim_end_matches('.'), node.signer.port());
+    let absolute = format!(
+        "{}.:{}",
+        node.signer.host().trim_end_matches('.'),
+        node.signer.port()
+    );
     node.signer.ip().is_none()
-        && resolve(&absolute).await.iter().any(|address| Some(address.ip()) == server.signer.ip())
+        && resolve(&absolute)
+            .await
+            .iter()
+            .any(|address| Some(address.ip()) == server.signer.ip())
 }
 
 async fn resolve(address: &str) -> Vec<SocketAddr> {
-    let Ok(resolver) = Resolver::shared(address) else { return Vec::new() };
+    let Ok(resolver) = Resolver::shared(address) else {
+        return Vec::new();
+    };
     resolver.resolve().await.unwrap_or_default()
 }
 
 async fn accepts(addresses: &[SocketAddr]) -> bool {
-    matches!(timeout(PATIENCE, TcpStream::connect(addresses)).await, Ok(Ok(_)))
+    matches!(
+        timeout(PATIENCE, TcpStream::connect(addresses)).await,
+        Ok(Ok(_))
+    )
 }

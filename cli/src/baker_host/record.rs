@@ -66,7 +66,9 @@ impl Record {
         let damaged = |error: serde_json::Error| format!("is damaged: {error}");
         let Header { format } = serde_json::from_str(text).map_err(damaged)?;
         if format != FORMAT {
-            return Err(format!("has format {format}, which needs a newer version of Quorate"));
+            return Err(format!(
+                "has format {format}, which needs a newer version of Quorate"
+            ));
         }
         serde_json::from_str(text).map_err(damaged)
     }
@@ -85,8 +87,19 @@ impl Node {
 
 impl From<&Server> for Node {
     fn from(server: &Server) -> Self {
-        let Server { name, signer, ops_port, fingerprint, .. } = server.clone();
-        Self { name, signer, ops_port, fingerprint }
+        let Server {
+            name,
+            signer,
+            ops_port,
+            fingerprint,
+            ..
+        } = server.clone();
+        Self {
+            name,
+            signer,
+            ops_port,
+            fingerprint,
+        }
     }
 }
 
@@ -103,8 +116,16 @@ mod tests {
 
     #[test]
     fn a_newer_or_damaged_record_is_rejected() {
-        assert!(Record::decode(r#"{ "format": 2 }"#).unwrap_err().contains("newer version"));
-        for damaged in ["", &GOLDEN[..100], &GOLDEN.replace("paris", "paris\\n    bind :80")] {
+        assert!(
+            Record::decode(r#"{ "format": 2 }"#)
+                .unwrap_err()
+                .contains("newer version")
+        );
+        for damaged in [
+            "",
+            &GOLDEN[..100],
+            &GOLDEN.replace("paris", "paris\\n    bind :80"),
+        ] {
             assert!(Record::decode(damaged).unwrap_err().contains("is damaged"));
         }
     }

@@ -20,9 +20,14 @@ pub(crate) fn uses_systemd(machine: &Machine) -> bool {
 }
 
 pub(super) fn validate(config: &Path) -> Result<(), ExitError> {
-    run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config)).map(drop).map_err(|error| {
-        ExitError::failed(format!("HAProxy refuses {}, so nothing was changed:\n{error}", config.display()))
-    })
+    run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config))
+        .map(drop)
+        .map_err(|error| {
+            ExitError::failed(format!(
+                "HAProxy refuses {}, so nothing was changed:\n{error}",
+                config.display()
+            ))
+        })
 }
 
 /// Starts a load balancer, or reloads it if it is running.
@@ -36,7 +41,10 @@ pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitEr
     let unit = slot.unit_name();
     if !unit_file(&unit).exists() {
         let template = include_str!("../../../deploy/haproxy.service");
-        write(&unit_file(&unit), &template.replace("/etc/quorate/haproxy.cfg", &config.to_string_lossy()))?;
+        write(
+            &unit_file(&unit),
+            &template.replace("/etc/quorate/haproxy.cfg", &config.to_string_lossy()),
+        )?;
     }
     enable(&unit, "reload-or-restart")
 }
@@ -55,7 +63,11 @@ fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
 
     // Without `-n`, HAProxy allocates memory for as many connections as it can open files.
     let mut haproxy = Command::new(HAPROXY);
-    haproxy.args(["-W", "-D", "-n", "1000", "-f"]).arg(&config).arg("-p").arg(&pid_file);
+    haproxy
+        .args(["-W", "-D", "-n", "1000", "-f"])
+        .arg(&config)
+        .arg("-p")
+        .arg(&pid_file);
 
     if let Some(running) = Process::from_pid_file(&pid_file, &pid_file.to_string_lossy()) {
         // A master process hands its listening sockets to the new worker, so that no connection is lost.
@@ -68,8 +80,16 @@ fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
         haproxy.args(["-sf", &running.0.to_string()]);
     }
 
-    if !haproxy.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
-        return Err(ExitError::failed(format!("HAProxy does not start; try `{HAPROXY} -f {}`", config.display())));
+    if !haproxy
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return Err(ExitError::failed(format!(
+            "HAProxy does not start; try `{HAPROXY} -f {}`",
+            config.display()
+        )));
     }
     Ok(())
 }
@@ -83,13 +103,19 @@ pub(crate) fn start_follower() -> Result<(), ExitError> {
 
     let program = std::env::current_exe().map_err(ExitError::io)?;
     let template = include_str!("../../../deploy/quorate-follow.service");
-    write(&path, &template.replace("/usr/bin/quorate", &program.to_string_lossy()))?;
+    write(
+        &path,
+        &template.replace("/usr/bin/quorate", &program.to_string_lossy()),
+    )?;
     enable(FOLLOWER_UNIT, "restart")
 }
 
 /// Lets other commands find this process with [`is_follower_running`].
 pub(crate) fn register_follower(machine: &Machine) -> Result<(), ExitError> {
-    write(&machine.beside(FOLLOWER_PID_FILE), &format!("{}\n", std::process::id()))
+    write(
+        &machine.beside(FOLLOWER_PID_FILE),
+        &format!("{}\n", std::process::id()),
+    )
 }
 
 pub(crate) fn is_follower_running(machine: &Machine) -> bool {

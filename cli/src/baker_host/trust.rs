@@ -49,8 +49,15 @@ pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList,
         }
     }
 
-    let Some((list, _)) = signers.iter().find(|(_, signers)| signers.len() > record.nodes.len() / 2) else {
-        if record.nodes.iter().any(|node| matches!(responses.0.get(&node.ops()), Some(Response::Unsupported))) {
+    let Some((list, _)) = signers
+        .iter()
+        .find(|(_, signers)| signers.len() > record.nodes.len() / 2)
+    else {
+        if record
+            .nodes
+            .iter()
+            .any(|node| matches!(responses.0.get(&node.ops()), Some(Response::Unsupported)))
+        {
             return Err(Refusal::OldVersion);
         }
         if signers.len() > 1 {
@@ -60,8 +67,11 @@ pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList,
     };
 
     for node in &list.nodes {
-        let responds_at =
-            |place: &Node| responses.signed_at(place).is_some_and(|(key, _)| Some(key) == node.fingerprint);
+        let responds_at = |place: &Node| {
+            responses
+                .signed_at(place)
+                .is_some_and(|(key, _)| Some(key) == node.fingerprint)
+        };
         if record.nodes.iter().any(responds_at) && !responds_at(node) {
             return Err(Refusal::WouldLose(node.clone()));
         }
@@ -72,22 +82,40 @@ pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList,
 impl Responses {
     /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is enough to try them.
     pub(super) fn leads(&self, record: &Record) -> BTreeSet<String> {
-        let votes = Vec::from_iter(record.nodes.iter().filter_map(|node| self.vote_of(node, record).ok()));
+        let votes = Vec::from_iter(
+            record
+                .nodes
+                .iter()
+                .filter_map(|node| self.vote_of(node, record).ok()),
+        );
         let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
 
         let mut leads = BTreeSet::new();
         for trusted in pinned.chain(votes.iter().map(|(signer, _)| *signer)) {
             for (_, list) in &votes {
-                leads.extend(list.nodes.iter().find(|node| node.fingerprint == Some(trusted)).map(Node::ops));
+                leads.extend(
+                    list.nodes
+                        .iter()
+                        .find(|node| node.fingerprint == Some(trusted))
+                        .map(Node::ops),
+                );
             }
         }
         leads.retain(|address| !self.0.contains_key(address));
         leads
     }
 
-    fn vote_of(&self, node: &Node, record: &Record) -> Result<(Fingerprint, &NodeList), &'static str> {
+    fn vote_of(
+        &self,
+        node: &Node,
+        record: &Record,
+    ) -> Result<(Fingerprint, &NodeList), &'static str> {
         let signed = match node.fingerprint {
-            Some(pinned) => self.0.values().filter_map(Response::signed).find(|(signer, _)| *signer == pinned),
+            Some(pinned) => self
+                .0
+                .values()
+                .filter_map(Response::signed)
+                .find(|(signer, _)| *signer == pinned),
             // Version 0.7.0 stored only addresses, so the first key that we see at each of them is trusted.
             None => self.signed_at(node),
         };
@@ -97,7 +125,11 @@ impl Responses {
             Some(Response::Unreachable) | None => "is unreachable",
         })?;
 
-        if record.cluster_id.as_ref().is_some_and(|id| *id != list.cluster_id) {
+        if record
+            .cluster_id
+            .as_ref()
+            .is_some_and(|id| *id != list.cluster_id)
+        {
             return Err("belongs to a different cluster");
         }
         if list.nodes.is_empty() || list.nodes.iter().any(|node| node.fingerprint.is_none()) {
@@ -123,12 +155,22 @@ impl Response {
 impl fmt::Display for Refusal {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OldVersion => out.write_str("nodes that run version 0.7.0 can't sign their node list"),
+            Self::OldVersion => {
+                out.write_str("nodes that run version 0.7.0 can't sign their node list")
+            }
             Self::NoMajority(reasons) => {
-                write!(out, "no node list is signed by a majority of the trusted nodes ({})", and(reasons))
+                write!(
+                    out,
+                    "no node list is signed by a majority of the trusted nodes ({})",
+                    and(reasons)
+                )
             }
             Self::WouldLose(node) => {
-                write!(out, "the cluster lists {} at {}, where this host can't reach it", node.name, node.signer)
+                write!(
+                    out,
+                    "the cluster lists {} at {}, where this host can't reach it",
+                    node.name, node.signer
+                )
             }
         }
     }
@@ -148,7 +190,10 @@ mod tests {
     }
 
     fn list(ids: &[u8]) -> NodeList {
-        NodeList { cluster_id: "aa".to_owned(), nodes: ids.iter().map(|id| node_at(*id, *id)).collect() }
+        NodeList {
+            cluster_id: "aa".to_owned(),
+            nodes: ids.iter().map(|id| node_at(*id, *id)).collect(),
+        }
     }
 
     fn record() -> Record {
@@ -159,22 +204,35 @@ mod tests {
 
     /// Each pair is a signer and the host at which it responds.
     fn signed(signers: &[(u8, u8)], list: &NodeList) -> Responses {
-        let response =
-            |&(id, host): &(u8, u8)| (node_at(id, host).ops(), Response::Signed(Fingerprint([id; 32]), list.clone()));
+        let response = |&(id, host): &(u8, u8)| {
+            (
+                node_at(id, host).ops(),
+                Response::Signed(Fingerprint([id; 32]), list.clone()),
+            )
+        };
         Responses(signers.iter().map(response).collect())
     }
 
     #[test]
     fn a_new_list_needs_a_majority_of_distinct_trusted_keys() {
         let new = list(&[1, 2, 4]);
-        assert_eq!(decide(&record(), &signed(&[(1, 1), (2, 2)], &new)), Ok(new.clone()));
+        assert_eq!(
+            decide(&record(), &signed(&[(1, 1), (2, 2)], &new)),
+            Ok(new.clone())
+        );
 
         let alone = [(1, 1)];
         let with_the_newcomer = [(1, 1), (4, 4)];
         let with_impostors = [(1, 1), (8, 2), (9, 3)];
         let relayed = [(1, 1), (1, 2), (1, 3)];
         for signers in [&alone[..], &with_the_newcomer, &with_impostors, &relayed] {
-            assert!(matches!(decide(&record(), &signed(signers, &new)), Err(Refusal::NoMajority(_))), "{signers:?}");
+            assert!(
+                matches!(
+                    decide(&record(), &signed(signers, &new)),
+                    Err(Refusal::NoMajority(_))
+                ),
+                "{signers:?}"
+            );
         }
     }
 
@@ -183,35 +241,58 @@ mod tests {
         let mut responses = signed(&[(1, 1)], &list(&[1, 2, 4]));
         responses.0.extend(signed(&[(2, 2)], &list(&[1, 2, 5])).0);
         let refusal = decide(&record(), &responses).unwrap_err().to_string();
-        assert!(refusal.contains("n3 is unreachable and the nodes report different lists"), "{refusal}");
+        assert!(
+            refusal.contains("n3 is unreachable and the nodes report different lists"),
+            "{refusal}"
+        );
     }
 
     #[test]
     fn a_recovered_cluster_or_an_empty_list_is_not_followed() {
-        for list in [NodeList { cluster_id: "bb".to_owned(), ..list(&[1, 2, 3]) }, list(&[])] {
+        for list in [
+            NodeList {
+                cluster_id: "bb".to_owned(),
+                ..list(&[1, 2, 3])
+            },
+            list(&[]),
+        ] {
             decide(&record(), &signed(&[(1, 1), (2, 2), (3, 3)], &list)).unwrap_err();
         }
     }
 
     #[test]
     fn moved_nodes_vote_from_their_new_addresses() {
-        let moved = NodeList { nodes: [node_at(1, 1), node_at(2, 22), node_at(3, 33)].into(), ..list(&[]) };
+        let moved = NodeList {
+            nodes: [node_at(1, 1), node_at(2, 22), node_at(3, 33)].into(),
+            ..list(&[])
+        };
         let leads = signed(&[(1, 1)], &moved).leads(&record());
         assert_eq!(Vec::from_iter(leads), ["10.0.0.22:7201", "10.0.0.33:7201"]);
         assert!(signed(&[(9, 1)], &moved).leads(&record()).is_empty());
 
-        assert_eq!(decide(&record(), &signed(&[(1, 1), (2, 22)], &moved)), Ok(moved.clone()));
-        assert_eq!(decide(&record(), &signed(&[(1, 1), (2, 2)], &moved)), Err(Refusal::WouldLose(node_at(2, 22))));
+        assert_eq!(
+            decide(&record(), &signed(&[(1, 1), (2, 22)], &moved)),
+            Ok(moved.clone())
+        );
+        assert_eq!(
+            decide(&record(), &signed(&[(1, 1), (2, 2)], &moved)),
+            Err(Refusal::WouldLose(node_at(2, 22)))
+        );
     }
 
     #[test]
     fn an_adopted_installation_pins_the_keys_once_a_majority_is_upgraded() {
         let all = list(&[1, 2, 3]);
-        let unpinned = all.nodes.iter().map(|node| Node { fingerprint: None, ..node.clone() });
+        let unpinned = all.nodes.iter().map(|node| Node {
+            fingerprint: None,
+            ..node.clone()
+        });
         let adopted = Record::new(record().listen, unpinned.collect());
 
         let mut responses = signed(&[(1, 1)], &all);
-        responses.0.extend([2, 3].map(|id| (node_at(id, id).ops(), Response::Unsupported)));
+        responses
+            .0
+            .extend([2, 3].map(|id| (node_at(id, id).ops(), Response::Unsupported)));
         assert_eq!(decide(&adopted, &responses), Err(Refusal::OldVersion));
 
         responses.0.extend(signed(&[(2, 2)], &all).0);

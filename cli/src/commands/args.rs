@@ -45,8 +45,15 @@ impl FromStr for KeyRef {
 
     fn from_str(text: &str) -> Result<Self, String> {
         // A prefix only counts at the start of a word, because a hash can contain the same letters by chance.
-        let is_public_key = |word: &str| ["edpk", "sppk", "p2pk", "BLpk"].iter().any(|prefix| word.starts_with(prefix));
-        if text.split(|c: char| !c.is_ascii_alphanumeric()).any(is_public_key) {
+        let is_public_key = |word: &str| {
+            ["edpk", "sppk", "p2pk", "BLpk"]
+                .iter()
+                .any(|prefix| word.starts_with(prefix))
+        };
+        if text
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .any(is_public_key)
+        {
             return copied(text).map(Self::Public);
         }
         copied(text).map(Self::Hash)
@@ -150,8 +157,9 @@ pub(super) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
         value: PublicKey,
     }
     let text = input::file(&input::argument(path)?, WRITTEN_BYTES_MAX)?;
-    let entries: Vec<Entry> = serde_json::from_str(input::json(&text).map_err(|what| format!("the file {what}"))?)
-        .map_err(|error| format!("this is not octez-signer's file authorized_keys: {error}"))?;
+    let entries: Vec<Entry> =
+        serde_json::from_str(input::json(&text).map_err(|what| format!("the file {what}"))?)
+            .map_err(|error| format!("this is not octez-signer's file authorized_keys: {error}"))?;
     match entries.is_empty() {
         true => Err("the file has no key; leave out this option".to_owned()),
         false => Ok(entries.into_iter().map(|entry| entry.value).collect()),
@@ -168,18 +176,30 @@ pub(super) fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, St
 
 fn operations_help() -> String {
     let all = status::words::and(OperationName::ALL.iter().map(|it| it.name()));
-    format!("Operations that the key may sign, with commas, or `none`. Replaces the earlier list. There are {all}")
+    format!(
+        "Operations that the key may sign, with commas, or `none`. Replaces the earlier list. There are {all}"
+    )
 }
 
 /// Parses a value, also with what people copy around a key or its hash: a label, a URL or punctuation.
 pub(super) fn copied<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && !is_hidden(c) || c.is_whitespace());
-    let is_key = |word: &&str| ["tz", "edpk", "sppk", "p2pk", "BLpk"].iter().any(|start| word.starts_with(start));
+    let words = text.split(|c: char| {
+        !c.is_ascii_alphanumeric() && c != '_' && !is_hidden(c) || c.is_whitespace()
+    });
+    let is_key = |word: &&str| {
+        ["tz", "edpk", "sppk", "p2pk", "BLpk"]
+            .iter()
+            .any(|start| word.starts_with(start))
+    };
     let words: BTreeSet<_> = words.filter(|word| word.len() > 8).filter(is_key).collect();
     let mut values: Vec<T> = words.iter().filter_map(|word| word.parse().ok()).collect();
     // One with a typing error must not be left out silently.
-    let is_other = |word: &&str| word.parse::<PublicKeyHash>().is_ok() || word.parse::<PublicKey>().is_ok();
-    match (words.iter().copied().find(|word| !is_other(word)), values.pop()) {
+    let is_other =
+        |word: &&str| word.parse::<PublicKeyHash>().is_ok() || word.parse::<PublicKey>().is_ok();
+    match (
+        words.iter().copied().find(|word| !is_other(word)),
+        values.pop(),
+    ) {
         (None, Some(value)) if values.is_empty() => Ok(value),
         (None, Some(_)) => Err("this has several keys; give one at a time".to_owned()),
         (wrong, _) => parse(wrong.or_else(|| words.first().copied()).unwrap_or(text)),

@@ -31,8 +31,11 @@ pub(super) fn init(file: &Path, args: &Args) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     config.check_disks()?;
     if file == Path::new(CONFIG) {
-        let keys =
-            config.keystores.iter().filter_map(KeystoreConfig::dir).filter(|dir| !dir.starts_with(&config.data_dir));
+        let keys = config
+            .keystores
+            .iter()
+            .filter_map(KeystoreConfig::dir)
+            .filter(|dir| !dir.starts_with(&config.data_dir));
         for dir in keys.chain([config.data_dir.as_path()]) {
             user::give_to_service(dir)?;
         }
@@ -49,7 +52,8 @@ pub(super) fn init(file: &Path, args: &Args) -> Result<(), ExitError> {
     // Also if the node already exists: an earlier `init` may have crashed before this point.
     let keystores = config.keystores.iter().filter(|_| config.data_dir.is_dir());
     for dir in keystores.filter_map(KeystoreConfig::dir) {
-        disk::create_dir(dir).map_err(|error| ExitError::io(format!("cannot create a key directory: {error}")))?;
+        disk::create_dir(dir)
+            .map_err(|error| ExitError::io(format!("cannot create a key directory: {error}")))?;
     }
     let member = format!("{}#{}", config.peers_address, created?);
     output::line(&member);
@@ -100,7 +104,10 @@ fn create_again(config: &Config, cluster: ClusterState, yes: bool) -> Result<Str
     }
     let (created, old) = DataDir::create_again(dir, guard, cluster)?;
     if let Some(old) = old {
-        output::note(&format!("the data of the old node is in {}; keep it until the cluster signs", old.display()));
+        output::note(&format!(
+            "the data of the old node is in {}; keep it until the cluster signs",
+            old.display()
+        ));
     }
     Ok(created.to_string())
 }

@@ -153,10 +153,16 @@ pub fn main() -> ExitCode {
     );
     let done = match cli.command {
         Command::Setup(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
-        Command::Recover(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Recover(args) => {
+            Machine::with(&cli.config, async |machine| args.run(machine).await)
+        }
         Command::Join(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
-        Command::Invite(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
-        Command::Connect(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Invite(args) => {
+            Machine::with(&cli.config, async |machine| args.run(machine).await)
+        }
+        Command::Connect(args) => {
+            Machine::with(&cli.config, async |machine| args.run(machine).await)
+        }
         Command::Drill(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Erase(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Check(args) => args.run(&cli.config),
@@ -178,7 +184,11 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             for (index, line) in failure.what.lines().enumerate() {
-                let start = if is_guided && index > 0 { "" } else { "quorate: " };
+                let start = if is_guided && index > 0 {
+                    ""
+                } else {
+                    "quorate: "
+                };
                 output::note(&format!("{start}{line}"));
             }
             ExitCode::from(failure.exit.code())
@@ -192,12 +202,20 @@ fn node(file: &Path) -> Result<(), ExitError> {
     if let Ok(config) = Config::load(file) {
         user::become_owner(&config).map_err(|error| ExitError::io(error.what))?;
     }
-    run::node(file).map_err(|error| ExitError::new(error.exit, format!("{error}\n{EXIT_CODE}{}", error.exit.code())))
+    run::node(file).map_err(|error| {
+        ExitError::new(
+            error.exit,
+            format!("{error}\n{EXIT_CODE}{}", error.exit.code()),
+        )
+    })
 }
 
 fn key(file: &Path, mut command: key::Command) -> Result<(), ExitError> {
     use key::Command::{Copy, Delete, Generate, Import, Seal, Trust};
-    if matches!(command, Copy(_) | Delete(_) | Generate(_) | Import(_) | Seal(_) | Trust(_)) {
+    if matches!(
+        command,
+        Copy(_) | Delete(_) | Generate(_) | Import(_) | Seal(_) | Trust(_)
+    ) {
         let config = Config::load(file)?;
         command.open_files()?;
         // No core dump may have a credential.
@@ -214,7 +232,10 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
         let what = format!("{}: log.level: {error}", file.display());
         return Err(ExitError::new(Exit::Config, what));
     }
-    config.heartbeat_url.iter().try_for_each(check_heartbeat_url)?;
+    config
+        .heartbeat_url
+        .iter()
+        .try_for_each(check_heartbeat_url)?;
     config.check_disks()?;
     // The node must be able to open these files. Any user may check the rest.
     user::become_owner(&config).ok();
@@ -226,10 +247,15 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
     }
     if let Some(tls) = &config.signer.tls {
         let (_, ending) = Certificate::open(tls)?.ending();
-        ending.iter().for_each(|fault| output::note(&fault.to_string()));
+        ending
+            .iter()
+            .for_each(|fault| output::note(&fault.to_string()));
     }
     for (_, share) in share_file::stored(&config.keystores) {
-        if SharedKeys::load(&config)?.bakers(&share.key(), &config.signer.bakers).is_empty() {
+        if SharedKeys::load(&config)?
+            .bakers(&share.key(), &config.signer.bakers)
+            .is_empty()
+        {
             return Err(ExitError::new(Exit::Config, keys::no_bakers(&share.key())));
         }
     }
@@ -243,7 +269,9 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
 /// Rejects the example URL from the manual. Other placeholders only cause a warning, because version 0.6.0 accepted
 /// them and scripts may validate a template before filling it in.
 fn check_heartbeat_url(url: &HeartbeatUrl) -> Result<(), ExitError> {
-    let Err(problem) = url.check() else { return Ok(()) };
+    let Err(problem) = url.check() else {
+        return Ok(());
+    };
     if url.secret().as_str().ends_with("...") {
         return Err(ExitError::new(Exit::Config, problem));
     }

@@ -39,17 +39,28 @@ fn describe_command(command: &Command, blocks: &mut Vec<String>) {
     blocks.extend(about.map(|about| prose(&about.to_string())));
     blocks.push(code_block(&command.clone().render_usage().to_string()));
 
-    let subcommands: Vec<_> = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).collect();
-    blocks.extend(table("Command", subcommands.iter().copied().map(subcommand_row)));
+    let subcommands: Vec<_> = command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set())
+        .collect();
+    blocks.extend(table(
+        "Command",
+        subcommands.iter().copied().map(subcommand_row),
+    ));
 
     // Global options are listed once, under the root command.
     let is_inherited = |argument: &Arg| depth > 0 && argument.is_global_set();
-    let arguments = command.get_arguments().filter(|argument| is_documented(argument) && !is_inherited(argument));
-    let (positionals, options): (Vec<_>, Vec<_>) = arguments.partition(|argument| argument.is_positional());
+    let arguments = command
+        .get_arguments()
+        .filter(|argument| is_documented(argument) && !is_inherited(argument));
+    let (positionals, options): (Vec<_>, Vec<_>) =
+        arguments.partition(|argument| argument.is_positional());
     blocks.extend(table("Argument", positionals.into_iter().map(argument_row)));
     blocks.extend(table("Option", options.into_iter().map(argument_row)));
 
-    let epilogue = command.get_after_long_help().or_else(|| command.get_after_help());
+    let epilogue = command
+        .get_after_long_help()
+        .or_else(|| command.get_after_help());
     blocks.extend(epilogue.map(|epilogue| code_block(&epilogue.to_string())));
 
     for subcommand in subcommands {
@@ -62,12 +73,20 @@ fn full_name(command: &Command) -> &str {
 }
 
 fn is_documented(argument: &Arg) -> bool {
-    !argument.is_hide_set() && !matches!(argument.get_action(), ArgAction::Help | ArgAction::Version)
+    !argument.is_hide_set()
+        && !matches!(argument.get_action(), ArgAction::Help | ArgAction::Version)
 }
 
 fn subcommand_row(command: &Command) -> String {
-    let link = format!("[`{}`](#{})", command.get_name(), full_name(command).replace(' ', "-"));
-    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    let link = format!(
+        "[`{}`](#{})",
+        command.get_name(),
+        full_name(command).replace(' ', "-")
+    );
+    let about = command
+        .get_about()
+        .map(ToString::to_string)
+        .unwrap_or_default();
     row(&link, &prose(&about))
 }
 
@@ -79,7 +98,10 @@ fn argument_row(argument: &Arg) -> String {
 
     let help = argument.get_long_help().or_else(|| argument.get_help());
     let help = help.map(|help| prose(&help.to_string()));
-    let sentences: Vec<_> = [help, possible_values(argument), default_values(argument)].into_iter().flatten().collect();
+    let sentences: Vec<_> = [help, possible_values(argument), default_values(argument)]
+        .into_iter()
+        .flatten()
+        .collect();
     row(&syntax, &sentences.join(" "))
 }
 
@@ -94,16 +116,25 @@ fn possible_values(argument: &Arg) -> Option<String> {
         Some(help) => format!("`{}` ({help})", value.get_name()),
         None => format!("`{}`", value.get_name()),
     });
-    Some(prose(&format!("Possible values: {}", described.collect::<Vec<_>>().join(", "))))
+    Some(prose(&format!(
+        "Possible values: {}",
+        described.collect::<Vec<_>>().join(", ")
+    )))
 }
 
 fn default_values(argument: &Arg) -> Option<String> {
     let values = argument.get_default_values();
-    if values.is_empty() || argument.is_hide_default_value_set() || !argument.get_action().takes_values() {
+    if values.is_empty()
+        || argument.is_hide_default_value_set()
+        || !argument.get_action().takes_values()
+    {
         return None;
     }
 
-    let quoted: Vec<_> = values.iter().map(|value| format!("`{}`", value.display())).collect();
+    let quoted: Vec<_> = values
+        .iter()
+        .map(|value| format!("`{}`", value.display()))
+        .collect();
     Some(format!("Default: {}.", quoted.join(", ")))
 }
 
@@ -129,7 +160,10 @@ fn table(title: &str, rows: impl Iterator<Item = String>) -> Option<String> {
         return None;
     }
 
-    Some(format!("| {title} | Description |\n|---|---|\n{}", rows.join("\n")))
+    Some(format!(
+        "| {title} | Description |\n|---|---|\n{}",
+        rows.join("\n")
+    ))
 }
 
 fn row(name: &str, description: &str) -> String {

@@ -15,7 +15,11 @@ pub(super) fn run(file: &Path, nodes: bool, json: bool) -> Result<(), ExitError>
     if json {
         return output::json(&status);
     }
-    output::line(&if nodes { status.cluster_screen() } else { status.node_screen() });
+    output::line(&if nodes {
+        status.cluster_screen()
+    } else {
+        status.node_screen()
+    });
     Ok(())
 }
 

@@ -29,19 +29,28 @@ fn every_command_is_accepted() {
         format!("quorate cluster add {member} {member}"),
         "quorate cluster remove 4 5 --yes".to_owned(),
         "quorate cluster address 3 n3:7101".to_owned(),
-        "quorate cluster recover --watermarks a.json b.json --head http://127.0.0.1:8732".to_owned(),
+        "quorate cluster recover --watermarks a.json b.json --head http://127.0.0.1:8732"
+            .to_owned(),
         "quorate watermarks export --out a --keep 30".to_owned(),
         "quorate watermarks export --data-dir a --out b".to_owned(),
         "quorate key generate bls12-381 --json".to_owned(),
         "quorate key import --file a --password-file b".to_owned(),
         "quorate key reload".to_owned(),
-        format!("quorate key enroll {key} --role baker --signatures deterministic --any-chain-from 0"),
+        format!(
+            "quorate key enroll {key} --role baker --signatures deterministic --any-chain-from 0"
+        ),
         format!("quorate key enroll {key} --chain NetXdQprcVkpaWU=7 --kind block,attestation"),
-        format!("quorate key enroll {key} --chain NetXdQprcVkpaWU=7 --watermarks NetXdQprcVkpaWU=6/2"),
-        format!("quorate key enroll {key} --watermarks octez:/a --watermarks signatory:b --watermarks dynamodb:c.json"),
+        format!(
+            "quorate key enroll {key} --chain NetXdQprcVkpaWU=7 --watermarks NetXdQprcVkpaWU=6/2"
+        ),
+        format!(
+            "quorate key enroll {key} --watermarks octez:/a --watermarks signatory:b --watermarks dynamodb:c.json"
+        ),
         "quorate watermarks export".to_owned(),
         format!("quorate watermarks export {key} --format octez --out a --include-enabled"),
-        format!("quorate key enroll {key} --chain NetXdQprcVkpaWU=7 --operation reveal --ballot yay"),
+        format!(
+            "quorate key enroll {key} --chain NetXdQprcVkpaWU=7 --operation reveal --ballot yay"
+        ),
         format!("quorate key edit {key} --authorized-key none --operation none"),
         format!("quorate key disable {key} --yes"),
         format!("quorate key enable {key} --generation 3"),
@@ -81,13 +90,23 @@ fn invalid_arguments_are_refused() {
 #[test]
 fn no_argument_is_a_secret_r32() {
     fn names(command: &clap::Command, found: &mut Vec<String>) {
-        found.extend(command.get_arguments().map(|argument| argument.get_id().to_string()));
-        command.get_subcommands().for_each(|command| names(command, found));
+        found.extend(
+            command
+                .get_arguments()
+                .map(|argument| argument.get_id().to_string()),
+        );
+        command
+            .get_subcommands()
+            .for_each(|command| names(command, found));
     }
     let mut found = Vec::new();
     names(&Cli::command(), &mut found);
     assert!(found.len() > 30, "{found:?}");
-    let secret = |name: &&String| ["secret", "password", "pin", "passphrase"].iter().any(|word| name.contains(word));
+    let secret = |name: &&String| {
+        ["secret", "password", "pin", "passphrase"]
+            .iter()
+            .any(|word| name.contains(word))
+    };
     let named: BTreeSet<&str> = found.iter().filter(secret).map(String::as_str).collect();
     let harmless = BTreeSet::from(["password_file", "secret_key_file", "ask_password"]);
     assert_eq!(named, harmless, "a path and a yes or no");
@@ -126,11 +145,19 @@ fn every_released_command_and_option_exists_r34() {
 
 #[test]
 fn the_keys_file_of_every_released_version_is_read_r34() {
-    let files = releases().into_iter().map(|release| release.join("keys.toml")).filter(|file| file.exists());
+    let files = releases()
+        .into_iter()
+        .map(|release| release.join("keys.toml"))
+        .filter(|file| file.exists());
     let texts = files.map(|file| std::fs::read_to_string(file).unwrap());
-    let keys: Vec<_> = texts.map(|text| crate::keys_file::parse(&text).unwrap()).collect();
+    let keys: Vec<_> = texts
+        .map(|text| crate::keys_file::parse(&text).unwrap())
+        .collect();
     // Each has the same keys, in its own words.
-    assert!(keys.len() >= 2 && keys.iter().all(|other| *other == keys[0]), "{keys:?}");
+    assert!(
+        keys.len() >= 2 && keys.iter().all(|other| *other == keys[0]),
+        "{keys:?}"
+    );
 }
 
 /// Arguments arrive with what surrounded them on a web page, in a script from Windows or in another terminal.
@@ -145,14 +172,45 @@ fn every_argument_is_read_as_it_was_pasted() {
         format!("{:?}", cli.unwrap_or_else(|error| panic!("{error}")))
     };
     for words in [
-        &["quorate", "key", "enroll", key, "--chain", chain, "--role", "baker"][..],
-        &["quorate", "key", "edit", key, "--operation", "reveal", "--yes"],
-        &["quorate", "key", "enroll", key, "--head", "mainnet=http://a:8732"],
-        &["quorate", "--config", "/a b/c.toml", "watermarks", "export", "--out", "/d"],
+        &[
+            "quorate", "key", "enroll", key, "--chain", chain, "--role", "baker",
+        ][..],
+        &[
+            "quorate",
+            "key",
+            "edit",
+            key,
+            "--operation",
+            "reveal",
+            "--yes",
+        ],
+        &[
+            "quorate",
+            "key",
+            "enroll",
+            key,
+            "--head",
+            "mainnet=http://a:8732",
+        ],
+        &[
+            "quorate",
+            "--config",
+            "/a b/c.toml",
+            "watermarks",
+            "export",
+            "--out",
+            "/d",
+        ],
         &["quorate", "cluster", "address", "3", "n3:7101"],
         &["quorate", "key", "generate", "p256", "--label", "my key"],
     ] {
-        for (start, end) in [("", "\r"), (" ", " "), ("\u{a0}", "\u{200b}"), ("“", "”"), ("\"", "\"")] {
+        for (start, end) in [
+            ("", "\r"),
+            (" ", " "),
+            ("\u{a0}", "\u{200b}"),
+            ("“", "”"),
+            ("\"", "\""),
+        ] {
             let around = words.iter().map(|word| format!("{start}{word}{end}"));
             assert_eq!(pasted(&around.collect::<Vec<_>>()), clean(words));
         }
@@ -161,14 +219,20 @@ fn every_argument_is_read_as_it_was_pasted() {
     let bootstrap = ["quorate", "cluster", "bootstrap"];
     let expected = clean(&[&bootstrap[..], &members.each_ref().map(String::as_str)].concat());
     for separator in [" ", ", ", ",", "\r\n", "\n"] {
-        let words = [&bootstrap.map(str::to_owned)[..], &[members.join(separator)]].concat();
+        let words = [
+            &bootstrap.map(str::to_owned)[..],
+            &[members.join(separator)],
+        ]
+        .concat();
         assert_eq!(pasted(&words), expected);
     }
 }
 
 #[test]
 fn every_path_finds_the_home_directory_and_refuses_variables() {
-    let shell = std::process::Command::new("sh").args(["-c", "echo ~root"]).output();
+    let shell = std::process::Command::new("sh")
+        .args(["-c", "echo ~root"])
+        .output();
     let home = String::from_utf8(shell.unwrap().stdout).unwrap();
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
     for line in [
@@ -182,8 +246,16 @@ fn every_path_finds_the_home_directory_and_refuses_variables() {
         "cluster recover --watermarks=",
         &format!("key enroll {key} --watermarks=octez-baker:"),
     ] {
-        let read = |path: &str| format!("{:?}", Cli::try_parse_from(format!("quorate {line}{path}").split(' ')));
-        assert_eq!(read("~/a"), read(&format!("{}/a", env::var("HOME").unwrap())));
+        let read = |path: &str| {
+            format!(
+                "{:?}",
+                Cli::try_parse_from(format!("quorate {line}{path}").split(' '))
+            )
+        };
+        assert_eq!(
+            read("~/a"),
+            read(&format!("{}/a", env::var("HOME").unwrap()))
+        );
         assert_eq!(read("~root/a"), read(&format!("{}/a", home.trim())));
         assert!(read("$HOME/a").contains("only in a shell"), "{line}");
     }
@@ -193,8 +265,15 @@ fn every_path_finds_the_home_directory_and_refuses_variables() {
 #[test]
 fn the_earlier_names_of_values_are_read_r34() {
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
-    for option in ["--release after-commit", "--release after-record", "--import tacoinfra:a"] {
-        assert!(reads(&format!("quorate key enrol {key} {option}")), "{option}");
+    for option in [
+        "--release after-commit",
+        "--release after-record",
+        "--import tacoinfra:a",
+    ] {
+        assert!(
+            reads(&format!("quorate key enrol {key} {option}")),
+            "{option}"
+        );
     }
     for name in ["Unknown", "Mains", "Battery", "LowBattery"] {
         let power = serde_json::from_value::<rules::member::Power>(name.into());

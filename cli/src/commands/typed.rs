@@ -19,8 +19,13 @@ fn argument(typed: OsString) -> Vec<OsString> {
     };
     if text.contains("#sha256:") && !text.starts_with('-') {
         // A shell passes on `"$MEMBERS"` as one argument, and people write commas or semicolons between them.
-        let members = text.split([' ', ',', ';', '\t', '\r', '\n']).map(|member| trim(member.trim_end_matches('.')));
-        return members.filter(|member| !member.is_empty()).map(OsString::from).collect();
+        let members = text
+            .split([' ', ',', ';', '\t', '\r', '\n'])
+            .map(|member| trim(member.trim_end_matches('.')));
+        return members
+            .filter(|member| !member.is_empty())
+            .map(OsString::from)
+            .collect();
     }
     let meant = match text.split_once('=') {
         Some((option, value)) if option.starts_with("--") => format!("{option}={}", trim(value)),
@@ -33,6 +38,9 @@ fn argument(typed: OsString) -> Vec<OsString> {
 pub(super) fn show_hidden(arguments: &[OsString]) {
     let texts = arguments.iter().filter_map(|argument| argument.to_str());
     for text in texts.filter(|text| text.contains(is_hidden)) {
-        output::note(&format!("quorate: no terminal shows a character in {}; type this again", line(text)));
+        output::note(&format!(
+            "quorate: no terminal shows a character in {}; type this again",
+            line(text)
+        ));
     }
 }

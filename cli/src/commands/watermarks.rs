@@ -76,7 +76,9 @@ impl Command {
             let command = OperatorCommand::BackedUp { entry };
             let told = with_node(file, async |node| node.propose(command).await);
             if let Err(error) = told {
-                output::note(&format!("warning: `quorate status` will not show this backup: {error}"));
+                output::note(&format!(
+                    "warning: `quorate status` will not show this backup: {error}"
+                ));
             }
         }
         Ok(())
@@ -101,15 +103,21 @@ impl Export {
             keys.any(|key| key.public_key_hash == **hash)
         };
         if let Some(unknown) = self.keys.iter().find(|key| !is_enrolled(key)) {
-            return Err(ExitError::failed(format!("{unknown} is not enrolled; see `quorate key list`")));
+            return Err(ExitError::failed(format!(
+                "{unknown} is not enrolled; see `quorate key list`"
+            )));
         }
         if !self.keys.is_empty() {
-            export.keys.retain(|key| self.keys.contains(&key.public_key_hash));
+            export
+                .keys
+                .retain(|key| self.keys.contains(&key.public_key_hash));
         }
         match (self.format, &self.out) {
             (Format::Json, dir) => {
                 if !export.confirmed && !export.from_disk {
-                    output::note("warning: no majority confirmed this, so there may be higher watermarks");
+                    output::note(
+                        "warning: no majority confirmed this, so there may be higher watermarks",
+                    );
                 }
                 for key in export.keys.iter().filter(|key| key.enrolled.enabled) {
                     output::note(&format!(
@@ -145,7 +153,9 @@ impl Export {
         }
         let keys = enabled.join(", ");
         if self.include_enabled {
-            output::note(&format!("warning: still enabled: {keys}. Never start another signer with these files"));
+            output::note(&format!(
+                "warning: still enabled: {keys}. Never start another signer with these files"
+            ));
             return Ok(());
         }
         Err(ExitError::failed(format!(
@@ -190,7 +200,9 @@ fn write_octez_files(export: &WatermarkExport, dir: &Path) -> Result<(), ExitErr
             present.insert(name, file);
         }
     }
-    let texts = present.iter().map(|(name, file)| (*name, file.text.clone()));
+    let texts = present
+        .iter()
+        .map(|(name, file)| (*name, file.text.clone()));
     let files = octez::files(&export.keys, &texts.collect()).map_err(failed)?;
     // A signer that still runs would overwrite the files.
     for (name, _) in &files {

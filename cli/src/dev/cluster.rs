@@ -28,12 +28,20 @@ impl Cluster {
         let ports = (1..).zip(Ports::plan(plan.signer_port, 3)?);
         let nodes = ports.map(|(id, ports)| config::create_node(plan, id, ports));
         let nodes: Vec<NodeProcess> = nodes.collect::<Result<_, _>>()?;
-        Ok(Self { keys: keys::create(plan, &nodes).await?, nodes, signatures: plan.signatures })
+        Ok(Self {
+            keys: keys::create(plan, &nodes).await?,
+            nodes,
+            signatures: plan.signatures,
+        })
     }
 
     /// Creates a cluster from configured nodes. The caller initializes them and provides any keys.
     pub const fn from_nodes(nodes: Vec<NodeProcess>) -> Self {
-        Self { nodes, keys: Vec::new(), signatures: "recorded" }
+        Self {
+            nodes,
+            keys: Vec::new(),
+            signatures: "recorded",
+        }
     }
 
     /// Starts the nodes, bootstraps the cluster and enrolls its keys. Waits until all nodes can sign.
@@ -52,7 +60,11 @@ impl Cluster {
 
     /// Returns the IDs of the nodes that were started and aren't known to have exited.
     pub fn running(&self) -> Vec<u64> {
-        self.nodes.iter().filter(|node| node.pid().is_some()).map(NodeProcess::id).collect()
+        self.nodes
+            .iter()
+            .filter(|node| node.pid().is_some())
+            .map(NodeProcess::id)
+            .collect()
     }
 
     /// Returns a node, to inspect it or run commands on it.
@@ -100,7 +112,9 @@ impl Cluster {
                 leaders.push(status.map_err(|error| error.to_string())?.leader);
             }
             match leaders.first() {
-                Some(Some(leader)) if leaders.iter().all(|other| *other == Some(*leader)) => Ok(*leader),
+                Some(Some(leader)) if leaders.iter().all(|other| *other == Some(*leader)) => {
+                    Ok(*leader)
+                }
                 _ => Err(format!("the nodes report {leaders:?}")),
             }
         })
@@ -109,21 +123,31 @@ impl Cluster {
 
     /// Waits until all running nodes can serve signing requests.
     pub async fn ready(&mut self) -> Result<(), ExitError> {
-        self.nodes.iter_mut().try_for_each(NodeProcess::check_running)?;
+        self.nodes
+            .iter_mut()
+            .try_for_each(NodeProcess::check_running)?;
         self.nodes_ready(&self.running()).await
     }
 
     /// Waits until these nodes can serve signing requests. Fails if one of them exits.
     pub async fn nodes_ready(&mut self, ids: &[u64]) -> Result<(), ExitError> {
-        let http = http_client::builder().timeout(STEP_MAX).build().map_err(ExitError::failed)?;
+        let http = http_client::builder()
+            .timeout(STEP_MAX)
+            .build()
+            .map_err(ExitError::failed)?;
         for &id in ids {
             let node = self.node(id)?;
             let url = format!("{}/readyz", node.ops_url());
             let check = || async {
-                let response = http.get(&url).send().await.and_then(reqwest::Response::error_for_status);
+                let response = http
+                    .get(&url)
+                    .send()
+                    .await
+                    .and_then(reqwest::Response::error_for_status);
                 response.map(drop).map_err(|error| error.to_string())
             };
-            node.wait_for_step(&format!("node {id} to be ready"), check).await?;
+            node.wait_for_step(&format!("node {id} to be ready"), check)
+                .await?;
         }
         Ok(())
     }
@@ -133,7 +157,8 @@ impl Cluster {
         let node = self.node(id)?;
         let admin = node.admin()?;
         let check = || async { admin.status().await.map_err(|error| error.to_string()) };
-        node.wait_for_step(&format!("node {id} to answer"), check).await
+        node.wait_for_step(&format!("node {id} to answer"), check)
+            .await
     }
 
     /// Waits until all nodes answer, and returns the arguments for `quorate cluster bootstrap`.

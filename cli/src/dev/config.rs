@@ -78,5 +78,7 @@ fn available_ports(config: &std::path::Path, mut ports: Ports) -> Result<Ports, 
         true => "create a new cluster with `--dir`",
         false => "choose free ports with `--signer-port 0`",
     };
-    Err(ExitError::failed(format!("port {port} is not available: {error}; stop the program that uses it, or {other}")))
+    Err(ExitError::failed(format!(
+        "port {port} is not available: {error}; stop the program that uses it, or {other}"
+    )))
 }

@@ -22,7 +22,10 @@ pub struct Deadline {
 impl Deadline {
     /// Creates a deadline this long from now.
     pub fn after(limit: Duration) -> Self {
-        Self { start: Instant::now(), limit }
+        Self {
+            start: Instant::now(),
+            limit,
+        }
     }
 
     /// Returns the time that is left.
@@ -37,7 +40,11 @@ impl Deadline {
 }
 
 /// Calls `check` until it succeeds, and returns its result. Its errors say what was found instead.
-pub async fn wait_for<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T, ExitError>
+pub async fn wait_for<T, F>(
+    what: &str,
+    limit: Duration,
+    mut check: impl FnMut() -> F,
+) -> Result<T, ExitError>
 where
     F: Future<Output = Result<T, String>>,
 {
@@ -47,9 +54,20 @@ where
             Ok(found) => return Ok(found),
             Err(instead) if deadline.passed() => {
                 let seconds = limit.as_secs();
-                return Err(ExitError::failed(format!("timed out after {seconds} s waiting for {what}: {instead}")));
+                return Err(ExitError::failed(format!(
+                    "timed out after {seconds} s waiting for {what}: {instead}"
+                )));
             }
-            Err(_) => sleep(deadline.start.elapsed().mul_f64(0.1).clamp(MIN_PAUSE, MAX_PAUSE)).await,
+            Err(_) => {
+                sleep(
+                    deadline
+                        .start
+                        .elapsed()
+                        .mul_f64(0.1)
+                        .clamp(MIN_PAUSE, MAX_PAUSE),
+                )
+                .await
+            }
         }
     }
 }

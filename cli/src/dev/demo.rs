@@ -31,16 +31,24 @@ async fn sign(cluster: &Cluster, leader: u64, follower: u64) -> Result<(), ExitE
     let Some(key) = cluster.keys().first() else {
         return Err(ExitError::failed("there is no key"));
     };
-    print(&format!("\n1. Ask the leader (node {leader}) to sign an attestation"));
+    print(&format!(
+        "\n1. Ask the leader (node {leader}) to sign an attestation"
+    ));
     let attestation = Attestation::sign(cluster, leader, key, level).await?;
     print("   Before signing, a majority of the nodes stored the high watermark:");
     print(&format!("   {}, level {level}, round 0", key.hash()));
     print(&format!("   Signature: {:.24}...", attestation.signature));
 
-    print(&format!("\n2. Ask a follower (node {follower}) to sign a block with each key"));
+    print(&format!(
+        "\n2. Ask a follower (node {follower}) to sign a block with each key"
+    ));
     for key in cluster.keys() {
         let block = message(key, Kind::Block, level, 0);
-        let signature = cluster.client(&[follower])?.sign(key, &block).await.map_err(ExitError::failed)?;
+        let signature = cluster
+            .client(&[follower])?
+            .sign(key, &block)
+            .await
+            .map_err(ExitError::failed)?;
         print(&format!("   {}: {signature:.24}...", key.hash()));
     }
     print("   Your baker can use any node: followers forward requests to the leader.");
@@ -67,13 +75,19 @@ async fn fail_over(cluster: &mut Cluster, leader: u64, follower: u64) -> Result<
         attestations.push(signed.await?);
         if attestations.len() == 1 {
             let time = killed.elapsed().as_millis();
-            print(&format!("   The next attestation was signed after {time} ms."));
+            print(&format!(
+                "   The next attestation was signed after {time} ms."
+            ));
         }
     }
     let new_leader = cluster.leader().await?;
-    print(&format!("   Node {new_leader} is the leader now, and all keys keep signing."));
+    print(&format!(
+        "   Node {new_leader} is the leader now, and all keys keep signing."
+    ));
 
-    print(&format!("\n5. Start node {leader} again, and check that nothing was signed twice"));
+    print(&format!(
+        "\n5. Start node {leader} again, and check that nothing was signed twice"
+    ));
     cluster.node(leader)?.start()?;
     cluster.ready().await?;
     for node in cluster.nodes() {
@@ -81,7 +95,9 @@ async fn fail_over(cluster: &mut Cluster, leader: u64, follower: u64) -> Result<
             attestation.check(cluster, node.id()).await?;
         }
     }
-    print("   Nothing was: all nodes return the same signatures, and refuse different attestations.");
+    print(
+        "   Nothing was: all nodes return the same signatures, and refuse different attestations.",
+    );
     Ok(())
 }
 
@@ -93,10 +109,19 @@ struct Attestation<'a> {
 }
 
 impl<'a> Attestation<'a> {
-    async fn sign(cluster: &Cluster, node: u64, key: &'a PublicKey, level: Level) -> Result<Self, ExitError> {
+    async fn sign(
+        cluster: &Cluster,
+        node: u64,
+        key: &'a PublicKey,
+        level: Level,
+    ) -> Result<Self, ExitError> {
         let message = message(key, Kind::Attestation, level, 0);
         let signature = cluster.client(&[node])?.sign(key, &message).await;
-        Ok(Self { key, level, signature: signature.map_err(ExitError::failed)? })
+        Ok(Self {
+            key,
+            level,
+            signature: signature.map_err(ExitError::failed)?,
+        })
     }
 
     /// Checks that a node returns the same signature again, and signs no different attestation.
@@ -113,10 +138,17 @@ impl<'a> Attestation<'a> {
     async fn refuse_other(&self, cluster: &Cluster, node: u64) -> Result<String, ExitError> {
         let other = message(self.key, Kind::Attestation, self.level, 1);
         match cluster.client(&[node])?.sign(self.key, &other).await {
-            Err(ClientError::ErrorResponse { status: 409, message, .. }) => Ok(message),
+            Err(ClientError::ErrorResponse {
+                status: 409,
+                message,
+                ..
+            }) => Ok(message),
             Err(error) => Err(ExitError::failed(error)),
             Ok(_) => {
-                let what = format!("node {node} signed two attestations for level {}", self.level);
+                let what = format!(
+                    "node {node} signed two attestations for level {}",
+                    self.level
+                );
                 Err(ExitError::failed(what))
             }
         }
@@ -157,8 +189,13 @@ pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<(), ExitError>
         quote(&node.program),
         quote(&node.config())
     ));
-    print(&format!("   See the cluster in your browser: {}", node.ops_url()));
-    print("   Install Quorate on three machines: see docs/install.md, and docs/migrate.md to move your keys");
+    print(&format!(
+        "   See the cluster in your browser: {}",
+        node.ops_url()
+    ));
+    print(
+        "   Install Quorate on three machines: see docs/install.md, and docs/migrate.md to move your keys",
+    );
     Ok(())
 }
 

@@ -14,7 +14,10 @@ use super::process::NodeProcess;
 use super::token::{self, random};
 
 /// Returns the public keys. Creates the keys first, unless an earlier run did.
-pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<PublicKey>, ExitError> {
+pub(super) async fn create(
+    plan: &Plan,
+    nodes: &[NodeProcess],
+) -> Result<Vec<PublicKey>, ExitError> {
     let list = plan.dir.join("public-keys");
     if let Ok(text) = fs::read_to_string(&list) {
         let keys = text.lines().map(str::parse);

@@ -6,7 +6,13 @@
 use tezos::{ChainId, Curve, Kind, LevelRound};
 
 /// Returns the bytes to sign. Messages with another `content` differ in the payload hash only.
-pub fn consensus(curve: Curve, kind: Kind, chain: ChainId, level_round: LevelRound, content: u64) -> Vec<u8> {
+pub fn consensus(
+    curve: Curve,
+    kind: Kind,
+    chain: ChainId,
+    level_round: LevelRound,
+    content: u64,
+) -> Vec<u8> {
     match kind {
         Kind::Block => block(chain, level_round, content),
         Kind::Preattestation => attestation(curve, 0x12, [20, 40], chain, level_round, content),
@@ -90,14 +96,22 @@ mod tests {
     fn messages_of_all_kinds_decode_on_every_curve() {
         let chain = ChainId([1, 2, 3, 4]);
         let level_round = LevelRound::new(Level::new(77).unwrap(), Round::new(3).unwrap());
-        for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381] {
+        for curve in [
+            Curve::Ed25519,
+            Curve::Secp256k1,
+            Curve::P256,
+            Curve::Bls12_381,
+        ] {
             for kind in [Kind::Block, Kind::Preattestation, Kind::Attestation] {
                 let bytes = consensus(curve, kind, chain, level_round, 9);
                 let decoded = SignableMessage::decode(curve, bytes.clone()).unwrap();
                 let SignableMessage::Consensus(message) = decoded else {
                     panic!("{kind:?} for {curve} decoded as an operation");
                 };
-                assert_eq!((message.kind(), message.chain(), message.level_round()), (kind, chain, level_round));
+                assert_eq!(
+                    (message.kind(), message.chain(), message.level_round()),
+                    (kind, chain, level_round)
+                );
                 assert_ne!(bytes, consensus(curve, kind, chain, level_round, 10));
             }
         }

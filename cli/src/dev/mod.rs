@@ -93,14 +93,23 @@ async fn run_cluster(args: &DevArgs) -> Result<(), ExitError> {
         tokens: if args.hsm { vec![1, 2, 3] } else { Vec::new() },
         settings: "",
     };
-    print(&format!("Starting three nodes on this machine, in {}", plan.dir.display()));
+    print(&format!(
+        "Starting three nodes on this machine, in {}",
+        plan.dir.display()
+    ));
     let mut cluster = Cluster::create(&plan).await?;
     cluster.start().await.map_err(|error| {
-        ExitError::failed(format!("{error}\nto begin again with new nodes, delete {}", plan.dir.display()))
+        ExitError::failed(format!(
+            "{error}\nto begin again with new nodes, delete {}",
+            plan.dir.display()
+        ))
     })?;
     for node in cluster.nodes() {
         let (id, pid) = (node.id(), node.pid().unwrap_or_default());
-        print(&format!("   node {id}: {}, process {pid}", node.signer_url()));
+        print(&format!(
+            "   node {id}: {}, process {pid}",
+            node.signer_url()
+        ));
     }
     demo::run(&mut cluster).await?;
     if args.demo {
@@ -132,7 +141,9 @@ async fn restart_ended(cluster: &mut Cluster) -> Result<(), ExitError> {
                     continue;
                 }
                 let seconds = RESTART_AFTER.as_secs();
-                print(&format!("Node {id} ended ({status}). It starts again in {seconds} seconds."));
+                print(&format!(
+                    "Node {id} ended ({status}). It starts again in {seconds} seconds."
+                ));
                 sleep(RESTART_AFTER).await;
                 node.start()?;
             }
@@ -146,8 +157,9 @@ async fn lock(dir: &Path) -> Result<File, ExitError> {
     let path = dir.join("lock");
     let file = File::create(&path).map_err(file_error(&path))?;
     fcntl_setfd(&file, FdFlags::empty()).map_err(ExitError::failed)?;
-    let locked =
-        deadline::wait_for("the lock", ENDED_WITHIN, || async { file.try_lock().map_err(|error| error.to_string()) });
+    let locked = deadline::wait_for("the lock", ENDED_WITHIN, || async {
+        file.try_lock().map_err(|error| error.to_string())
+    });
     match locked.await {
         Ok(()) => Ok(file),
         Err(_) => Err(ExitError::failed(format!(
@@ -166,6 +178,7 @@ fn default_dir() -> Result<PathBuf, ExitError> {
     let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let home = env::home_dir().map(|home| home.join(".local/state"));
     let state = state.filter(|dir| dir.is_absolute()).or(home);
-    let state = state.ok_or_else(|| ExitError::failed("HOME is not set; name a directory with `--dir`"))?;
+    let state =
+        state.ok_or_else(|| ExitError::failed("HOME is not set; name a directory with `--dir`"))?;
     Ok(state.join("quorate/dev"))
 }

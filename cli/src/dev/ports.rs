@@ -80,7 +80,9 @@ impl Ports {
 
     /// Returns the first port that a node cannot listen on now, and why.
     pub(super) fn unavailable(&self) -> Option<(u16, io::Error)> {
-        self.all().into_iter().find_map(|port| probe(port).err().map(|error| (port, error)))
+        self.all()
+            .into_iter()
+            .find_map(|port| probe(port).err().map(|error| (port, error)))
     }
 
     const fn all(&self) -> [u16; 3] {

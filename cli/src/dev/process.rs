@@ -46,7 +46,14 @@ pub struct NodeProcess {
 impl NodeProcess {
     /// Describes a node without starting it. `program` is `quorate`, `dir` has the `node.toml`.
     pub fn new(id: u64, program: &Path, dir: PathBuf, ports: Ports) -> Self {
-        Self { id, program: program.to_owned(), dir, ports, environment: BTreeMap::new(), child: None }
+        Self {
+            id,
+            program: program.to_owned(),
+            dir,
+            ports,
+            environment: BTreeMap::new(),
+            child: None,
+        }
     }
 
     /// Adds an environment variable, from the next start on.
@@ -136,7 +143,11 @@ impl NodeProcess {
     /// Starts the node. The kernel kills it when the calling thread ends.
     pub fn start(&mut self) -> Result<(), ExitError> {
         let log = self.log();
-        let out = OpenOptions::new().create(true).append(true).open(&log).map_err(file_error(&log))?;
+        let out = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&log)
+            .map_err(file_error(&log))?;
         let errors = out.try_clone().map_err(file_error(&log))?;
         let child = Command::new(&self.program)
             .args(["node", "--config"])
@@ -155,7 +166,10 @@ impl NodeProcess {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<(), ExitError> {
-        let child = self.child.as_ref().ok_or_else(|| self.error(&io::ErrorKind::NotFound.into()))?;
+        let child = self
+            .child
+            .as_ref()
+            .ok_or_else(|| self.error(&io::ErrorKind::NotFound.into()))?;
         kill_process(Pid::from_child(child), signal).map_err(|error| self.error(&error.into()))
     }
 
@@ -214,7 +228,11 @@ impl NodeProcess {
     }
 
     /// Waits for a step of the node's startup. Fails like [`Self::check_running`] if the node exits.
-    pub(super) async fn wait_for_step<T, F>(&mut self, what: &str, check: impl Fn() -> F) -> Result<T, ExitError>
+    pub(super) async fn wait_for_step<T, F>(
+        &mut self,
+        what: &str,
+        check: impl Fn() -> F,
+    ) -> Result<T, ExitError>
     where
         F: Future<Output = Result<T, String>>,
     {

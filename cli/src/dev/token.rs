@@ -31,17 +31,24 @@ const LABEL: &str = "quorate-dev";
 /// Returns the keystores of a node with a token, for its `node.toml`.
 pub(super) fn keystores(node: &NodeProcess) -> Result<String, ExitError> {
     let module = SOFTHSM.iter().map(PathBuf::from).find(|path| path.exists());
-    let module = module.ok_or_else(|| ExitError::failed("SoftHSM is not installed; install the package `softhsm2`"))?;
+    let module = module.ok_or_else(|| {
+        ExitError::failed("SoftHSM is not installed; install the package `softhsm2`")
+    })?;
     let token = format!(
         "module = {module:?}\ntoken = \"{LABEL}\"\npin_file = \"pin\"\n\
          environment = {{ SOFTHSM2_CONF = {:?} }}\n",
         conf(node)
     );
-    Ok(format!("\n[[keystore]]\nbackend = \"pkcs11\"\n{token}\n[[keystore]]\nbackend = \"sealed\"\n{token}"))
+    Ok(format!(
+        "\n[[keystore]]\nbackend = \"pkcs11\"\n{token}\n[[keystore]]\nbackend = \"sealed\"\n{token}"
+    ))
 }
 
 /// Creates the token of a node and imports the keys. Replaces what an interrupted run has left.
-pub(super) async fn create(node: &NodeProcess, secrets: impl Iterator<Item = &SecretKey>) -> Result<(), ExitError> {
+pub(super) async fn create(
+    node: &NodeProcess,
+    secrets: impl Iterator<Item = &SecretKey>,
+) -> Result<(), ExitError> {
     let (tokens, sealed) = (node.dir.join("tokens"), node.data_dir().join("sealed"));
     for dir in [&tokens, &sealed] {
         if dir.exists() {
@@ -57,7 +64,9 @@ pub(super) async fn create(node: &NodeProcess, secrets: impl Iterator<Item = &Se
     let config = Config::load(&node.config())?;
     let token = config.keystores.iter().find_map(|keystore| match keystore {
         KeystoreConfig::Pkcs11(token) => Some(token),
-        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => None,
+        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => {
+            None
+        }
     });
     let token = token.ok_or_else(|| ExitError::failed("node.toml has no token"))?;
     let mut token_config = token_config(token, &[], config.times.sign_timeout);
@@ -75,7 +84,10 @@ pub(super) async fn create(node: &NodeProcess, secrets: impl Iterator<Item = &Se
             file.write(&sealed).map_err(ExitError::failed)?;
             continue;
         }
-        let name = KeyName { id: Some(vec![curve.code()]), label: Some(curve.to_string()) };
+        let name = KeyName {
+            id: Some(vec![curve.code()]),
+            label: Some(curve.to_string()),
+        };
         ceremony.import(secret, &name).await?;
     }
     Ok(())

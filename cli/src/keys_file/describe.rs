@@ -8,7 +8,9 @@ use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 /// Formats a policy, one setting per line.
 pub fn policy(policy: &Policy) -> Vec<String> {
     let settings = settings(policy).into_iter();
-    settings.map(|(name, value)| format!("  {name}: {value}")).collect()
+    settings
+        .map(|(name, value)| format!("  {name}: {value}"))
+        .collect()
 }
 
 /// Formats an enrollment: the key, its policy, and the levels that it closes.
@@ -17,9 +19,16 @@ pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
     let mut lines = vec![format!("enroll {} ({key})", key.hash())];
     lines.extend(policy(&enrollment.policy));
     for import in &enrollment.imports {
-        let kind = import.kind.map_or_else(|| "all kinds".to_owned(), |kind| kind.to_string());
-        let round = import.round.map_or_else(String::new, |round| format!(" round {round}"));
-        lines.push(format!("  closed: {} {kind} up to level {}{round}", import.chain, import.level));
+        let kind = import
+            .kind
+            .map_or_else(|| "all kinds".to_owned(), |kind| kind.to_string());
+        let round = import
+            .round
+            .map_or_else(String::new, |round| format!(" round {round}"));
+        lines.push(format!(
+            "  closed: {} {kind} up to level {}{round}",
+            import.chain, import.level
+        ));
     }
     lines
 }
@@ -33,7 +42,10 @@ pub fn edit(now: &Policy, edit: &Edit) -> Vec<String> {
         .map(|((name, old), (_, new))| format!("  {name}: {old} -> {new}"))
         .collect();
     if edited.signatures != now.signatures {
-        lines.push("  each high watermark moves up one level, so a running baker will miss the next level".to_owned());
+        lines.push(
+            "  each high watermark moves up one level, so a running baker will miss the next level"
+                .to_owned(),
+        );
     }
     lines
 }

@@ -60,7 +60,10 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.unwrap_or_default().split('\n').count();
         let odd = input::odd_character(text, &error);
-        format!("line {line}: {}", odd.unwrap_or_else(|| error.message().to_owned()))
+        format!(
+            "line {line}: {}",
+            odd.unwrap_or_else(|| error.message().to_owned())
+        )
     })?;
     let mut seen = BTreeSet::new();
     all(file.key.into_iter().map(|raw| {
@@ -75,17 +78,28 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
 /// Returns the enrollment of a new key on these chains. A setting that `policy` leaves out has its
 /// default.
 pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enrollment {
-    Enrollment { generation: 0, public_key, policy: policy.of_new_key(chains), imports: Vec::new() }
+    Enrollment {
+        generation: 0,
+        public_key,
+        policy: policy.of_new_key(chains),
+        imports: Vec::new(),
+    }
 }
 
 /// Fills in the settings whose defaults depend on the cluster, or differ for a threshold key.
 pub(crate) fn add_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
     if reports.is_shared(key) {
         policy.role.get_or_insert(KeyRole::Consensus);
-        policy.signatures.get_or_insert(SignatureMode::Deterministic);
-        policy.authorized_keys.get_or_insert_with(|| reports.bakers_of(key).to_vec());
+        policy
+            .signatures
+            .get_or_insert(SignatureMode::Deterministic);
+        policy
+            .authorized_keys
+            .get_or_insert_with(|| reports.bakers_of(key).to_vec());
     }
-    policy.signatures.get_or_insert_with(|| reports.default_signature_mode(key));
+    policy
+        .signatures
+        .get_or_insert_with(|| reports.default_signature_mode(key));
 }
 
 fn check(raw: RawKey) -> Result<DeclaredKey, String> {
@@ -95,14 +109,18 @@ fn check(raw: RawKey) -> Result<DeclaredKey, String> {
     }))?;
     let chains = match (raw.any_chain_from, raw.chains.is_empty()) {
         (None, false) if raw.chains.values().any(|level| *level == Level::ZERO) => {
-            return Err("0 is not a first level; write chains = { NetX... = LEVEL } with a level above \
+            return Err(
+                "0 is not a first level; write chains = { NetX... = LEVEL } with a level above \
                  everything that was signed with the key"
-                .into());
+                    .into(),
+            );
         }
         (None, false) => Chains::Listed(highest(listed)),
         (Some(first_level), true) => Chains::Any { first_level },
         (None, true) => {
-            return Err("no chain; write chains = { NetX... = LEVEL }, the first level to sign".into());
+            return Err(
+                "no chain; write chains = { NetX... = LEVEL }, the first level to sign".into(),
+            );
         }
         (Some(_), false) => return Err("both chains and any_chain_from are set; remove one".into()),
     };

@@ -4,7 +4,9 @@
 //! not list.
 
 use node::admin::KeyReports;
-use rules::command::{Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal};
+use rules::command::{
+    Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal,
+};
 use rules::state::{KEYS_MAX, State};
 
 use super::{DeclaredKey, describe};
@@ -22,7 +24,10 @@ pub struct Step {
 impl Step {
     /// Creates the step that enrolls a key.
     pub fn enroll(enrollment: Enrollment) -> Self {
-        Self { description: describe::enrollment(&enrollment), command: OperatorCommand::Enroll(Box::new(enrollment)) }
+        Self {
+            description: describe::enrollment(&enrollment),
+            command: OperatorCommand::Enroll(Box::new(enrollment)),
+        }
     }
 }
 
@@ -31,7 +36,10 @@ impl Step {
 /// A key is disabled before its policy changes, or enabled after, so that it never signs under a
 /// mix of both.
 pub fn plan(now: &KeyReports, wanted: &[DeclaredKey]) -> Vec<Step> {
-    wanted.iter().flat_map(|declared| steps(now, declared)).collect()
+    wanted
+        .iter()
+        .flat_map(|declared| steps(now, declared))
+        .collect()
 }
 
 /// Tries the steps on a copy of the state. The cluster commits them one by one, so a refusal in the
@@ -39,10 +47,16 @@ pub fn plan(now: &KeyReports, wanted: &[DeclaredKey]) -> Vec<Step> {
 pub fn check(now: &KeyReports, steps: &[Step]) -> Result<(), String> {
     let mut state = state(now);
     // The rules would refuse the keys one by one, and not say how many to remove.
-    let new = steps.iter().filter(|step| matches!(step.command, OperatorCommand::Enroll(_)));
+    let new = steps
+        .iter()
+        .filter(|step| matches!(step.command, OperatorCommand::Enroll(_)));
     let count = state.keys.len().saturating_add(new.count());
     if count > KEYS_MAX {
-        let refusal = Refusal::TooMany { item: LimitedItem::Keys, count, limit: KEYS_MAX };
+        let refusal = Refusal::TooMany {
+            item: LimitedItem::Keys,
+            count,
+            limit: KEYS_MAX,
+        };
         return Err(format!(
             "{refusal} (already enrolled: {}); remove {} keys from the file",
             state.keys.len(),
@@ -66,7 +80,11 @@ pub(super) fn state(now: &KeyReports) -> State {
         let key = enrolled.to_key(report.public_key.clone());
         Some((report.public_key_hash, key))
     });
-    State { keys: enrolled.collect(), format: FORMAT, ..State::default() }
+    State {
+        keys: enrolled.collect(),
+        format: FORMAT,
+        ..State::default()
+    }
 }
 
 /// Applies a command to a copy of the state. Returns its refusal.
@@ -94,20 +112,31 @@ fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut generation = enrolled.generation;
     let mut push = |description: Vec<String>, command: &dyn Fn(u64) -> OperatorCommand| {
-        steps.push(Step { command: command(generation), description });
+        steps.push(Step {
+            command: command(generation),
+            description,
+        });
         generation = generation.saturating_add(1);
     };
     if enrolled.enabled && !declared.enabled {
-        push(vec![format!("disable {key}")], &|generation| OperatorCommand::Disable { key, generation });
+        push(vec![format!("disable {key}")], &|generation| {
+            OperatorCommand::Disable { key, generation }
+        });
     }
     let edit = Edit::between(&enrolled.policy, &enrollment.policy);
     if edit != Edit::default() {
         let mut description = vec![format!("edit {key}")];
         description.extend(describe::edit(&enrolled.policy, &edit));
-        push(description, &|generation| OperatorCommand::Edit { key, generation, edit: Box::new(edit.clone()) });
+        push(description, &|generation| OperatorCommand::Edit {
+            key,
+            generation,
+            edit: Box::new(edit.clone()),
+        });
     }
     if !enrolled.enabled && declared.enabled {
-        push(vec![format!("enable {key}")], &|generation| OperatorCommand::Enable { key, generation });
+        push(vec![format!("enable {key}")], &|generation| {
+            OperatorCommand::Enable { key, generation }
+        });
     }
     steps
 }
@@ -131,7 +160,12 @@ mod tests {
 
     fn reports(declared: &DeclaredKey, enabled: bool, generation: u64) -> KeyReports {
         let declared = &declared.enrollment;
-        let enrolled = KeyPolicyReport { generation, enabled, policy: declared.policy.clone(), watermarks: Vec::new() };
+        let enrolled = KeyPolicyReport {
+            generation,
+            enabled,
+            policy: declared.policy.clone(),
+            watermarks: Vec::new(),
+        };
         let key = KeyReport {
             public_key_hash: declared.public_key.hash(),
             public_key: declared.public_key.clone(),
@@ -141,11 +175,18 @@ mod tests {
             active_chains: [].into(),
             enrolled: Some(enrolled),
         };
-        KeyReports { applied: 1, keys: vec![key], ..KeyReports::default() }
+        KeyReports {
+            applied: 1,
+            keys: vec![key],
+            ..KeyReports::default()
+        }
     }
 
     fn key() -> tezos::PublicKey {
-        SecretKey::generate(Curve::Ed25519).unwrap().public_key().clone()
+        SecretKey::generate(Curve::Ed25519)
+            .unwrap()
+            .public_key()
+            .clone()
     }
 
     const MAINNET: &str = "chains = { NetXdQprcVkpaWU = 7 }";
@@ -155,7 +196,15 @@ mod tests {
         let wanted = file(&key(), MAINNET);
         let none = KeyReports::default();
         let steps = plan(&none, &wanted);
-        let [Step { command: OperatorCommand::Enroll(enrollment), .. }] = steps.as_slice() else { panic!("{steps:?}") };
+        let [
+            Step {
+                command: OperatorCommand::Enroll(enrollment),
+                ..
+            },
+        ] = steps.as_slice()
+        else {
+            panic!("{steps:?}")
+        };
         assert_eq!(enrollment.generation, 0);
         assert_eq!(enrollment.policy.role, KeyRole::Baker);
         assert_eq!(enrollment.policy.signatures, SignatureMode::Recorded);
@@ -173,12 +222,29 @@ mod tests {
     fn a_key_is_disabled_before_its_policy_changes() {
         let key = key();
         let before = file(&key, MAINNET);
-        let wanted = file(&key, &format!("{MAINNET}\nenabled = false\nkinds = [\"block\"]"));
+        let wanted = file(
+            &key,
+            &format!("{MAINNET}\nenabled = false\nkinds = [\"block\"]"),
+        );
         let steps = plan(&reports(&before[0], true, 3), &wanted);
-        let [disable, edit] = steps.as_slice() else { panic!("{steps:?}") };
-        assert!(matches!(disable.command, OperatorCommand::Disable { generation: 3, .. }));
-        assert!(matches!(edit.command, OperatorCommand::Edit { generation: 4, .. }));
-        assert!(edit.description.iter().any(|line| line.contains("-> block")), "{:?}", edit.description);
+        let [disable, edit] = steps.as_slice() else {
+            panic!("{steps:?}")
+        };
+        assert!(matches!(
+            disable.command,
+            OperatorCommand::Disable { generation: 3, .. }
+        ));
+        assert!(matches!(
+            edit.command,
+            OperatorCommand::Edit { generation: 4, .. }
+        ));
+        assert!(
+            edit.description
+                .iter()
+                .any(|line| line.contains("-> block")),
+            "{:?}",
+            edit.description
+        );
     }
 
     #[test]
@@ -187,9 +253,17 @@ mod tests {
         let before = file(&key, MAINNET);
         let wanted = file(&key, &format!("{MAINNET}\nkinds = [\"block\"]"));
         let steps = plan(&reports(&before[0], false, 3), &wanted);
-        let [edit, enable] = steps.as_slice() else { panic!("{steps:?}") };
-        assert!(matches!(edit.command, OperatorCommand::Edit { generation: 3, .. }));
-        assert!(matches!(enable.command, OperatorCommand::Enable { generation: 4, .. }));
+        let [edit, enable] = steps.as_slice() else {
+            panic!("{steps:?}")
+        };
+        assert!(matches!(
+            edit.command,
+            OperatorCommand::Edit { generation: 3, .. }
+        ));
+        assert!(matches!(
+            enable.command,
+            OperatorCommand::Enable { generation: 4, .. }
+        ));
     }
 
     #[test]
@@ -234,8 +308,14 @@ mod tests {
             ("role = “baker”", "line 3: has the character “"),
             ("\u{a0}role = 'baker'", "line 3: has the character U+00A0"),
             ("chains = { NetXdQprcVkpaWU = 0 }", "not a first level"),
-            ("chains = { NetXdQprcVkpaWU = 7 }\nany_chain_from = 0", "both chains and any_chain_from"),
-            ("chains = { NetXdQprcVkpaWU = 7 }\nrolle = \"baker\"", "rolle"),
+            (
+                "chains = { NetXdQprcVkpaWU = 7 }\nany_chain_from = 0",
+                "both chains and any_chain_from",
+            ),
+            (
+                "chains = { NetXdQprcVkpaWU = 7 }\nrolle = \"baker\"",
+                "rolle",
+            ),
             ("chains = { NetXdQprcVkpaWU = 2147483648 }", "2147483648"),
         ] {
             let text = format!("[[key]]\npublic_key = \"{key}\"\n{more}\n");

@@ -42,7 +42,10 @@ impl AdminClient {
             .timeout(deadline.saturating_mul(2))
             .build()
             .map_err(|error| ExitError::failed(error.to_string()))?;
-        Ok(Self { http, socket: socket.to_owned() })
+        Ok(Self {
+            http,
+            socket: socket.to_owned(),
+        })
     }
 
     /// Makes the node a member of the cluster of these members.
@@ -96,13 +99,18 @@ impl AdminClient {
     #[expect(clippy::disallowed_methods, reason = "activations are rejected first")]
     pub async fn propose(&self, command: OperatorCommand) -> Result<Committed, ExitError> {
         if let Some(key) = activated_key(&command) {
-            return Err(ExitError::failed(format!("{key} has not passed the preflight check; run the command again")));
+            return Err(ExitError::failed(format!(
+                "{key} has not passed the preflight check; run the command again"
+            )));
         }
         self.propose_unchecked(command).await
     }
 
     /// Commits any command. Clippy reserves this method for the preflight check's `Clearance`.
-    pub(crate) async fn propose_unchecked(&self, command: OperatorCommand) -> Result<Committed, ExitError> {
+    pub(crate) async fn propose_unchecked(
+        &self,
+        command: OperatorCommand,
+    ) -> Result<Committed, ExitError> {
         self.post("/commands", &command).await
     }
 
@@ -123,13 +131,19 @@ impl AdminClient {
     }
 
     /// Returns whether each node can sign with these keys, and why not.
-    pub async fn key_status(&self, keys: &[PublicKeyHash]) -> Result<Vec<NodeKeyStatus>, ExitError> {
+    pub async fn key_status(
+        &self,
+        keys: &[PublicKeyHash],
+    ) -> Result<Vec<NodeKeyStatus>, ExitError> {
         self.post("/keys/status", keys).await
     }
 
     /// Returns the shares of each node, or why it does not say. With `delete_old`, each node first deletes the shares
     /// that no node needs any longer.
-    pub async fn shares(&self, delete_old: bool) -> Result<BTreeMap<u64, Result<NodeShares, String>>, ExitError> {
+    pub async fn shares(
+        &self,
+        delete_old: bool,
+    ) -> Result<BTreeMap<u64, Result<NodeShares, String>>, ExitError> {
         self.post("/keys/shares", &delete_old).await
     }
 
@@ -139,7 +153,11 @@ impl AdminClient {
     }
 
     /// Sends secret keys to the nodes with these node keys. Returns what has failed.
-    pub async fn send_keys(&self, nodes: &[Fingerprint], keys: &[PublicKeyHash]) -> Result<Vec<String>, ExitError> {
+    pub async fn send_keys(
+        &self,
+        nodes: &[Fingerprint],
+        keys: &[PublicKeyHash],
+    ) -> Result<Vec<String>, ExitError> {
         let request = self.http.post(url("/keys/send")).json(&(nodes, keys));
         // HSMs generate an RSA key for each.
         self.send(request.timeout(Duration::from_secs(600))).await
@@ -159,20 +177,31 @@ impl AdminClient {
         self.post("/invitation", &[seen, new]).await
     }
 
-    async fn post<A: DeserializeOwned>(&self, path: &str, body: &(impl Serialize + ?Sized)) -> Result<A, ExitError> {
+    async fn post<A: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &(impl Serialize + ?Sized),
+    ) -> Result<A, ExitError> {
         self.send(self.http.post(url(path)).json(body)).await
     }
 
-    async fn send<A: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<A, ExitError> {
-        let response = request.send().await.map_err(|error| match error.is_connect() {
-            true => self.not_connected(&error),
-            false => self.lost(&error),
-        })?;
+    async fn send<A: DeserializeOwned>(
+        &self,
+        request: reqwest::RequestBuilder,
+    ) -> Result<A, ExitError> {
+        let response = request
+            .send()
+            .await
+            .map_err(|error| match error.is_connect() {
+                true => self.not_connected(&error),
+                false => self.lost(&error),
+            })?;
         let succeeded = response.status().is_success();
         let body = response.bytes().await.map_err(|error| self.lost(&error))?;
         if succeeded {
             return serde_json::from_slice(&body).map_err(|error| {
-                let what = "the node runs another version, so its reply is not understood; restart it";
+                let what =
+                    "the node runs another version, so its reply is not understood; restart it";
                 ExitError::failed(format!("{what} ({error})"))
             });
         }

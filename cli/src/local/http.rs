@@ -23,24 +23,50 @@ pub(crate) struct Got {
 
 /// Sends a request. A load balancer of ours takes it to this `node`, if that is ready.
 pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<Got, String> {
-    let mut http = if url.starts_with("https:") { http_client::https_builder() } else { http_client::builder() };
+    let mut http = if url.starts_with("https:") {
+        http_client::https_builder()
+    } else {
+        http_client::builder()
+    };
 
     // Reqwest would count the DNS lookup toward the connect timeout. It replaces port 0 with the URL's port.
     if let Some(name) = Url::parse(url).ok().as_ref().and_then(Url::domain) {
         let resolver = Resolver::shared(&format!("{name}:0")).map_err(|error| error.to_string())?;
-        let addresses = resolver.resolve().await.map_err(|error| error.to_string())?;
+        let addresses = resolver
+            .resolve()
+            .await
+            .map_err(|error| error.to_string())?;
         http = http.resolve_to_addrs(name, &addresses);
     }
 
     let asked = async {
-        let http =
-            http.connect_timeout(Duration::from_secs(3)).timeout(Duration::from_secs(10)).redirect(Policy::none());
-        node.into_iter().fold(http.build()?.get(url), |request, name| request.header(NODE_HEADER, name)).send().await
+        let http = http
+            .connect_timeout(Duration::from_secs(3))
+            .timeout(Duration::from_secs(10))
+            .redirect(Policy::none());
+        node.into_iter()
+            .fold(http.build()?.get(url), |request, name| {
+                request.header(NODE_HEADER, name)
+            })
+            .send()
+            .await
     };
-    let answer = asked.await.map_err(|error| describe(&error.without_url()))?;
-    let node = answer.headers().get(NODE_HEADER).and_then(|name| name.to_str().ok()).map(str::to_owned);
+    let answer = asked
+        .await
+        .map_err(|error| describe(&error.without_url()))?;
+    let node = answer
+        .headers()
+        .get(NODE_HEADER)
+        .and_then(|name| name.to_str().ok())
+        .map(str::to_owned);
     let status = answer.status().as_u16();
-    let body =
-        Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX).collect().await.map_err(|it| it.to_string())?;
-    Ok(Got { status, node, body: String::from_utf8_lossy(&body.to_bytes()).into_owned() })
+    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|it| it.to_string())?;
+    Ok(Got {
+        status,
+        node,
+        body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+    })
 }

@@ -17,11 +17,18 @@ impl Line {
     pub(crate) fn of<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
         let mut line = match account(user) {
             _ if user == Uid::effective() => Vec::new(),
-            Some(account) => ["runuser", "-u", &account.name, "--"].map(str::to_owned).into(),
+            Some(account) => ["runuser", "-u", &account.name, "--"]
+                .map(str::to_owned)
+                .into(),
             // `runuser` needs an account, which the owner of a container's volume often lacks.
-            None => {
-                ["setpriv", &format!("--reuid={user}"), "--regid=65534", "--clear-groups"].map(str::to_owned).into()
-            }
+            None => [
+                "setpriv",
+                &format!("--reuid={user}"),
+                "--regid=65534",
+                "--clear-groups",
+            ]
+            .map(str::to_owned)
+            .into(),
         };
         line.extend(words.into_iter().map(str::to_owned));
         Self(line)

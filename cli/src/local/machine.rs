@@ -46,8 +46,13 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Runs a command that may start a service, and may have a secret in memory.
-    pub(crate) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>) -> Result<(), ExitError> {
-        let machine = Self { file: std::path::absolute(file).map_err(ExitError::io)? };
+    pub(crate) fn with(
+        file: &Path,
+        work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>,
+    ) -> Result<(), ExitError> {
+        let machine = Self {
+            file: std::path::absolute(file).map_err(ExitError::io)?,
+        };
         let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
         let data_dir = machine.config().map(|config| fs::read_dir(config.data_dir));
         let is_foreign = data_dir.is_ok_and(|read| read.is_err_and(is_denied));
@@ -64,7 +69,8 @@ impl Machine {
     }
 
     pub(crate) fn is_service(&self) -> bool {
-        self.is_installed() && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
+        self.is_installed()
+            && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
     }
 
     pub(crate) fn beside(&self, name: &str) -> PathBuf {
@@ -77,11 +83,16 @@ impl Machine {
 
     /// Returns the other signers that its node asks.
     pub(crate) fn signers(&self) -> Vec<SignerAddress> {
-        self.config().iter().flat_map(Config::devices).map(|device| device.address.clone()).collect()
+        self.config()
+            .iter()
+            .flat_map(Config::devices)
+            .map(|device| device.address.clone())
+            .collect()
     }
 
     pub(crate) fn has_node(&self) -> bool {
-        self.config().is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
+        self.config()
+            .is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
     }
 
     pub(crate) fn node(&self) -> Result<AdminClient, ExitError> {
@@ -91,7 +102,8 @@ impl Machine {
 
     /// Returns the status, once the node has had time to reach the others.
     pub(crate) async fn status(&self) -> Result<Status, ExitError> {
-        self.status_when(SETTLING, |status| !status.settling).await?;
+        self.status_when(SETTLING, |status| !status.settling)
+            .await?;
         // One late hello is no dead node.
         let all_answer = |status: &Status| status.nodes.iter().all(|node| node.answers());
         self.status_when(Duration::from_secs(1), all_answer).await
@@ -115,19 +127,26 @@ impl Machine {
 
     /// Returns whether the node has recorded that it was removed from its cluster.
     pub(crate) fn was_removed(&self) -> bool {
-        self.config().is_ok_and(|config| DataDir::cluster_at(&config.data_dir) == Some(ClusterState::Removed))
+        self.config().is_ok_and(|config| {
+            DataDir::cluster_at(&config.data_dir) == Some(ClusterState::Removed)
+        })
     }
 
     /// Gives a cluster that knows this address the time to announce itself to a node that was just created.
     pub(crate) async fn listen_for_other_clusters(&self) -> Result<(), ExitError> {
-        self.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
+        self.status_when(LISTENING, |status| !status.rivals.is_empty())
+            .await?;
         Ok(())
     }
 
     /// Returns a command of this program. Only such a process becomes the user of the node.
     pub(crate) fn quorate(&self, words: &str) -> Command {
-        let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
-        command.arg("--config").arg(&self.file).args(words.split_whitespace());
+        let mut command =
+            Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
+        command
+            .arg("--config")
+            .arg(&self.file)
+            .args(words.split_whitespace());
         command
     }
 
@@ -135,7 +154,9 @@ impl Machine {
     pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>, ExitError> {
         self.stop().await?;
         let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
-        let join = members.iter().map(|member| format!("--join={}#{}", member.address, member.fingerprint));
+        let join = members
+            .iter()
+            .map(|member| format!("--join={}#{}", member.address, member.fingerprint));
         run(self.quorate("init --again --yes").args(join))?;
         self.start().await?;
         Ok(old.exists().then_some(old))
@@ -146,7 +167,9 @@ impl Machine {
     pub(crate) async fn found_cluster(&self) -> Result<(), ExitError> {
         let status = self.node()?.status().await?;
         if status.me.is_none() {
-            run(self.quorate("cluster bootstrap --single").arg(status.facts.member))?;
+            run(self
+                .quorate("cluster bootstrap --single")
+                .arg(status.facts.member))?;
         }
         Ok(())
     }
@@ -171,11 +194,19 @@ impl Machine {
             note("There is no service for this node. After a reboot, run `quorate node`.");
         }
         let log = || {
-            File::options().append(true).create(true).open(&path).map_err(|error| ExitError::io(disk::at(&path, error)))
+            File::options()
+                .append(true)
+                .create(true)
+                .open(&path)
+                .map_err(|error| ExitError::io(disk::at(&path, error)))
         };
         let mut command = self.quorate("node");
         // In its own group, Ctrl-C does not reach it.
-        command.process_group(0).stdin(Stdio::null()).stdout(log()?).stderr(log()?);
+        command
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(log()?)
+            .stderr(log()?);
         let mut child = command.spawn().map_err(ExitError::io)?;
         while node.status().await.is_err() {
             if let Some(ended) = child.try_wait().map_err(ExitError::io)? {
@@ -190,7 +221,10 @@ impl Machine {
     pub(crate) fn pid(&self) -> Result<Option<Pid>, ExitError> {
         let path = self.config()?.admin_socket();
         user::check_links(&path)?;
-        Ok(UnixStream::connect(path).ok().and_then(|socket| socket_peercred(socket).ok()).map(|node| node.pid))
+        Ok(UnixStream::connect(path)
+            .ok()
+            .and_then(|socket| socket_peercred(socket).ok())
+            .map(|node| node.pid))
     }
 
     pub(crate) async fn stop(&self) -> Result<(), ExitError> {
@@ -200,8 +234,11 @@ impl Machine {
         if let Some(pid) = self.pid()? {
             kill_process(pid, Signal::TERM).map_err(ExitError::io)?;
             // It may stay as a zombie. Its files are closed when its other threads have ended.
-            let runs = |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
-            while fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).is_ok_and(runs) {
+            let runs =
+                |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
+            while fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()))
+                .is_ok_and(runs)
+            {
                 sleep(PAUSE).await;
             }
         }
@@ -216,11 +253,20 @@ impl Machine {
     /// Returns the last words of a node that is off, and its exit code.
     pub(crate) fn why_off(&self) -> (String, Exit) {
         let log = match self.is_service() {
-            true => run(Command::new("journalctl").args(["--identifier=quorate", "--output=cat", "--lines=10"])).ok(),
+            true => run(Command::new("journalctl").args([
+                "--identifier=quorate",
+                "--output=cat",
+                "--lines=10",
+            ]))
+            .ok(),
             false => fs::read_to_string(self.beside("node.log")).ok(),
         };
         let (mut lines, mut code) = (Vec::new(), None);
-        for line in log.iter().flat_map(|log| log.lines().rev()).map_while(|line| line.strip_prefix("quorate: ")) {
+        for line in log
+            .iter()
+            .flat_map(|log| log.lines().rev())
+            .map_while(|line| line.strip_prefix("quorate: "))
+        {
             match line.strip_prefix(EXIT_CODE) {
                 Some(number) if lines.is_empty() => code = number.parse().ok(),
                 // The end of the start before.
@@ -230,10 +276,15 @@ impl Machine {
         }
         lines.dedup();
         if self.is_service() {
-            code = systemctl("show --value -p ExecMainStatus quorate").ok().and_then(|code| code.parse().ok());
+            code = systemctl("show --value -p ExecMainStatus quorate")
+                .ok()
+                .and_then(|code| code.parse().ok());
         }
         match lines.is_empty() {
-            true => ("it was stopped, or ended without a message".to_owned(), exit(code)),
+            true => (
+                "it was stopped, or ended without a message".to_owned(),
+                exit(code),
+            ),
             false => (lines.join("\n"), exit(code)),
         }
     }
@@ -242,7 +293,9 @@ impl Machine {
     pub(crate) fn back_up(&self) {
         let done = match self.is_service() {
             true => systemctl("start quorate-backup"),
-            false => run(self.quorate("watermarks export --keep 30 --out").arg(self.beside("backups"))),
+            false => run(self
+                .quorate("watermarks export --keep 30 --out")
+                .arg(self.beside("backups"))),
         };
         if let Err(error) = done {
             note(&format!("There is no backup yet: {error}"));
@@ -261,23 +314,44 @@ pub(crate) fn run(command: &mut Command) -> Result<String, ExitError> {
 
 /// The same with a short input.
 pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, ExitError> {
-    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
     let output = child.and_then(|mut child| {
         // If it has ended already, its error says more.
         drop(child.stdin.take().map(|mut pipe| pipe.write_all(input)));
         child.wait_with_output()
     });
-    let output =
-        output.map_err(|error| ExitError::io(format!("cannot run {}: {error}", command.get_program().display())))?;
+    let output = output.map_err(|error| {
+        ExitError::io(format!(
+            "cannot run {}: {error}",
+            command.get_program().display()
+        ))
+    })?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     let said = format!("\n{}", String::from_utf8_lossy(&output.stderr));
-    let error = said.split_once("\nquorate: ").map_or(&*said, |(_notes, error)| error);
-    Err(ExitError::new(exit(output.status.code()), error.trim().replace("\nquorate: ", "\n")))
+    let error = said
+        .split_once("\nquorate: ")
+        .map_or(&*said, |(_notes, error)| error);
+    Err(ExitError::new(
+        exit(output.status.code()),
+        error.trim().replace("\nquorate: ", "\n"),
+    ))
 }
 
 fn exit(code: Option<i32>) -> Exit {
-    let mut all = [Exit::Config, Exit::Damaged, Exit::Identity, Exit::Io, Exit::Password].into_iter();
-    all.find(|exit| code == Some(exit.code().into())).unwrap_or(Exit::Failed)
+    let mut all = [
+        Exit::Config,
+        Exit::Damaged,
+        Exit::Identity,
+        Exit::Io,
+        Exit::Password,
+    ]
+    .into_iter();
+    all.find(|exit| code == Some(exit.code().into()))
+        .unwrap_or(Exit::Failed)
 }

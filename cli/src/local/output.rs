@@ -27,8 +27,8 @@ pub(crate) fn note(text: &str) {
 
 /// Prints a result as JSON.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), ExitError> {
-    let text =
-        serde_json::to_string(value).map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
+    let text = serde_json::to_string(value)
+        .map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
     writeln!(io::stdout(), "{text}").ok();
     Ok(())
 }
@@ -50,7 +50,11 @@ pub(crate) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
 }
 
 /// Prints warnings, then asks the operator to confirm despite them.
-pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) -> Result<(), ExitError> {
+pub(crate) fn confirm_despite(
+    warnings: &[String],
+    question: &str,
+    yes: bool,
+) -> Result<(), ExitError> {
     for warning in warnings {
         note(&format!("WARNING: {warning}"));
     }
@@ -75,7 +79,10 @@ pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
 }
 
 /// Asks for a pasted secret, which may have several lines.
-pub(crate) fn pasted(question: &str, continues: impl Fn(&str) -> bool) -> Result<Zeroizing<String>, ExitError> {
+pub(crate) fn pasted(
+    question: &str,
+    continues: impl Fn(&str) -> bool,
+) -> Result<Zeroizing<String>, ExitError> {
     HAS_ASKED.store(true, Ordering::Relaxed);
     terminal::secret(question, continues)
         .map_err(|error| ExitError::io(format!("the terminal cannot be read: {error}")))
@@ -84,7 +91,10 @@ pub(crate) fn pasted(question: &str, continues: impl Fn(&str) -> bool) -> Result
 /// Asks for a password without showing it.
 pub(crate) fn password(question: &str) -> Result<Password, ExitError> {
     let typed = pasted(question, |_| false).map_err(|error| {
-        ExitError::new(Exit::Password, format!("cannot ask for a password ({error}); use `--password-file`"))
+        ExitError::new(
+            Exit::Password,
+            format!("cannot ask for a password ({error}); use `--password-file`"),
+        )
     })?;
     // A copy may have empty lines around it.
     Ok(Password::new(typed.trim_matches('\n').as_bytes()))

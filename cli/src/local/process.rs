@@ -19,17 +19,27 @@ pub(crate) struct Process(pub(crate) u32);
 impl Process {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Self)
+        entries
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .map(Self)
     }
 
     /// Reads a PID file. IDs are reused, so the process must also have this command-line argument.
     pub(crate) fn from_pid_file(path: &Path, argument: &str) -> Option<Self> {
         let process = Self(fs::read_to_string(path).ok()?.trim().parse().ok()?);
-        process.words().iter().any(|word| word == argument).then_some(process)
+        process
+            .words()
+            .iter()
+            .any(|word| word == argument)
+            .then_some(process)
     }
 
     pub(crate) fn words(self) -> Vec<String> {
-        self.read("cmdline").unwrap_or_default().split_terminator('\0').map(str::to_owned).collect()
+        self.read("cmdline")
+            .unwrap_or_default()
+            .split_terminator('\0')
+            .map(str::to_owned)
+            .collect()
     }
 
     pub(crate) fn name(self) -> Option<String> {
@@ -47,7 +57,14 @@ impl Process {
 
     pub(crate) fn age(self) -> Option<Duration> {
         // The start time is field 22. Field 2 is the name, which is in parentheses and can contain anything.
-        let ticks: u64 = self.read("stat")?.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
+        let ticks: u64 = self
+            .read("stat")?
+            .rsplit_once(')')?
+            .1
+            .split_whitespace()
+            .nth(19)?
+            .parse()
+            .ok()?;
         let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
         Some(uptime.saturating_sub(Duration::from_millis(ticks.saturating_mul(TICK_MS))))
     }
@@ -55,7 +72,10 @@ impl Process {
     /// Returns the path of its control group, if that belongs to a service.
     pub(super) fn service_group(self) -> Option<String> {
         let groups = self.read("cgroup")?;
-        let line = groups.lines().rev().find(|line| line.ends_with(".service"))?;
+        let line = groups
+            .lines()
+            .rev()
+            .find(|line| line.ends_with(".service"))?;
         line.splitn(3, ':').nth(2).map(str::to_owned)
     }
 
@@ -69,7 +89,9 @@ impl Process {
 
     /// The mount namespace isn't compared, because ordinary sandboxed services have their own too.
     pub(super) fn is_in_container(self) -> bool {
-        ["ns/net", "ns/pid", "root"].into_iter().any(|entry| self.differs_in(entry))
+        ["ns/net", "ns/pid", "root"]
+            .into_iter()
+            .any(|entry| self.differs_in(entry))
     }
 
     /// Returns where the host sees a directory of this process's container, if it does.
@@ -77,13 +99,24 @@ impl Process {
         let root = File::open(self.path("root")).ok()?;
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir =
-            File::from(openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT).ok()?).metadata().ok()?;
+            File::from(openat2(root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT).ok()?)
+                .metadata()
+                .ok()?;
 
         // Symbolic links can hide which mount contains the directory, so try them all and compare the inodes.
-        let sources = mount_sources(&self.read("mountinfo")?, &fs::read_to_string("/proc/self/mountinfo").ok()?);
-        let suffixes = inside.ancestors().filter_map(|prefix| inside.strip_prefix(prefix).ok());
-        let mut candidates = suffixes.flat_map(|suffix| sources.iter().map(move |source| source.join(suffix)));
-        candidates.find(|path| inode(path) == Some((dir.dev(), dir.ino())))?.canonicalize().ok()
+        let sources = mount_sources(
+            &self.read("mountinfo")?,
+            &fs::read_to_string("/proc/self/mountinfo").ok()?,
+        );
+        let suffixes = inside
+            .ancestors()
+            .filter_map(|prefix| inside.strip_prefix(prefix).ok());
+        let mut candidates =
+            suffixes.flat_map(|suffix| sources.iter().map(move |source| source.join(suffix)));
+        candidates
+            .find(|path| inode(path) == Some((dir.dev(), dir.ino())))?
+            .canonicalize()
+            .ok()
     }
 
     pub(super) fn read(self, entry: &str) -> Option<String> {
@@ -91,7 +124,13 @@ impl Process {
     }
 
     fn status(self, field: &str) -> Option<u32> {
-        self.read("status")?.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse().ok())
+        self.read("status")?.lines().find_map(|line| {
+            line.strip_prefix(field)?
+                .split_whitespace()
+                .next()?
+                .parse()
+                .ok()
+        })
     }
 
     fn differs_in(self, entry: &str) -> bool {
@@ -104,7 +143,9 @@ impl Process {
 }
 
 fn inode(path: &Path) -> Option<(u64, u64)> {
-    fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
+    fs::metadata(path)
+        .ok()
+        .map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 /// Returns the host directories that are mounted in a container, given both `mountinfo` tables.
@@ -113,8 +154,16 @@ fn mount_sources(container: &str, host: &str) -> Vec<PathBuf> {
 
     let mut sources = Vec::new();
     for mount in container.lines().filter_map(Mount::parse) {
-        for outer in host_mounts.iter().filter(|outer| outer.device == mount.device) {
-            sources.extend(mount.root.strip_prefix(&outer.root).map(|rest| outer.mount_point.join(rest)));
+        for outer in host_mounts
+            .iter()
+            .filter(|outer| outer.device == mount.device)
+        {
+            sources.extend(
+                mount
+                    .root
+                    .strip_prefix(&outer.root)
+                    .map(|rest| outer.mount_point.join(rest)),
+            );
         }
     }
     sources
@@ -129,8 +178,15 @@ struct Mount {
 
 impl Mount {
     fn parse(line: &str) -> Option<Self> {
-        let mut fields = line.split(' ').skip(2).map(|field| field.replace("\\040", " "));
-        Some(Self { device: fields.next()?, root: fields.next()?.into(), mount_point: fields.next()?.into() })
+        let mut fields = line
+            .split(' ')
+            .skip(2)
+            .map(|field| field.replace("\\040", " "));
+        Some(Self {
+            device: fields.next()?,
+            root: fields.next()?.into(),
+            mount_point: fields.next()?.into(),
+        })
     }
 }
 
@@ -140,9 +196,12 @@ mod tests {
 
     #[test]
     fn a_volume_is_traced_to_its_host_directory() {
-        let host = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:2 /@data /srv rw - btrfs /dev/sda2 rw";
-        let container =
-            "7 6 0:50 / / rw - overlay overlay rw\n8 7 8:2 /@data/my\\040wallet /client rw - btrfs /dev/sda2 rw";
-        assert_eq!(mount_sources(container, host), [PathBuf::from("/srv/my wallet")]);
+        let host =
+            "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:2 /@data /srv rw - btrfs /dev/sda2 rw";
+        let container = "7 6 0:50 / / rw - overlay overlay rw\n8 7 8:2 /@data/my\\040wallet /client rw - btrfs /dev/sda2 rw";
+        assert_eq!(
+            mount_sources(container, host),
+            [PathBuf::from("/srv/my wallet")]
+        );
     }
 }

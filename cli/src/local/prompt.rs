@@ -19,7 +19,10 @@ pub(crate) fn is_attended(yes: bool) -> bool {
 
 /// Returns the error for a script that lacks these options.
 pub(crate) fn missing(options: &str) -> ExitError {
-    ExitError::new(Exit::Config, format!("there is no terminal for questions. Add: {options}"))
+    ExitError::new(
+        Exit::Config,
+        format!("there is no terminal for questions. Add: {options}"),
+    )
 }
 
 /// Prints a remark about an answer.
@@ -37,9 +40,13 @@ pub(crate) async fn ask<T>(
     if is_script() {
         return Err(missing(option));
     }
-    let shown = default.as_ref().map(|text| format!(" [{text}]")).unwrap_or_default();
+    let shown = default
+        .as_ref()
+        .map(|text| format!(" [{text}]"))
+        .unwrap_or_default();
     loop {
-        let typed = Some(output::ask(&format!("{question}{shown}: "))?).filter(|text| !text.is_empty());
+        let typed =
+            Some(output::ask(&format!("{question}{shown}: "))?).filter(|text| !text.is_empty());
         if let Some(answer) = typed.as_ref().or(default.as_ref()) {
             if let Err(error) = input::check_not_secret(answer) {
                 remark(&error);
@@ -68,7 +75,10 @@ pub(crate) async fn agrees(question: &str, yes: bool) -> Result<bool, ExitError>
 
 /// The same, but a no ends the command with this sentence.
 pub(crate) async fn require(question: &str, yes: bool, otherwise: &str) -> Result<(), ExitError> {
-    agrees(question, yes).await?.then_some(()).ok_or_else(|| ExitError::failed(otherwise))
+    agrees(question, yes)
+        .await?
+        .then_some(())
+        .ok_or_else(|| ExitError::failed(otherwise))
 }
 
 /// Chooses the words for one, or for several.

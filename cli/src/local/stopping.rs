@@ -14,12 +14,25 @@ use super::process::Process;
 use super::systemd::Unit;
 
 /// Programs that start scripts use as plumbing, and that serve no purpose of their own.
-const PLUMBING: [&str; 11] =
-    ["sh", "bash", "dash", "sleep", "tee", "cat", "logger", "ts", "rotatelogs", "systemd-cat", "(sd-pam)"];
+const PLUMBING: [&str; 11] = [
+    "sh",
+    "bash",
+    "dash",
+    "sleep",
+    "tee",
+    "cat",
+    "logger",
+    "ts",
+    "rotatelogs",
+    "systemd-cat",
+    "(sd-pam)",
+];
 
 /// Programs that only wait for their child. Any other parent could be a daemon that a start script ran with `exec`.
-const LAUNCHERS: [&str; 12] =
-    ["sh", "bash", "dash", "zsh", "su", "sudo", "runuser", "timeout", "flock", "tini", "docker", "podman"];
+const LAUNCHERS: [&str; 12] = [
+    "sh", "bash", "dash", "zsh", "su", "sudo", "runuser", "timeout", "flock", "tini", "docker",
+    "podman",
+];
 
 /// The properties that list the units that stop along with a unit.
 const STOPS_TOO: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo";
@@ -29,11 +42,22 @@ const STOPS_TOO: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesSto
 /// # Errors
 /// Returns an explanation in full sentences if no command is known to stop this program alone.
 pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
-    let Some(service) = program.service.as_ref().filter(|_| program.container.is_none()) else {
+    let Some(service) = program
+        .service
+        .as_ref()
+        .filter(|_| program.container.is_none())
+    else {
         return match program.pid {
-            Some(pid) if program.container.is_none() => Ok(Line::of(Uid::effective(), ["kill", &pid.to_string()])),
-            _ if program.is_baker => Err("It runs in a container, which you must stop and start yourself.".to_owned()),
-            _ => Err("It runs in a container. Stop the container, and make sure that it never restarts.".to_owned()),
+            Some(pid) if program.container.is_none() => {
+                Ok(Line::of(Uid::effective(), ["kill", &pid.to_string()]))
+            }
+            _ if program.is_baker => {
+                Err("It runs in a container, which you must stop and start yourself.".to_owned())
+            }
+            _ => Err(
+                "It runs in a container. Stop the container, and make sure that it never restarts."
+                    .to_owned(),
+            ),
         };
     };
 
@@ -45,29 +69,49 @@ pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
             return Err(shared);
         }
         let place = locate_signer(program, service);
-        return Err(format!("{shared} Remove the signer from {place}, and restart the unit."));
+        return Err(format!(
+            "{shared} Remove the signer from {place}, and restart the unit."
+        ));
     }
 
     let dependents = dependents(program, service);
     if dependents.is_empty() {
-        return Ok(service.handle.systemctl(if program.is_baker { "stop" } else { "disable --now" }));
+        return Ok(service.handle.systemctl(if program.is_baker {
+            "stop"
+        } else {
+            "disable --now"
+        }));
     }
     if program.is_baker {
-        return Err(format!("Stopping {name} would also stop {}.", and(dependents.iter().map(|unit| &unit.name))));
+        return Err(format!(
+            "Stopping {name} would also stop {}.",
+            and(dependents.iter().map(|unit| &unit.name))
+        ));
     }
-    Err(Vec::from_iter(dependents.iter().map(|dependent| how_to_unbind(dependent, &service.unit))).join("\n"))
+    Err(Vec::from_iter(
+        dependents
+            .iter()
+            .map(|dependent| how_to_unbind(dependent, &service.unit)),
+    )
+    .join("\n"))
 }
 
 /// Returns the stop command, or else the explanation, indented for a list.
 pub(crate) fn stop_instruction(program: &Program) -> String {
-    let instruction =
-        stop_command(program).map_or_else(|why| format!("# {}", why.replace('\n', " ")), |line| line.text());
+    let instruction = stop_command(program).map_or_else(
+        |why| format!("# {}", why.replace('\n', " ")),
+        |line| line.text(),
+    );
     format!("\n    {instruction}")
 }
 
 /// Explains how to keep a unit from starting, or stopping with, a signer.
 pub(crate) fn how_to_unbind(dependent: &Unit, signer: &Unit) -> String {
-    let reload = if dependent.user().is_some() { "systemctl --user daemon-reload" } else { "systemctl daemon-reload" };
+    let reload = if dependent.user().is_some() {
+        "systemctl --user daemon-reload"
+    } else {
+        "systemctl daemon-reload"
+    };
     format!(
         "{} depends on {}, and starts it even if it is disabled.\nRemove the signer from {}, then run `{reload}`.",
         dependent.name,
@@ -83,13 +127,17 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
     }
 
     let group = service.unit.property("ControlGroup");
-    let lineage = Vec::from_iter(successors(program.pid.map(Process), |process| process.parent()));
+    let lineage = Vec::from_iter(successors(program.pid.map(Process), |process| {
+        process.parent()
+    }));
     let is_launcher = |process: &Process| {
         let is_parent = lineage.contains(process) || process.words() == program.words;
         is_parent && LAUNCHERS.contains(&file_name(process.words().first()))
     };
     Process::all()
-        .filter(|process| process.service_group().as_ref() == Some(&group) && !process.words().is_empty())
+        .filter(|process| {
+            process.service_group().as_ref() == Some(&group) && !process.words().is_empty()
+        })
         .filter(|process| !is_launcher(process) && !program.is_same_as(*process))
         .filter_map(Process::name)
         .filter(|name| !PLUMBING.contains(&name.as_str()))
@@ -106,7 +154,13 @@ fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
     }
 
     // Disabling the signer removes it from the targets that want it, but not from other services.
-    units.extend(service.unit.related("WantedBy,UpheldBy").into_iter().filter(|unit| unit.name.ends_with(".service")));
+    units.extend(
+        service
+            .unit
+            .related("WantedBy,UpheldBy")
+            .into_iter()
+            .filter(|unit| unit.name.ends_with(".service")),
+    );
     units.extend(program.started_by.iter().cloned());
     units
 }
@@ -114,13 +168,22 @@ fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
 /// Names the line that starts a signer in a shared unit. The line itself isn't quoted, because it may contain a password.
 fn locate_signer(signer: &Program, service: &Service) -> String {
     let exec_start = service.unit.property("ExecStart");
-    let paths = exec_start.split([' ', '=']).filter(|word| word.starts_with('/'));
+    let paths = exec_start
+        .split([' ', '='])
+        .filter(|word| word.starts_with('/'));
     for path in paths {
         let pattern = "^[^#]*(launch .*signer|signatory.* serve|tezsign.* run)";
-        let found = Line::of(signer.user, ["grep", "-nIE", "-m1", "-D", "skip", pattern, path]).query();
+        let found = Line::of(
+            signer.user,
+            ["grep", "-nIE", "-m1", "-D", "skip", pattern, path],
+        )
+        .query();
         if let Some((number, _)) = found.split_once(':') {
             return format!("line {number} of {path}");
         }
     }
-    format!("what `ExecStart=` runs in {}", service.unit.property("FragmentPath"))
+    format!(
+        "what `ExecStart=` runs in {}",
+        service.unit.property("FragmentPath")
+    )
 }

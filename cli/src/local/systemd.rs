@@ -10,7 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::line::{Line, account};
 
 /// The targets that a normal boot reaches.
-const BOOT_TARGETS: [&str; 4] = ["default.target", "multi-user.target", "graphical.target", "timers.target"];
+const BOOT_TARGETS: [&str; 4] = [
+    "default.target",
+    "multi-user.target",
+    "graphical.target",
+    "timers.target",
+];
 
 /// Limits how far we follow dependencies, which can form cycles.
 const DEPTH_MAX: u8 = 3;
@@ -28,14 +33,25 @@ pub(super) struct Properties(String);
 
 impl Unit {
     pub(crate) fn system(name: &str) -> Self {
-        Self { name: name.to_owned(), uid: None }
+        Self {
+            name: name.to_owned(),
+            uid: None,
+        }
     }
 
     /// Returns the service that a control group belongs to.
     pub(super) fn of_control_group(path: &str) -> Option<Self> {
-        let uid = path.split_once("/user@").and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
-        let name = path.rsplit('/').next().filter(|name| name.ends_with(".service") && has_systemd())?;
-        Some(Self { name: name.to_owned(), uid })
+        let uid = path
+            .split_once("/user@")
+            .and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
+        let name = path
+            .rsplit('/')
+            .next()
+            .filter(|name| name.ends_with(".service") && has_systemd())?;
+        Some(Self {
+            name: name.to_owned(),
+            uid,
+        })
     }
 
     /// Returns the system and user services whose names match one of the patterns.
@@ -49,10 +65,17 @@ impl Unit {
         let uids = sessions.filter_map(|dir| dir.file_name().to_str()?.parse::<u32>().ok());
         for uid in [None].into_iter().chain(uids.map(Some)) {
             for verb in ["list-units --all", "list-unit-files"] {
-                let words = verb.split(' ').chain(["--type=service", "--plain", "--no-legend"]);
+                let words = verb
+                    .split(' ')
+                    .chain(["--type=service", "--plain", "--no-legend"]);
                 let list = systemctl(uid, words.chain(patterns.iter().copied())).query();
-                let names = list.lines().filter_map(|line| line.split_whitespace().next());
-                units.extend(names.filter(|name| !name.contains("@.")).map(|name| Self { name: name.to_owned(), uid }));
+                let names = list
+                    .lines()
+                    .filter_map(|line| line.split_whitespace().next());
+                units.extend(names.filter(|name| !name.contains("@.")).map(|name| Self {
+                    name: name.to_owned(),
+                    uid,
+                }));
             }
         }
         units
@@ -77,7 +100,13 @@ impl Unit {
 
     /// Returns the units that these comma-separated dependency properties name.
     pub(super) fn related(&self, properties: &str) -> BTreeSet<Self> {
-        self.property(properties).split_whitespace().map(|name| Self { name: name.to_owned(), uid: self.uid }).collect()
+        self.property(properties)
+            .split_whitespace()
+            .map(|name| Self {
+                name: name.to_owned(),
+                uid: self.uid,
+            })
+            .collect()
     }
 
     pub(crate) fn exists(&self) -> bool {
@@ -100,10 +129,14 @@ impl Unit {
     pub(super) fn starts_at_boot(&self) -> bool {
         let mut units = BTreeSet::from([self.clone()]);
         for _ in 0..DEPTH_MAX {
-            if units.iter().any(|unit| unit.is_boot_target() || unit.is_enabled()) {
+            if units
+                .iter()
+                .any(|unit| unit.is_boot_target() || unit.is_enabled())
+            {
                 return true;
             }
-            let starters = |unit: &Self| unit.related("WantedBy,RequiredBy,BoundBy,UpheldBy,TriggeredBy");
+            let starters =
+                |unit: &Self| unit.related("WantedBy,RequiredBy,BoundBy,UpheldBy,TriggeredBy");
             units = units.iter().flat_map(starters).collect();
         }
         false
@@ -124,7 +157,9 @@ impl Unit {
 
 impl Properties {
     pub(super) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='))
+        self.0
+            .lines()
+            .filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='))
     }
 }
 
@@ -139,13 +174,25 @@ fn systemctl<'a>(uid: Option<u32>, words: impl Iterator<Item = &'a str>) -> Line
     };
 
     let runtime_dir = format!("XDG_RUNTIME_DIR=/run/user/{uid}");
-    Line::of(Uid::from_raw(uid), [&["env", &runtime_dir, "systemctl", "--user"], &*words].concat())
+    Line::of(
+        Uid::from_raw(uid),
+        [&["env", &runtime_dir, "systemctl", "--user"], &*words].concat(),
+    )
 }
 
 /// Finds the lines that name a dependency in the output of `systemctl cat`, where a comment introduces each file.
 fn find_dependency(files: &str, dependency: &str) -> Option<String> {
-    const DIRECTIVES: [&str; 6] = ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
-    let from_template = dependency.split_once('@').map(|(template, _)| format!("{template}@%i.service"));
+    const DIRECTIVES: [&str; 6] = [
+        "Requires",
+        "Requisite",
+        "BindsTo",
+        "PartOf",
+        "Wants",
+        "Upholds",
+    ];
+    let from_template = dependency
+        .split_once('@')
+        .map(|(template, _)| format!("{template}@%i.service"));
 
     let mut file = "";
     let mut places = Vec::new();
@@ -154,7 +201,9 @@ fn find_dependency(files: &str, dependency: &str) -> Option<String> {
             file = line.trim_start_matches("# ");
         } else if let Some((directive, units)) = line.split_once('=')
             && DIRECTIVES.contains(&directive.trim())
-            && units.split_whitespace().any(|unit| unit == dependency || Some(unit) == from_template.as_deref())
+            && units
+                .split_whitespace()
+                .any(|unit| unit == dependency || Some(unit) == from_template.as_deref())
         {
             places.push(format!("the line `{line}` in {file}"));
         }

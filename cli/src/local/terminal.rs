@@ -6,7 +6,9 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 
 use rustix::process::{Signal, getpid, kill_process};
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
+};
 use tezos::printed::visible;
 use zeroize::Zeroizing;
 
@@ -27,7 +29,10 @@ struct Hidden {
 impl Hidden {
     fn open() -> io::Result<Self> {
         let file = File::options().read(true).write(true).open("/dev/tty")?;
-        let hidden = Self { before: tcgetattr(&file)?, file };
+        let hidden = Self {
+            before: tcgetattr(&file)?,
+            file,
+        };
         hidden.wait(0).map(|()| hidden)
     }
 
@@ -35,7 +40,8 @@ impl Hidden {
     fn wait(&self, tenths: u8) -> io::Result<()> {
         let mut mode = self.before.clone();
         // Lines of the terminal have at most 4,096 bytes, and Ctrl-C would leave it without echo.
-        mode.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
+        mode.local_modes
+            .remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
         mode.special_codes[SpecialCodeIndex::VMIN] = u8::from(tenths == 0);
         mode.special_codes[SpecialCodeIndex::VTIME] = tenths;
         Ok(tcsetattr(&self.file, OptionalActions::Now, &mode)?)
@@ -56,13 +62,20 @@ impl Drop for Hidden {
 
 /// Asks for a secret, and reads until a line has ended and nothing more comes. If the text then `continues`, it asks
 /// for the rest.
-pub(crate) fn secret(question: &str, continues: impl Fn(&str) -> bool) -> io::Result<Zeroizing<String>> {
+pub(crate) fn secret(
+    question: &str,
+    continues: impl Fn(&str) -> bool,
+) -> io::Result<Zeroizing<String>> {
     let terminal = Hidden::open()?;
     let say = |text: &str| write!(&terminal.file, "{}", visible(text));
     say(question)?;
     let (mut bytes, mut seen) = (Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX)), 0);
     loop {
-        let is_blank = bytes.get(seen..).unwrap_or_default().trim_ascii().is_empty();
+        let is_blank = bytes
+            .get(seen..)
+            .unwrap_or_default()
+            .trim_ascii()
+            .is_empty();
         let has_line = bytes.len() > seen && bytes.ends_with(b"\n");
         terminal.wait(match has_line {
             false => 0,
@@ -72,7 +85,8 @@ pub(crate) fn secret(question: &str, continues: impl Fn(&str) -> bool) -> io::Re
         match terminal.byte()? {
             None if has_line => {
                 say("\n")?;
-                let text = node::input::text(&bytes).map_err(|what| io::Error::other(format!("the input {what}")))?;
+                let text = node::input::text(&bytes)
+                    .map_err(|what| io::Error::other(format!("the input {what}")))?;
                 if bytes.len() == SECRET_BYTES_MAX {
                     return Err(io::Error::other("the input is too long"));
                 } else if is_blank && seen > 0 || !continues(&text) {
@@ -87,7 +101,8 @@ pub(crate) fn secret(question: &str, continues: impl Fn(&str) -> bool) -> io::Re
             end @ (None | Some(0 | 3 | 4)) => {
                 say("\n")?;
                 drop(terminal);
-                end.filter(|end| *end == 3).map(|_| kill_process(getpid(), Signal::INT));
+                end.filter(|end| *end == 3)
+                    .map(|_| kill_process(getpid(), Signal::INT));
                 return Err(io::Error::other("canceled"));
             }
             // Backspace takes all bytes of a character, and Ctrl-U everything.

@@ -40,9 +40,9 @@ pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
         };
         let owner = owner.map_err(|error| ExitError::io(disk::at(dir, error)))?;
         return match owner {
-            Some(owner) if owner.uid() != 0 => {
-                switch_to(&owner).map_err(|error| ExitError::io(format!("cannot become user {}: {error}", owner.uid())))
-            }
+            Some(owner) if owner.uid() != 0 => switch_to(&owner).map_err(|error| {
+                ExitError::io(format!("cannot become user {}: {error}", owner.uid()))
+            }),
             Some(_) | None => {
                 let mut paths = fs::read_dir(dir).into_iter().flatten().flatten();
                 paths.try_for_each(|it| check_links(&it.path()))
@@ -58,7 +58,8 @@ pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
 
 /// Runs work that becomes the user of the node, while the rest of the command stays root.
 pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    std::thread::scope(|scope| scope.spawn(work).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Checks that no link on a path leads root from another user's directory to a file that is not that user's.
@@ -66,9 +67,15 @@ pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
     // With a slash at its end, a link looks like its target.
     let path: PathBuf = path.components().collect();
     for part in path.ancestors().filter(|_| geteuid().is_root()) {
-        let (Ok(link), Ok(to)) = (fs::symlink_metadata(part), fs::read_link(part)) else { continue };
+        let (Ok(link), Ok(to)) = (fs::symlink_metadata(part), fs::read_link(part)) else {
+            continue;
+        };
         let target = fs::metadata(part);
-        if link.uid() != 0 && !target.as_ref().is_ok_and(|target| target.uid() == link.uid()) {
+        if link.uid() != 0
+            && !target
+                .as_ref()
+                .is_ok_and(|target| target.uid() == link.uid())
+        {
             return Err(ExitError::new(
                 Exit::Config,
                 format!(
@@ -90,8 +97,13 @@ pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
 /// Opens a file that the user has named.
 pub(crate) fn open(path: &Path) -> Result<fs::File, ExitError> {
     check_links(path)?;
-    fs::File::open(path)
-        .map_err(|error| ExitError::io(format!("cannot read {}: {}", path.display(), node::input::with_advice(&error))))
+    fs::File::open(path).map_err(|error| {
+        ExitError::io(format!(
+            "cannot read {}: {}",
+            path.display(),
+            node::input::with_advice(&error)
+        ))
+    })
 }
 
 /// Gives an empty or missing directory to the user of the service, if root creates the node for that.
@@ -104,7 +116,10 @@ pub(crate) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
     let give = || {
         // Others must be able to reach the directory.
         if let Some(parent) = dir.parent() {
-            DirBuilder::new().recursive(true).mode(0o755).create(parent)?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o755)
+                .create(parent)?;
         }
         disk::create_dir(dir)?;
         match fs::metadata(dir)?.uid() == 0 && is_empty() {
@@ -133,14 +148,19 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
 /// Returns the error for a command that only root can run.
 pub(crate) fn needs_root() -> ExitError {
     let words: Vec<_> = std::env::args_os().skip(1).map(shell).collect();
-    ExitError::new(Exit::Config, format!("this needs root. Run: sudo quorate {}", words.join(" ")))
+    ExitError::new(
+        Exit::Config,
+        format!("this needs root. Run: sudo quorate {}", words.join(" ")),
+    )
 }
 
 fn other_user(dir: &Path) -> ExitError {
     let is_own = fs::metadata(dir).is_ok_and(|found| found.uid() == geteuid().as_raw());
     let dir = shell(dir);
     let what = match is_own {
-        true => format!("the files in {dir} belong to another user; run `sudo chown -R --reference={dir} {dir}`"),
+        true => format!(
+            "the files in {dir} belong to another user; run `sudo chown -R --reference={dir} {dir}`"
+        ),
         false => format!("the node in {dir} belongs to another user; run this command with `sudo`"),
     };
     ExitError::new(Exit::Config, what)

@@ -39,16 +39,26 @@ fn items(text: &str) -> Result<Vec<Value>, String> {
                     .iter()
                     .find(|name| scan.get(**name).is_some_and(|value| !value.is_null()));
                 if let Some(name) = cut_off {
-                    return Err(format!("it is only one page of the table ({name}); export the whole table"));
+                    return Err(format!(
+                        "it is only one page of the table ({name}); export the whole table"
+                    ));
                 }
                 match scan.remove("Items") {
                     Some(Value::Array(rows)) => found.extend(rows),
                     Some(_) | None => return Err("Items is not a list".to_owned()),
                 }
             }
-            Value::Object(mut line) if line.contains_key("Item") => found.extend(line.remove("Item")),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_) => {
-                return Err("expected Items of a scan, or a line with an Item for each row".to_owned());
+            Value::Object(mut line) if line.contains_key("Item") => {
+                found.extend(line.remove("Item"))
+            }
+            Value::Null
+            | Value::Bool(_)
+            | Value::Number(_)
+            | Value::String(_)
+            | Value::Object(_) => {
+                return Err(
+                    "expected Items of a scan, or a line with an Item for each row".to_owned(),
+                );
             }
         }
     }
@@ -77,13 +87,18 @@ fn entry(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
             other => Err(other.to_owned()),
         },
         level: number(row, "lastblock")?,
-        round: row.get("lastround").map(|_| number(row, "lastround")).transpose()?,
+        round: row
+            .get("lastround")
+            .map(|_| number(row, "lastround"))
+            .transpose()?,
     })
 }
 
 fn of_signatory(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
     let idx = text(row, "idx")?;
-    let (chain, key) = idx.split_once('/').ok_or_else(|| format!("idx {idx:?} is not CHAIN/KEY"))?;
+    let (chain, key) = idx
+        .split_once('/')
+        .ok_or_else(|| format!("idx {idx:?} is not CHAIN/KEY"))?;
     let request = text(row, "request")?;
     let kind = signatory::kind_of(&request).ok_or(request);
     Ok(ForeignWatermark {
@@ -101,13 +116,16 @@ fn of_signatory(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
 fn text(row: &Value, name: &str) -> Result<String, String> {
     let value = row.get(name).ok_or_else(|| format!("no {name}"))?;
     let text = value.get("S").unwrap_or(value).as_str();
-    text.map(str::to_owned).ok_or_else(|| format!("{name} is not a string"))
+    text.map(str::to_owned)
+        .ok_or_else(|| format!("{name} is not a string"))
 }
 
 /// Reads a number, also in the form of AWS: `{"N": "123"}`.
 fn number(row: &Value, name: &str) -> Result<i64, String> {
     let value = row.get(name).ok_or_else(|| format!("no {name}"))?;
     let value = value.get("N").unwrap_or(value);
-    let number = value.as_i64().or_else(|| value.as_str().and_then(|text| text.parse().ok()));
+    let number = value
+        .as_i64()
+        .or_else(|| value.as_str().and_then(|text| text.parse().ok()));
     number.ok_or_else(|| format!("{name} is not a whole number"))
 }

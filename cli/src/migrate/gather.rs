@@ -75,9 +75,9 @@ pub fn gather(
                     used.push(((chain, kind), at));
                     kinds.entry((chain, &entry.key)).or_default().insert(kind);
                 }
-                Ok(Checked::Replaced(why)) => {
-                    gathered.lines.push(format!("ignored {entry}: {why}; using the one entered by hand"))
-                }
+                Ok(Checked::Replaced(why)) => gathered.lines.push(format!(
+                    "ignored {entry}: {why}; using the one entered by hand"
+                )),
                 Err(error) => errors.push(error),
             }
         }
@@ -106,7 +106,9 @@ pub fn gather(
 /// Returns the chains of the imports. The first level of each is the highest imported one, or the next if
 /// no round is left on it.
 pub fn first_levels(imports: &[ImportedWatermark]) -> Result<Chains, String> {
-    let imported = imports.iter().map(|import| (import.chain, (import.level, import.round.is_some())));
+    let imported = imports
+        .iter()
+        .map(|import| (import.chain, (import.level, import.round.is_some())));
     let first_levels = highest(imported).into_iter().map(|(chain, (level, rounds_left))| {
         let first_level = if rounds_left { Some(level) } else { level.next() };
         first_level.map(|first_level| (chain, first_level)).ok_or_else(|| {
@@ -132,14 +134,21 @@ fn check(
     by_hand: &[ImportedWatermark],
 ) -> Result<Checked, String> {
     let invalid = |what: String| format!("{entry}: {what}");
-    let chain: ChainId =
-        entry.chain.parse().map_err(|error| invalid(format!("{:?} is not a chain: {error}", entry.chain)))?;
+    let chain: ChainId = entry
+        .chain
+        .parse()
+        .map_err(|error| invalid(format!("{:?} is not a chain: {error}", entry.chain)))?;
     let kind = entry.kind.clone().map_err(|unknown| {
-        invalid(format!("{unknown:?} is an unknown kind of message; install a newer version of Quorate"))
+        invalid(format!(
+            "{unknown:?} is an unknown kind of message; install a newer version of Quorate"
+        ))
     })?;
     let number = |number: i64| u32::try_from(number).ok();
     let level = number(entry.level).and_then(Level::new);
-    let round = entry.round.map(|round| number(round).and_then(Round::new).ok_or(())).transpose();
+    let round = entry
+        .round
+        .map(|round| number(round).and_then(Round::new).ok_or(()))
+        .transpose();
     let doubt = match may_be_misread(entry) {
         true => doubt(entry.level, highest.get(&chain).copied()),
         false => None,
@@ -177,14 +186,20 @@ fn highest_levels(
     let from_files = entries
         .filter(|entry| !may_be_misread(entry))
         .filter_map(|entry| Some((entry.chain.parse().ok()?, entry.level)));
-    let by_hand = by_hand.iter().map(|import| (import.chain, i64::from(import.level.get())));
+    let by_hand = by_hand
+        .iter()
+        .map(|import| (import.chain, i64::from(import.level.get())));
     highest(from_files.chain(by_hand))
 }
 
 impl Gathered {
     /// Adds a watermark for each kind that a key has none for on a chain. `levels` has the highest
     /// level of each chain.
-    fn add_missing_kinds(&mut self, levels: &BTreeMap<ChainId, Level>, has: impl Fn(ChainId, Kind) -> bool) {
+    fn add_missing_kinds(
+        &mut self,
+        levels: &BTreeMap<ChainId, Level>,
+        has: impl Fn(ChainId, Kind) -> bool,
+    ) {
         for (chain, level) in levels {
             for kind in Kind::ALL {
                 if has(*chain, *kind) {
@@ -193,15 +208,24 @@ impl Gathered {
                 self.lines.push(format!(
                     "found no {kind} watermark on {chain}; using level {level}, the highest of the other kinds"
                 ));
-                self.imports.push(ImportedWatermark { chain: *chain, kind: Some(*kind), level: *level, round: None });
+                self.imports.push(ImportedWatermark {
+                    chain: *chain,
+                    kind: Some(*kind),
+                    level: *level,
+                    round: None,
+                });
             }
         }
     }
 }
 
 fn unlisted_chains(imports: &[ImportedWatermark], chains: Option<&Chains>) -> Vec<String> {
-    let is_unlisted = |chain: &ChainId| chains.is_some_and(|chains| chains.first_level(*chain).is_none());
-    let unlisted = imports.iter().map(|import| import.chain).filter(is_unlisted);
+    let is_unlisted =
+        |chain: &ChainId| chains.is_some_and(|chains| chains.first_level(*chain).is_none());
+    let unlisted = imports
+        .iter()
+        .map(|import| import.chain)
+        .filter(is_unlisted);
     let unlisted: BTreeSet<ChainId> = unlisted.collect();
     let errors = unlisted.into_iter().map(|chain| {
         format!(
@@ -233,12 +257,18 @@ const LOWER_HALF: i64 = 0xffff;
 
 /// Returns whether the signer may have misread this level.
 fn may_be_misread(entry: &ForeignWatermark) -> bool {
-    let attests = matches!(entry.kind, Ok(Kind::Preattestation | Kind::Attestation) | Err(_));
+    let attests = matches!(
+        entry.kind,
+        Ok(Kind::Preattestation | Kind::Attestation) | Err(_)
+    );
     let misreads = match entry.signer {
         SourceSigner::Octez | SourceSigner::Tacoinfra => true,
         SourceSigner::OctezBaker | SourceSigner::Signatory | SourceSigner::Quorate => false,
     };
-    let tz4 = entry.key.parse::<PublicKeyHash>().is_ok_and(|key| key.curve() == Curve::Bls12_381);
+    let tz4 = entry
+        .key
+        .parse::<PublicKeyHash>()
+        .is_ok_and(|key| key.curve() == Curve::Bls12_381);
     attests && misreads && tz4
 }
 
@@ -249,7 +279,10 @@ fn doubt(level: i64, highest: Option<i64>) -> Option<String> {
         return Some("no other watermark on this chain confirms it".to_owned());
     };
     if level.saturating_sub(highest).saturating_abs() > LEVELS_APART_MAX {
-        return Some(format!("it is far from the other watermarks, whose highest level is {highest}"));
+        return Some(format!(
+            "it is far from the other watermarks, whose highest level is {highest}"
+        ));
     }
-    (level & LOWER_HALF == 0).then(|| "its lower half is zero, like that of a misread level".to_owned())
+    (level & LOWER_HALF == 0)
+        .then(|| "its lower half is zero, like that of a misread level".to_owned())
 }

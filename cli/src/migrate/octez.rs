@@ -27,22 +27,27 @@ pub const FILES: [(&str, Kind); 5] = [
 /// Returns the kind of the watermarks in a file of octez-signer.
 #[must_use]
 pub fn kind_of(name: &str) -> Option<Kind> {
-    FILES.iter().find(|(file, _)| *file == name).map(|(_, kind)| *kind)
+    FILES
+        .iter()
+        .find(|(file, _)| *file == name)
+        .map(|(_, kind)| *kind)
 }
 
 /// Reads the watermarks of one file.
 pub fn watermarks(file: &str, kind: Kind, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::Octez;
     let entries = entries::<LevelAndRound>(file, signer, text)?.into_iter();
-    let watermarks = entries.map(|(chain, key, LevelAndRound { level, round })| ForeignWatermark {
-        file: file.to_owned(),
-        signer,
-        key,
-        chain,
-        kind: Ok(kind),
-        level,
-        round,
-    });
+    let watermarks = entries.map(
+        |(chain, key, LevelAndRound { level, round })| ForeignWatermark {
+            file: file.to_owned(),
+            signer,
+            key,
+            chain,
+            kind: Ok(kind),
+            level,
+            round,
+        },
+    );
     Ok(watermarks.collect())
 }
 
@@ -66,7 +71,11 @@ pub fn files(
     present: &BTreeMap<&'static str, String>,
 ) -> Result<Vec<(&'static str, String)>, String> {
     let files = all(FILES.into_iter().map(|(name, kind)| {
-        let before = present.get(name).map(|text| tree(name, text)).transpose()?.unwrap_or_default();
+        let before = present
+            .get(name)
+            .map(|text| tree(name, text))
+            .transpose()?
+            .unwrap_or_default();
         let mut after = before.clone();
         all(keys.iter().map(|key| {
             let watermarks = watermarks_of(key, kind);
@@ -85,7 +94,9 @@ fn watermarks_of(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
     let on_chain = |chain: ChainId| {
         let is_own = |own: &&WatermarkReport| (own.chain, own.kind) == (chain, kind);
         let own = watermarks.iter().find(is_own).cloned();
-        let below = chains.first_level(chain).and_then(|first| Level::new(first.get().checked_sub(1)?));
+        let below = chains
+            .first_level(chain)
+            .and_then(|first| Level::new(first.get().checked_sub(1)?));
         let closed = below.map(|level| WatermarkReport {
             chain,
             kind,
@@ -106,8 +117,16 @@ fn watermarks_of(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
     all_chains.into_iter().filter_map(on_chain).collect()
 }
 
-fn put(tree: &mut Tree, file: &str, key: PublicKeyHash, watermark: &WatermarkReport) -> Result<(), String> {
-    let ours = (i64::from(watermark.level.get()), i64::from(watermark.round.get()));
+fn put(
+    tree: &mut Tree,
+    file: &str,
+    key: PublicKeyHash,
+    watermark: &WatermarkReport,
+) -> Result<(), String> {
+    let ours = (
+        i64::from(watermark.level.get()),
+        i64::from(watermark.round.get()),
+    );
     let (chain, key) = (watermark.chain.to_string(), key.to_string());
     let keys = tree.entry(chain.clone()).or_default();
     if let Some(there) = keys.get(&key) {
@@ -117,7 +136,10 @@ fn put(tree: &mut Tree, file: &str, key: PublicKeyHash, watermark: &WatermarkRep
             not_understood(file, SourceSigner::Octez, what)
         })?;
         // Without a round, octez-signer counts the whole level as signed.
-        let theirs = (level, number("round").unwrap_or_else(|| Round::MAX.get().into()));
+        let theirs = (
+            level,
+            number("round").unwrap_or_else(|| Round::MAX.get().into()),
+        );
         if theirs > ours {
             let ours = watermark.level;
             return Err(format!(

@@ -38,14 +38,19 @@ const BASE58: &str = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz
 pub fn chain_of(name: &str) -> Option<ChainId> {
     // A second copy, such as `..._highwatermarks (1)`, may be the newer one. A temporary file may be incomplete.
     let (start, _) = name.split_once(ENDING).filter(|_| !name.ends_with("tmp"))?;
-    let pairs = BASE58.chars().flat_map(|first| BASE58.chars().map(move |second| (first, second)));
-    pairs.filter_map(|(first, second)| format!("{start}{first}{second}").parse().ok()).next()
+    let pairs = BASE58
+        .chars()
+        .flat_map(|first| BASE58.chars().map(move |second| (first, second)));
+    pairs
+        .filter_map(|(first, second)| format!("{start}{first}{second}").parse().ok())
+        .next()
 }
 
 /// Reads the watermarks of one chain.
 pub fn watermarks(file: &str, chain: ChainId, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::OctezBaker;
-    let found: File = serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
+    let found: File =
+        serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
     let lists = [
         (Kind::Block, found.blocks),
         (Kind::Preattestation, found.preattestations),

@@ -39,7 +39,8 @@ impl Backup {
     /// Reads a backup.
     pub fn parse(file: &str, text: &str) -> Result<Self, String> {
         let signer = SourceSigner::Quorate;
-        let backup: Self = serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
+        let backup: Self =
+            serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
         match backup.format {
             EXPORT_FORMAT => Ok(backup),
             other => {
@@ -58,7 +59,12 @@ impl Key {
             for (chain, first_level) in first_levels {
                 let below = first_level.get().checked_sub(1).and_then(Level::new);
                 closed.extend(below.into_iter().flat_map(|level| {
-                    Kind::ALL.iter().map(move |kind| Watermark { chain: *chain, kind: *kind, level, round: None })
+                    Kind::ALL.iter().map(move |kind| Watermark {
+                        chain: *chain,
+                        kind: *kind,
+                        level,
+                        round: None,
+                    })
                 }));
             }
         }

@@ -36,7 +36,9 @@ pub(super) fn kind_of(name: &str) -> Option<Kind> {
     match name {
         "block" => Some(Kind::Block),
         "preattestation" | "preendorsement" => Some(Kind::Preattestation),
-        "attestation" | "endorsement" | "attestation_with_dal" | "endorsement_with_dal" => Some(Kind::Attestation),
+        "attestation" | "endorsement" | "attestation_with_dal" | "endorsement_with_dal" => {
+            Some(Kind::Attestation)
+        }
         _ => None,
     }
 }

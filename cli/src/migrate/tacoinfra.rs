@@ -39,7 +39,9 @@ pub fn content(file: &str, text: &str, keys: &[PublicKeyHash]) -> Result<Content
         ));
     }
     match config.get("chain_ratchet").and_then(Value::as_str) {
-        Some("dynamodb") => Ok(Content::Table { export: export(&config) }),
+        Some("dynamodb") => Ok(Content::Table {
+            export: export(&config),
+        }),
         Some("mockery") => Err(format!(
             "{file}: this signer kept its high watermarks in memory only (chain_ratchet \"mockery\"); use `--watermarks \
              CHAIN=LEVEL` instead of this file, with the level of the chain when that signer was stopped"
@@ -71,7 +73,10 @@ fn may_have(config: &Map<String, Value>, key: PublicKeyHash) -> bool {
 
 fn export(config: &Map<String, Value>) -> String {
     let word = |name: &str| config.get(name).and_then(Value::as_str).map(shell);
-    let region = word("aws_region").map_or_else(String::new, |region| format!(" --region {region}"));
+    let region =
+        word("aws_region").map_or_else(String::new, |region| format!(" --region {region}"));
     let table = word("ddb_table").unwrap_or_else(|| "TABLE".to_owned());
-    format!("aws dynamodb scan --table-name {table}{region} --consistent-read --output json > watermarks.json")
+    format!(
+        "aws dynamodb scan --table-name {table}{region} --consistent-read --output json > watermarks.json"
+    )
 }

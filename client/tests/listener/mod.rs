@@ -56,7 +56,10 @@ pub(crate) struct Listener {
 impl Listener {
     pub(crate) async fn start(behaviour: Behaviour) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let node = Self { port: socket.local_addr().unwrap().port(), requests: Arc::default() };
+        let node = Self {
+            port: socket.local_addr().unwrap().port(),
+            requests: Arc::default(),
+        };
         if !matches!(behaviour, Behaviour::CloseTheListener) {
             let requests = Arc::clone(&node.requests);
             tokio::spawn(async move {
@@ -97,8 +100,13 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
     loop {
         let text = String::from_utf8(bytes.clone()).unwrap();
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
-            let request = Request { head: head.to_owned(), body: body.to_owned() };
-            let length = request.header("content-length").map_or(0, |length| length.parse().unwrap());
+            let request = Request {
+                head: head.to_owned(),
+                body: body.to_owned(),
+            };
+            let length = request
+                .header("content-length")
+                .map_or(0, |length| length.parse().unwrap());
             if request.body.len() >= length {
                 return Some(request);
             }

@@ -48,7 +48,10 @@ pub fn shim() -> io::Result<PathBuf> {
     if file.exists() {
         return Ok(file);
     }
-    let what = format!("{} is missing; run `cargo build -p pkcs11-shim`", file.display());
+    let what = format!(
+        "{} is missing; run `cargo build -p pkcs11-shim`",
+        file.display()
+    );
     Err(io::Error::new(io::ErrorKind::NotFound, what))
 }
 

@@ -96,7 +96,10 @@ impl FaultRules {
 
     fn lines(&self) -> Vec<String> {
         let text = check(read(&self.dir.log_file()));
-        String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
+        String::from_utf8_lossy(&text)
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -225,8 +228,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let faults = FaultRules::new(dir.path());
         for size_query in [true, false, false] {
-            let call =
-                Call { pid: 1, function: "C_Sign".to_owned(), result: "CKR_OK".to_owned(), size_query, after: None };
+            let call = Call {
+                pid: 1,
+                function: "C_Sign".to_owned(),
+                result: "CKR_OK".to_owned(),
+                size_query,
+                after: None,
+            };
             let line = serde_json::to_string(&call).unwrap();
             faults.dir.log(&line).unwrap();
             assert_eq!(faults.log().last(), Some(&call));

@@ -4,7 +4,8 @@
 //! it wrote.
 
 use cryptoki_sys::{
-    CK_BYTE, CK_RV, CK_TOKEN_INFO, CK_ULONG, CKF_CLOCK_ON_TOKEN, CKF_TOKEN_INITIALIZED, CKR_BUFFER_TOO_SMALL, CKR_OK,
+    CK_BYTE, CK_RV, CK_TOKEN_INFO, CK_ULONG, CKF_CLOCK_ON_TOKEN, CKF_TOKEN_INITIALIZED,
+    CKR_BUFFER_TOO_SMALL, CKR_OK,
 };
 use shim_faults::FaultAction;
 
@@ -12,7 +13,11 @@ use shim_faults::FaultAction;
 ///
 /// # Safety
 /// The pointer must be that of a `C_Sign` that returned `code`.
-pub(crate) unsafe fn signature(_action: &FaultAction, code: CK_RV, signature: *mut CK_BYTE) -> CK_RV {
+pub(crate) unsafe fn signature(
+    _action: &FaultAction,
+    code: CK_RV,
+    signature: *mut CK_BYTE,
+) -> CK_RV {
     if code == CKR_OK && !signature.is_null() {
         // SAFETY: a `C_Sign` that succeeded has written the signature here, and nothing else uses
         // the buffer of the caller until `C_Sign` returns.

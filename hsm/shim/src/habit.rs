@@ -7,8 +7,9 @@ use std::ffi::CString;
 use std::slice;
 
 use cryptoki_sys::{
-    CK_ATTRIBUTE, CK_ATTRIBUTE_PTR, CK_C_INITIALIZE_ARGS, CK_FLAGS, CK_GCM_PARAMS, CK_KEY_TYPE, CK_MECHANISM_PTR,
-    CK_RV, CK_ULONG, CK_VOID_PTR, CKA_KEY_TYPE, CKF_RW_SESSION, CKM_AES_GCM, CKR_MECHANISM_PARAM_INVALID,
+    CK_ATTRIBUTE, CK_ATTRIBUTE_PTR, CK_C_INITIALIZE_ARGS, CK_FLAGS, CK_GCM_PARAMS, CK_KEY_TYPE,
+    CK_MECHANISM_PTR, CK_RV, CK_ULONG, CK_VOID_PTR, CKA_KEY_TYPE, CKF_RW_SESSION, CKM_AES_GCM,
+    CKR_MECHANISM_PARAM_INVALID,
 };
 use shim_faults::FaultAction;
 
@@ -16,7 +17,10 @@ use shim_faults::FaultAction;
 ///
 /// # Safety
 /// The pointer must be that of a `C_Initialize`.
-pub(crate) unsafe fn initialize(action: &FaultAction, arguments: &mut CK_VOID_PTR) -> Option<CK_RV> {
+pub(crate) unsafe fn initialize(
+    action: &FaultAction,
+    arguments: &mut CK_VOID_PTR,
+) -> Option<CK_RV> {
     let FaultAction::InitializeWith(text) = action else {
         return None;
     };
@@ -24,7 +28,10 @@ pub(crate) unsafe fn initialize(action: &FaultAction, arguments: &mut CK_VOID_PT
     let given = unsafe { arguments.cast::<CK_C_INITIALIZE_ARGS>().as_ref() };
     let mut with = given.copied().unwrap_or_default();
     // Leaked, because the module may keep both.
-    with.pReserved = CString::new(text.as_str()).unwrap_or_default().into_raw().cast();
+    with.pReserved = CString::new(text.as_str())
+        .unwrap_or_default()
+        .into_raw()
+        .cast();
     *arguments = Box::into_raw(Box::new(with)).cast();
     None
 }
@@ -84,7 +91,10 @@ pub(crate) unsafe fn search(
 ///
 /// # Safety
 /// The pointer must be that of a mechanism for `C_EncryptInit`.
-pub(crate) unsafe fn vector(action: &FaultAction, mechanism: &mut CK_MECHANISM_PTR) -> Option<CK_RV> {
+pub(crate) unsafe fn vector(
+    action: &FaultAction,
+    mechanism: &mut CK_MECHANISM_PTR,
+) -> Option<CK_RV> {
     // SAFETY: the caller guarantees it.
     let mechanism = unsafe { mechanism.as_ref() }?;
     if *action != FaultAction::GenerateVector || mechanism.mechanism != CKM_AES_GCM {

@@ -41,7 +41,9 @@ fn main() -> ExitCode {
     };
     let mut probe = Probe::default();
     for step in arguments {
-        let result = probe.step(&path, &step).unwrap_or_else(|error| describe(&*error));
+        let result = probe
+            .step(&path, &step)
+            .unwrap_or_else(|error| describe(&*error));
         println!("{step}: {result}");
     }
     ExitCode::SUCCESS
@@ -83,7 +85,11 @@ impl Probe {
             "login" => session()?.login(UserType::User, Some(&AuthPin::new("1234".into())))?,
             "mistype" => session()?.login(UserType::User, Some(&AuthPin::new("4321".into())))?,
             "generate" => {
-                let public = [Attribute::Token(false), Attribute::Verify(true), Attribute::EcParams(P256.to_vec())];
+                let public = [
+                    Attribute::Token(false),
+                    Attribute::Verify(true),
+                    Attribute::EcParams(P256.to_vec()),
+                ];
                 let private = [Attribute::Token(false), Attribute::Sign(true)];
                 let mechanism = Mechanism::EccKeyPairGen;
                 self.keys = Some(session()?.generate_key_pair(&mechanism, &public, &private)?);

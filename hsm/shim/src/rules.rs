@@ -13,7 +13,8 @@ const LOADER: &str = "C_GetFunctionList";
 pub(crate) fn dir() -> Result<&'static RuleDir, String> {
     static DIR: OnceLock<Option<RuleDir>> = OnceLock::new();
     let dir = DIR.get_or_init(|| env::var_os(shim_faults::FAULTS).map(RuleDir::new));
-    dir.as_ref().ok_or_else(|| format!("{} is not set", shim_faults::FAULTS))
+    dir.as_ref()
+        .ok_or_else(|| format!("{} is not set", shim_faults::FAULTS))
 }
 
 /// Finds the action for a call, and counts its use. Reads all rules first, so that an invalid one is
@@ -49,7 +50,9 @@ fn read(dir: &RuleDir, name: &str) -> Result<FaultRule, String> {
         return Err(format!("there is no function {}", rule.function));
     }
     match rule.action.function() {
-        Some(function) if function != rule.function => Err(format!("this action is for {function}")),
+        Some(function) if function != rule.function => {
+            Err(format!("this action is for {function}"))
+        }
         Some(_) | None => Ok(rule),
     }
 }
@@ -76,7 +79,10 @@ mod tests {
 
     use super::*;
 
-    const SIGN: CallInfo = CallInfo { function: "C_Sign", size_query: false };
+    const SIGN: CallInfo = CallInfo {
+        function: "C_Sign",
+        size_query: false,
+    };
 
     fn faults() -> (TempDir, FaultRules, RuleDir) {
         let home = tempfile::tempdir().unwrap();
@@ -93,7 +99,9 @@ mod tests {
     fn a_rule_skips_calls_then_applies_to_a_limited_number() {
         let (_home, faults, dir) = faults();
         faults.add("pin", &FaultRule::new("C_Sign", locked()).skip(1).times(2));
-        let seen: Vec<bool> = (0..5).map(|_| take(&dir, SIGN).unwrap().is_some()).collect();
+        let seen: Vec<bool> = (0..5)
+            .map(|_| take(&dir, SIGN).unwrap().is_some())
+            .collect();
         assert_eq!(seen, [false, true, true, false, false]);
         assert_eq!(faults.used("pin"), 2);
     }
@@ -133,7 +141,10 @@ mod tests {
     #[test]
     fn a_rule_ignores_size_queries() {
         let (_home, faults, dir) = faults();
-        let query = CallInfo { size_query: true, ..SIGN };
+        let query = CallInfo {
+            size_query: true,
+            ..SIGN
+        };
         faults.add("pin", &FaultRule::new("C_Sign", locked()));
         assert_eq!(take(&dir, query).unwrap(), None);
     }
@@ -142,7 +153,10 @@ mod tests {
     fn a_rule_for_all_functions_does_not_affect_loading() {
         let (_home, faults, dir) = faults();
         faults.add("all", &FaultRule::new("*", locked()));
-        let loading = CallInfo { function: LOADER, ..SIGN };
+        let loading = CallInfo {
+            function: LOADER,
+            ..SIGN
+        };
         assert_eq!(take(&dir, loading).unwrap(), None);
         faults.add("all", &FaultRule::new(LOADER, locked()));
         assert!(take(&dir, loading).unwrap().is_some());
@@ -153,9 +167,18 @@ mod tests {
         for (text, expected) in [
             ("{", "EOF"),
             (r#"{"function":"C_Sing","action":"hang"}"#, "C_Sing"),
-            (r#"{"function":"C_Login","action":{"return":"CKR_NO"}}"#, "CKR_NO"),
-            (r#"{"function":"C_Login","action":"wrong_signature"}"#, "C_Sign"),
-            (r#"{"function":"C_GetTokenInfo","action":{"token_flag":"CKF_NO"}}"#, "CKF_NO"),
+            (
+                r#"{"function":"C_Login","action":{"return":"CKR_NO"}}"#,
+                "CKR_NO",
+            ),
+            (
+                r#"{"function":"C_Login","action":"wrong_signature"}"#,
+                "C_Sign",
+            ),
+            (
+                r#"{"function":"C_GetTokenInfo","action":{"token_flag":"CKF_NO"}}"#,
+                "CKF_NO",
+            ),
         ] {
             let (_home, faults, dir) = faults();
             faults.add("a", &FaultRule::new("C_Sign", locked()));

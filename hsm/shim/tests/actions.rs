@@ -24,7 +24,12 @@ fn without_rules_the_shim_only_forwards() {
     let token = ShimmedToken::start();
     assert_eq!(
         token.run_ready(&["slots", "flags", "sign", "verify"]),
-        ["slots: 1", "flags: final try false, login required true", "sign: ok", "verify: ok"]
+        [
+            "slots: 1",
+            "flags: final try false, login required true",
+            "sign: ok",
+            "verify: ok"
+        ]
     );
     assert_eq!(token.faults.calls("C_GetFunctionList"), 1);
     assert_eq!(token.faults.calls("C_Login"), 1);
@@ -37,12 +42,42 @@ fn without_rules_the_shim_only_forwards() {
 fn a_rule_returns_a_code_instead_of_calling_the_device() {
     let token = ShimmedToken::start();
     for (function, code, steps, result) in [
-        ("C_Sign", "CKR_SESSION_HANDLE_INVALID", ["sign", "sign"], "SessionHandleInvalid"),
-        ("C_Sign", "CKR_USER_NOT_LOGGED_IN", ["sign", "sign"], "UserNotLoggedIn"),
-        ("C_Sign", "CKR_DEVICE_ERROR", ["sign", "sign"], "DeviceError"),
-        ("C_SignInit", "CKR_DEVICE_REMOVED", ["sign", "sign"], "DeviceRemoved"),
-        ("C_Sign", "CKR_GENERAL_ERROR", ["sign", "sign"], "GeneralError"),
-        ("C_OpenSession", "CKR_TOKEN_NOT_PRESENT", ["open", "open"], "TokenNotPresent"),
+        (
+            "C_Sign",
+            "CKR_SESSION_HANDLE_INVALID",
+            ["sign", "sign"],
+            "SessionHandleInvalid",
+        ),
+        (
+            "C_Sign",
+            "CKR_USER_NOT_LOGGED_IN",
+            ["sign", "sign"],
+            "UserNotLoggedIn",
+        ),
+        (
+            "C_Sign",
+            "CKR_DEVICE_ERROR",
+            ["sign", "sign"],
+            "DeviceError",
+        ),
+        (
+            "C_SignInit",
+            "CKR_DEVICE_REMOVED",
+            ["sign", "sign"],
+            "DeviceRemoved",
+        ),
+        (
+            "C_Sign",
+            "CKR_GENERAL_ERROR",
+            ["sign", "sign"],
+            "GeneralError",
+        ),
+        (
+            "C_OpenSession",
+            "CKR_TOKEN_NOT_PRESENT",
+            ["open", "open"],
+            "TokenNotPresent",
+        ),
     ] {
         let skip = u64::from(function == "C_OpenSession");
         let rule = FaultRule::new(function, FaultAction::Return(code.into()));
@@ -70,7 +105,12 @@ fn a_login_that_a_rule_fails_does_not_reach_the_device() {
         token.faults.add("login", &rule.times(1));
         assert_eq!(
             token.run(&["initialize", "open", "login", "login"]),
-            ["initialize: ok", "open: ok", &format!("login: {result}"), "login: ok"]
+            [
+                "initialize: ok",
+                "open: ok",
+                &format!("login: {result}"),
+                "login: ok"
+            ]
         );
     }
     assert_eq!(token.faults.calls("C_Login"), 6);
@@ -80,9 +120,15 @@ fn a_login_that_a_rule_fails_does_not_reach_the_device() {
 #[ignore = "needs SoftHSM"]
 fn a_code_is_returned_after_the_device_has_signed() {
     let token = ShimmedToken::start();
-    let rule = FaultRule::new("C_Sign", FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into()));
+    let rule = FaultRule::new(
+        "C_Sign",
+        FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into()),
+    );
     token.faults.add("ambiguous", &rule.times(1));
-    assert_eq!(token.run_ready(&["sign", "sign", "verify"]), ["sign: DeviceError", "sign: ok", "verify: ok"]);
+    assert_eq!(
+        token.run_ready(&["sign", "sign", "verify"]),
+        ["sign: DeviceError", "sign: ok", "verify: ok"]
+    );
     let mut log = token.faults.log();
     log.retain(|call| call.result == "CKR_DEVICE_ERROR");
     assert_eq!(log.len(), 1, "{log:?}");
@@ -94,9 +140,15 @@ fn a_code_is_returned_after_the_device_has_signed() {
 #[ignore = "needs SoftHSM"]
 fn a_call_is_delayed_and_then_answered() {
     let token = ShimmedToken::start();
-    token.faults.add("slow", &FaultRule::new("C_Sign", FaultAction::DelayMs(700)).times(1));
+    token.faults.add(
+        "slow",
+        &FaultRule::new("C_Sign", FaultAction::DelayMs(700)).times(1),
+    );
     let begun = Instant::now();
-    assert_eq!(token.run_ready(&["sign", "verify"]), ["sign: ok", "verify: ok"]);
+    assert_eq!(
+        token.run_ready(&["sign", "verify"]),
+        ["sign: ok", "verify: ok"]
+    );
     assert!(begun.elapsed() >= Duration::from_millis(700));
     assert_eq!(token.faults.used("slow"), 1);
 }
@@ -105,9 +157,15 @@ fn a_call_is_delayed_and_then_answered() {
 #[ignore = "needs SoftHSM"]
 fn a_call_that_hangs_does_not_block_others() {
     let token = ShimmedToken::start();
-    token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang).times(1));
+    token.faults.add(
+        "hang",
+        &FaultRule::new("C_Sign", FaultAction::Hang).times(1),
+    );
     let mut hanging = token.start_probe(&[&READY[..], &["sign"]].concat());
-    wait_for_blocking("the hang", Duration::from_secs(60), || token.faults.calls("C_Sign") == 1).unwrap();
+    wait_for_blocking("the hang", Duration::from_secs(60), || {
+        token.faults.calls("C_Sign") == 1
+    })
+    .unwrap();
     assert_eq!(token.faults.used("hang"), 1);
     assert!(token.has_logged("C_Sign", "hang"));
     assert_eq!(token.run_ready(&["sign"]), ["sign: ok"]);
@@ -120,21 +178,36 @@ fn a_call_that_hangs_does_not_block_others() {
 fn a_crash_rule_ends_the_process_with_sigsegv() {
     const SIGSEGV: i32 = 11;
     let token = ShimmedToken::start();
-    token.faults.add("crash", &FaultRule::new("C_Sign", FaultAction::Crash).times(1));
+    token.faults.add(
+        "crash",
+        &FaultRule::new("C_Sign", FaultAction::Crash).times(1),
+    );
     let steps = [&READY[..], &["sign"]].concat();
     assert_eq!(token.start_probe(&steps).ended().signal(), Some(SIGSEGV));
     assert!(token.has_logged("C_Sign", "crash"));
-    assert_eq!(token.run_ready(&["sign"]), ["sign: ok"], "the rule was for one call");
+    assert_eq!(
+        token.run_ready(&["sign"]),
+        ["sign: ok"],
+        "the rule was for one call"
+    );
 }
 
 #[test]
 #[ignore = "needs SoftHSM"]
 fn a_rule_can_make_a_signature_invalid() {
     let token = ShimmedToken::start();
-    token.faults.add("wrong", &FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1));
+    token.faults.add(
+        "wrong",
+        &FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1),
+    );
     assert_eq!(
         token.run_ready(&["sign", "verify", "sign", "verify"]),
-        ["sign: ok", "verify: SignatureInvalid", "sign: ok", "verify: ok"]
+        [
+            "sign: ok",
+            "verify: SignatureInvalid",
+            "sign: ok",
+            "verify: ok"
+        ]
     );
 }
 
@@ -143,8 +216,16 @@ fn a_rule_can_make_a_signature_invalid() {
 fn a_rule_adds_a_flag_to_those_of_the_token() {
     let token = ShimmedToken::start();
     let flag = FaultAction::TokenFlag("CKF_USER_PIN_FINAL_TRY".into());
-    token.faults.add("last", &FaultRule::new("C_GetTokenInfo", flag));
-    assert_eq!(token.run(&["initialize", "flags"]), ["initialize: ok", "flags: final try true, login required true"]);
+    token
+        .faults
+        .add("last", &FaultRule::new("C_GetTokenInfo", flag));
+    assert_eq!(
+        token.run(&["initialize", "flags"]),
+        [
+            "initialize: ok",
+            "flags: final try true, login required true"
+        ]
+    );
 }
 
 #[test]
@@ -152,9 +233,14 @@ fn a_rule_adds_a_flag_to_those_of_the_token() {
 fn a_rule_can_remove_a_token_for_a_while() {
     let token = ShimmedToken::start();
     // `initialize` lists the slots with two calls, and each listing has two.
-    let rule = FaultRule::new("C_GetSlotList", FaultAction::NoSlots).skip(2).times(2);
+    let rule = FaultRule::new("C_GetSlotList", FaultAction::NoSlots)
+        .skip(2)
+        .times(2);
     token.faults.add("absent", &rule);
-    assert_eq!(token.run(&["initialize", "slots", "slots"]), ["initialize: ok", "slots: 0", "slots: 1"]);
+    assert_eq!(
+        token.run(&["initialize", "slots", "slots"]),
+        ["initialize: ok", "slots: 0", "slots: 1"]
+    );
     assert_eq!(token.faults.used("absent"), 2);
 }
 
@@ -162,12 +248,24 @@ fn a_rule_can_remove_a_token_for_a_while() {
 #[ignore = "needs SoftHSM"]
 fn a_rule_counts_across_processes_until_it_is_removed() {
     let token = ShimmedToken::start();
-    token.faults.add("login", &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())).times(3));
+    token.faults.add(
+        "login",
+        &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())).times(3),
+    );
     let steps = ["initialize", "open", "login", "login"];
-    assert_eq!(token.run(&steps)[2..], ["login: PinLocked", "login: PinLocked"]);
+    assert_eq!(
+        token.run(&steps)[2..],
+        ["login: PinLocked", "login: PinLocked"]
+    );
     assert_eq!(token.run(&steps)[2..], ["login: PinLocked", "login: ok"]);
-    token.faults.add("login", &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())));
-    assert_eq!(token.run(&steps)[2..], ["login: PinLocked", "login: PinLocked"]);
+    token.faults.add(
+        "login",
+        &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())),
+    );
+    assert_eq!(
+        token.run(&steps)[2..],
+        ["login: PinLocked", "login: PinLocked"]
+    );
     token.faults.remove("login");
     assert_eq!(token.run(&steps)[2], "login: ok");
     assert_eq!(token.faults.used("login"), 2);
@@ -177,10 +275,16 @@ fn a_rule_counts_across_processes_until_it_is_removed() {
 #[ignore = "needs SoftHSM"]
 fn an_invalid_rule_fails_all_calls_and_is_logged() {
     let token = ShimmedToken::start();
-    write(&token.dir.join("bad.json"), r#"{"function": "C_Sing", "action": "hang"}"#);
+    write(
+        &token.dir.join("bad.json"),
+        r#"{"function": "C_Sing", "action": "hang"}"#,
+    );
     assert_eq!(token.run(&["initialize"]), ["initialize: GeneralError"]);
     let errors = token.faults.errors();
-    assert!(errors[0].contains("bad.json: there is no function C_Sing"), "{errors:?}");
+    assert!(
+        errors[0].contains("bad.json: there is no function C_Sing"),
+        "{errors:?}"
+    );
 }
 
 #[test]
@@ -197,7 +301,10 @@ fn a_module_that_cannot_be_loaded_is_logged() {
 #[ignore = "needs SoftHSM"]
 fn the_log_never_has_a_pin() {
     let token = ShimmedToken::start();
-    assert_eq!(token.run(&["initialize", "open", "mistype"])[2], "mistype: PinIncorrect");
+    assert_eq!(
+        token.run(&["initialize", "open", "mistype"])[2],
+        "mistype: PinIncorrect"
+    );
     // Without the process id, because that may be 1234.
     for line in token.log().lines() {
         let (_, rest) = line.split_once(',').unwrap();

@@ -35,7 +35,14 @@ pub(super) struct Attempts {
 
 impl Attempts {
     pub(super) const fn new(pin: Pin, worked: bool) -> Self {
-        Self { pin, worked, failure: None, suspect: false, counted: 0, pause_until: None }
+        Self {
+            pin,
+            worked,
+            failure: None,
+            suspect: false,
+            counted: 0,
+            pause_until: None,
+        }
     }
 
     /// Forgets the failures, but not that the PIN has worked: operators ask for this while a device is away.
@@ -89,10 +96,17 @@ mod tests {
     use super::*;
 
     /// Fails to log in once a second. Returns the seconds in which the PIN was tried.
-    async fn tries(attempts: &mut Attempts, kind: HsmErrorKind, [first, later]: [PinState; 2]) -> Vec<u32> {
+    async fn tries(
+        attempts: &mut Attempts,
+        kind: HsmErrorKind,
+        [first, later]: [PinState; 2],
+    ) -> Vec<u32> {
         let mut tries = Vec::new();
         for second in 0..100 {
-            let token = Token { pin: if second == 0 { first } else { later }, ..Token::default() };
+            let token = Token {
+                pin: if second == 0 { first } else { later },
+                ..Token::default()
+            };
             if attempts.allow(&token, false).is_ok() {
                 attempts.failed(&token, &HsmError::new(kind, ""));
                 tries.push(second);

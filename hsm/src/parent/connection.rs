@@ -84,7 +84,10 @@ pub(super) async fn connect(
 }
 
 /// Starts a process that has loaded the module and found the token. It is killed when it is dropped.
-pub(super) async fn load(config: &TokenConfig, pins: &SharedPinStore) -> Result<(Process, Token), HsmError> {
+pub(super) async fn load(
+    config: &TokenConfig,
+    pins: &SharedPinStore,
+) -> Result<(Process, Token), HsmError> {
     let _lock = ModuleLock::open(config, pins).await.for_loading().await;
     let process = Process::start(&config.launch).await?;
     let token = find_token(&process, config).await?;
@@ -108,6 +111,9 @@ async fn find_keys(
 
 /// Loads the module and finds the token.
 pub(super) async fn find_token(process: &Process, config: &TokenConfig) -> Result<Token, HsmError> {
-    let request = HsmRequest::Open { module: config.module.clone(), token: config.token.clone() };
+    let request = HsmRequest::Open {
+        module: config.module.clone(),
+        token: config.token.clone(),
+    };
     process.call(request, &[], config.timeouts.connect).await
 }

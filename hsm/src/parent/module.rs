@@ -39,7 +39,10 @@ impl Module {
     pub fn start(config: TokenConfig, pins: SharedPinStore) -> Self {
         let (config, pins) = (Arc::new(config), Arc::new(CachedPinStore::new(pins)));
         let loading = HsmError::new(HsmErrorKind::Process, "the module is being loaded");
-        let status = watch::Sender::new(ModuleStatus { error: Some(loading.clone()), ..ModuleStatus::default() });
+        let status = watch::Sender::new(ModuleStatus {
+            error: Some(loading.clone()),
+            ..ModuleStatus::default()
+        });
         let (current, connection) = watch::channel(None);
         let (commands, received) = mpsc::unbounded_channel();
         let supervisor = Supervisor {
@@ -158,11 +161,16 @@ impl Module {
     ///
     /// A new request fails immediately while there is none, so that another node can sign it. A
     /// request that has been tried may have been signed already, so it waits until the deadline.
-    async fn connection(&self, after: Option<u64>, deadline: Instant) -> Result<Arc<Connection>, HsmError> {
+    async fn connection(
+        &self,
+        after: Option<u64>,
+        deadline: Instant,
+    ) -> Result<Arc<Connection>, HsmError> {
         let mut connection = self.connection.clone();
         let mut status = self.status();
-        let is_newer =
-            |connection: &Option<Arc<Connection>>| connection.as_ref().map(|connection| connection.number) > after;
+        let is_newer = |connection: &Option<Arc<Connection>>| {
+            connection.as_ref().map(|connection| connection.number) > after
+        };
         let has_failed = |status: &ModuleStatus| {
             let error = status.error.as_ref();
             error.is_some_and(|error| after.is_none() || error.is_pin_error())
@@ -178,7 +186,9 @@ impl Module {
             return Ok(connection);
         }
         let error = self.status.borrow().error.clone();
-        Err(error.unwrap_or_else(|| HsmError::new(HsmErrorKind::Process, "the token is being opened again")))
+        Err(error.unwrap_or_else(|| {
+            HsmError::new(HsmErrorKind::Process, "the token is being opened again")
+        }))
     }
 }
 

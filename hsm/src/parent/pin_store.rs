@@ -81,7 +81,12 @@ pub struct CachedPinStore {
 impl CachedPinStore {
     /// Wraps a store.
     pub fn new(store: SharedPinStore) -> Self {
-        Self { store, rejected: Mutex::default(), last: Mutex::default(), tokens: Mutex::default() }
+        Self {
+            store,
+            rejected: Mutex::default(),
+            last: Mutex::default(),
+            tokens: Mutex::default(),
+        }
     }
 
     /// Returns whether the source has a PIN that was not checked at the last login.

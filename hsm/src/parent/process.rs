@@ -67,7 +67,12 @@ impl Process {
         tokio::spawn(write_frames(write, frames));
         let reading = read_responses(read, exit, Arc::clone(&pending), Arc::clone(&pidfd));
         tokio::spawn(reading);
-        Ok(Self { out, pending, next: AtomicU64::new(0), pidfd })
+        Ok(Self {
+            out,
+            pending,
+            next: AtomicU64::new(0),
+            pidfd,
+        })
     }
 
     /// Sends a request, and returns the JSON part of the response.
@@ -100,7 +105,12 @@ impl Process {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let frame = protocol::encode(&(number, request), secret).map_err(socket_error)?;
         let (sender, response) = oneshot::channel();
-        let sent = PendingRequest { deadline, late: late.clone(), sender, _permit: permit };
+        let sent = PendingRequest {
+            deadline,
+            late: late.clone(),
+            sender,
+            _permit: permit,
+        };
         match &mut *self.pending.lock() {
             Ok(requests) => drop(requests.insert(number, sent)),
             Err(ended) => return Err(ended.clone()),
@@ -196,7 +206,8 @@ async fn read_response(read: &mut OwnedReadHalf) -> io::Result<(NumberedResponse
     let (mut json, mut secret) = (vec![0; json], Zeroizing::new(vec![0; secret]));
     read.read_exact(&mut json).await?;
     read.read_exact(&mut secret).await?;
-    let response = serde_json::from_slice(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let response = serde_json::from_slice(&json)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok((response, secret))
 }
 

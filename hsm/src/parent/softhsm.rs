@@ -62,8 +62,9 @@ pub fn softhsm_files(token_dir: &Path, token: &Token) -> io::Result<Vec<PathBuf>
     let device = fs::metadata(&own).map_err(at(&own))?.dev();
     let parents = own.ancestors().skip(1);
     // Directories on another disk, or that we cannot open, existed before.
-    let parents =
-        parents.take_while(|dir| fs::metadata(dir).is_ok_and(|dir| dir.dev() == device) && File::open(dir).is_ok());
+    let parents = parents.take_while(|dir| {
+        fs::metadata(dir).is_ok_and(|dir| dir.dev() == device) && File::open(dir).is_ok()
+    });
     paths.extend(parents.map(Path::to_owned));
     Ok(paths)
 }

@@ -15,13 +15,18 @@ use super::LaunchConfig;
 pub(super) type ExitReceiver = oneshot::Receiver<io::Result<ExitStatus>>;
 
 /// Starts the process with this socket as its standard input. Returns its pidfd.
-pub(super) async fn start(launch: &LaunchConfig, socket: UnixStream) -> io::Result<(OwnedFd, ExitReceiver)> {
+pub(super) async fn start(
+    launch: &LaunchConfig,
+    socket: UnixStream,
+) -> io::Result<(OwnedFd, ExitReceiver)> {
     let (started, pidfd) = oneshot::channel();
     let (ended, exit) = oneshot::channel();
     let mut command = command(launch, socket);
     // The kernel kills the process when the thread that started it ends, and threads of a runtime
     // come and go. So it gets a thread that lives as long as the process.
-    thread::Builder::new().name("hsm".to_owned()).spawn(move || run(&mut command, started, ended))?;
+    thread::Builder::new()
+        .name("hsm".to_owned())
+        .spawn(move || run(&mut command, started, ended))?;
     let pidfd = pidfd.await.map_err(io::Error::other)?;
     Ok((pidfd?, exit))
 }
@@ -65,6 +70,9 @@ fn run(
 }
 
 fn open_pidfd(child: &Child) -> io::Result<OwnedFd> {
-    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;
+    let pid = i32::try_from(child.id())
+        .ok()
+        .and_then(Pid::from_raw)
+        .ok_or(io::ErrorKind::NotFound)?;
     Ok(pidfd_open(pid, PidfdFlags::empty())?)
 }

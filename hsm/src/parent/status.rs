@@ -54,12 +54,17 @@ pub(super) struct KnownKeys(Vec<(KeyName, PublicKeyHash)>);
 impl KnownKeys {
     /// Starts with the configured public key hashes.
     pub(super) fn new(wanted: &[WantedKey]) -> Self {
-        let configured = wanted.iter().filter_map(|key| Some((key.name.clone(), key.public_key_hash?)));
+        let configured = wanted
+            .iter()
+            .filter_map(|key| Some((key.name.clone(), key.public_key_hash?)));
         Self(configured.collect())
     }
 
     /// Separates the usable keys from the others.
-    pub(super) fn sort(&mut self, found: Vec<FoundKey>) -> (BTreeMap<PublicKeyHash, PublicKey>, Vec<RejectedKey>) {
+    pub(super) fn sort(
+        &mut self,
+        found: Vec<FoundKey>,
+    ) -> (BTreeMap<PublicKeyHash, PublicKey>, Vec<RejectedKey>) {
         let mut keys = BTreeMap::new();
         let mut rejected = Vec::new();
         for FoundKey { name, key } in found {

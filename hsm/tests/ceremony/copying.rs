@@ -62,9 +62,15 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
     let (made, package) = send(&tokens, Curve::P256).await.unwrap();
     let mut other = tokens.create("other").await;
     let own = other.request().await.unwrap();
-    let rejected = other.receive(package.clone(), &made.name).await.unwrap_err();
+    let rejected = other
+        .receive(package.clone(), &made.name)
+        .await
+        .unwrap_err();
     assert!(rejected.what.contains("copy request"), "{rejected}");
-    let claims = WrappedKey { request: own.fingerprint(), ..package };
+    let claims = WrappedKey {
+        request: own.fingerprint(),
+        ..package
+    };
     let rejected = other.receive(claims, &made.name).await.unwrap_err();
     assert!(rejected.what.contains("changed on its way"), "{rejected}");
     assert_eq!(other.keys().await.unwrap(), []);

@@ -13,16 +13,24 @@ use super::tokens::{Tokens, named};
 async fn all_files_and_directories_of_a_token_are_fsynced() {
     let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
-    token.generate(Curve::P256, &named("a"), false).await.unwrap();
-    let (files, dirs): (Vec<PathBuf>, Vec<PathBuf>) =
-        softhsm_files(&tokens.dir(), token.token()).unwrap().into_iter().partition(|path| path.is_file());
+    token
+        .generate(Curve::P256, &named("a"), false)
+        .await
+        .unwrap();
+    let (files, dirs): (Vec<PathBuf>, Vec<PathBuf>) = softhsm_files(&tokens.dir(), token.token())
+        .unwrap()
+        .into_iter()
+        .partition(|path| path.is_file());
     // There is only one token, so all files belong to it.
     let all: BTreeSet<PathBuf> = tokens.files().into_iter().collect();
     assert!(all.len() >= 4, "two objects, the token, its lock: {all:?}");
     assert_eq!(files.into_iter().collect::<BTreeSet<_>>(), all);
     let own = all.first().unwrap().parent().unwrap();
     let chain: Vec<PathBuf> = own.ancestors().map(PathBuf::from).collect();
-    assert!(chain.starts_with(&dirs) && dirs.contains(&tokens.dir()), "{dirs:?}");
+    assert!(
+        chain.starts_with(&dirs) && dirs.contains(&tokens.dir()),
+        "{dirs:?}"
+    );
 }
 
 #[tokio::test]
@@ -57,5 +65,10 @@ async fn a_key_that_cannot_be_fsynced_is_an_error() {
     let made = blind.generate(Curve::P256, &named("a"), false).await;
     let error = made.unwrap_err();
     assert!(error.what.contains("lost by a power cut"), "{error}");
-    assert!(token.generate(Curve::P256, &named("b"), false).await.is_ok());
+    assert!(
+        token
+            .generate(Curve::P256, &named("b"), false)
+            .await
+            .is_ok()
+    );
 }

@@ -32,7 +32,9 @@ fn once_after(faults: &FaultRules, function: &str, skip: u64) {
 /// Counts the keys and halves of keys. SoftHSM has a file for each, and one for the token.
 fn objects(tokens: &Tokens) -> usize {
     let mut files = tokens.files();
-    files.retain(|file| file.extension().is_some_and(|end| end == "object") && !file.ends_with("token.object"));
+    files.retain(|file| {
+        file.extension().is_some_and(|end| end == "object") && !file.ends_with("token.object")
+    });
     files.len()
 }
 
@@ -43,7 +45,10 @@ async fn one_failure_leaves_exactly_one_new_key() {
     let (mut token, faults) = open(&tokens).await;
     let check = |count| assert_eq!((faults.used("once"), objects(&tokens)), (1, count));
     once_after(&faults, "C_GenerateKeyPair", 0);
-    let made = token.generate(Curve::P256, &named("made"), true).await.unwrap();
+    let made = token
+        .generate(Curve::P256, &named("made"), true)
+        .await
+        .unwrap();
     check(2);
     once_after(&faults, "C_CreateObject", 1);
     let secret = SecretKey::generate(Curve::P256).unwrap();
@@ -54,7 +59,10 @@ async fn one_failure_leaves_exactly_one_new_key() {
     check(6);
     let wrapped = token.send(request, &made.name).await.unwrap();
     once_after(&faults, "C_UnwrapKey", 1);
-    let name = KeyName { id: Some(vec![1]), ..named("copy") };
+    let name = KeyName {
+        id: Some(vec![1]),
+        ..named("copy")
+    };
     token.receive(wrapped, &name).await.unwrap();
     check(6);
 }
@@ -65,13 +73,26 @@ async fn one_failure_leaves_exactly_one_new_key() {
 async fn a_received_key_stays_if_deleting_its_request_crashes() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    let made = token.generate(Curve::P256, &named("made"), true).await.unwrap();
+    let made = token
+        .generate(Curve::P256, &named("made"), true)
+        .await
+        .unwrap();
     let request = token.request().await.unwrap();
     let wrapped = token.send(request, &made.name).await.unwrap();
-    faults.add("crash", &FaultRule::new("C_DestroyObject", FaultAction::Crash).times(1));
-    let name = KeyName { id: None, ..named("copy") };
+    faults.add(
+        "crash",
+        &FaultRule::new("C_DestroyObject", FaultAction::Crash).times(1),
+    );
+    let name = KeyName {
+        id: None,
+        ..named("copy")
+    };
     let error = token.receive(wrapped, &name).await.unwrap_err();
-    assert_eq!(tokens.open("one").await.keys().await.unwrap().len(), 2, "{error}");
+    assert_eq!(
+        tokens.open("one").await.keys().await.unwrap().len(),
+        2,
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -79,7 +100,10 @@ async fn a_received_key_stays_if_deleting_its_request_crashes() {
 async fn one_failure_does_not_lead_to_a_weaker_sealing_key() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    for (before, function) in ["C_GenerateKey", "C_Encrypt", "C_Decrypt"].into_iter().enumerate() {
+    for (before, function) in ["C_GenerateKey", "C_Encrypt", "C_Decrypt"]
+        .into_iter()
+        .enumerate()
+    {
         once_after(&faults, function, 0);
         assert_eq!(token.make_sealing_key(function).await.unwrap(), "AES-256");
         assert_eq!((faults.used("once"), objects(&tokens) - before), (1, 1));
@@ -91,10 +115,16 @@ async fn one_failure_does_not_lead_to_a_weaker_sealing_key() {
 async fn an_outage_is_not_reported_as_a_missing_ability() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    let made = token.generate(Curve::P256, &named("made"), true).await.unwrap();
+    let made = token
+        .generate(Curve::P256, &named("made"), true)
+        .await
+        .unwrap();
     let request = token.request().await.unwrap();
     let wrapped = token.send(request.clone(), &made.name).await.unwrap();
-    faults.add("C_WrapKey", &FaultRule::new("C_WrapKey", Return(OUTAGE.into())).skip(1));
+    faults.add(
+        "C_WrapKey",
+        &FaultRule::new("C_WrapKey", Return(OUTAGE.into())).skip(1),
+    );
     let sent = token.send(request, &made.name).await.unwrap_err();
     always(&faults, "C_UnwrapKey", Return(OUTAGE.into()));
     let received = token.receive(wrapped, &named("copy")).await.unwrap_err();
@@ -103,7 +133,10 @@ async fn an_outage_is_not_reported_as_a_missing_ability() {
     assert!(sealing.what.ends_with("try again"), "{sealing}");
     for error in [sent, received, sealing] {
         assert_eq!(error.kind, HsmErrorKind::Device, "{error}");
-        assert!(!error.what.contains("cannot") && !error.what.contains("--copyable"), "{error}");
+        assert!(
+            !error.what.contains("cannot") && !error.what.contains("--copyable"),
+            "{error}"
+        );
     }
     assert_eq!((faults.used("C_GenerateKey"), objects(&tokens)), (3, 4));
 }
@@ -114,10 +147,16 @@ async fn a_weaker_sealing_key_comes_with_its_reason() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
-    let refusal = FaultRule::new("C_GenerateKeyPair", Return("CKR_TEMPLATE_INCONSISTENT".into()));
+    let refusal = FaultRule::new(
+        "C_GenerateKeyPair",
+        Return("CKR_TEMPLATE_INCONSISTENT".into()),
+    );
     faults.add("size", &refusal.times(1));
     let kind = token.make_sealing_key("seal").await.unwrap();
-    assert!(kind.starts_with("RSA-2048") && kind.contains(UNCLEAR), "{kind}");
+    assert!(
+        kind.starts_with("RSA-2048") && kind.contains(UNCLEAR),
+        "{kind}"
+    );
     let mechanism = token.sealing_mechanism("seal").await.unwrap();
     assert_eq!(mechanism, Some(SealingMechanism::RsaOaep));
     assert_eq!(faults.used("C_GenerateKey"), 3);
@@ -143,11 +182,20 @@ async fn a_failed_login_ends_all_tries_r28() {
 async fn a_failure_never_deletes_an_old_key_of_that_name() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    let old = token.generate(Curve::P256, &named("key"), false).await.unwrap();
+    let old = token
+        .generate(Curve::P256, &named("key"), false)
+        .await
+        .unwrap();
     // Three classes of keys, by id and by label.
-    faults.add("blind", &FaultRule::new("C_FindObjects", NoObjects).times(6));
+    faults.add(
+        "blind",
+        &FaultRule::new("C_FindObjects", NoObjects).times(6),
+    );
     always(&faults, "C_GenerateKeyPair", Return(OUTAGE.into()));
-    let error = token.generate(Curve::P256, &old.name, false).await.unwrap_err();
+    let error = token
+        .generate(Curve::P256, &old.name, false)
+        .await
+        .unwrap_err();
     assert_eq!(faults.used("C_GenerateKeyPair"), 1, "{error}");
     assert_eq!(token.keys().await.unwrap()[0].key, Ok(old.public_key));
 }

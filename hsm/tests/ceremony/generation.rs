@@ -33,7 +33,11 @@ async fn an_imported_secret_is_in_no_file_r32() {
         for file in tokens.files() {
             let bytes = std::fs::read(&file).unwrap();
             let raw = secret.to_raw();
-            assert!(!bytes.windows(32).any(|window| window == raw.as_slice()), "{} holds the secret", file.display());
+            assert!(
+                !bytes.windows(32).any(|window| window == raw.as_slice()),
+                "{} holds the secret",
+                file.display()
+            );
         }
     }
 }
@@ -43,7 +47,10 @@ async fn an_imported_secret_is_in_no_file_r32() {
 async fn a_taken_name_is_an_error_and_changes_nothing() {
     let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
-    let first = token.generate(Curve::P256, &named("key"), false).await.unwrap();
+    let first = token
+        .generate(Curve::P256, &named("key"), false)
+        .await
+        .unwrap();
     let secret = SecretKey::generate(Curve::P256).unwrap();
     let taken = [
         token.generate(Curve::Secp256k1, &named("key"), false).await,

@@ -71,7 +71,10 @@ async fn an_import_does_not_touch_another_unfinished_import() {
     crash_import(&tokens, CRASHES[1], &left, "key").await;
     let mut token = tokens.open("one").await;
     let rejected = token.import(&other, &named("key")).await.unwrap_err();
-    assert!(rejected.what.contains("nothing is overwritten"), "{rejected}");
+    assert!(
+        rejected.what.contains("nothing is overwritten"),
+        "{rejected}"
+    );
     let made = token.import(&left, &named("key")).await.unwrap();
     assert_eq!(made.public_key, *left.public_key());
 }

@@ -1,6 +1,10 @@
 //! Key ceremonies with SoftHSM tokens.
 
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test may panic")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a test may panic"
+)]
 
 mod copying;
 mod durability;

@@ -22,7 +22,12 @@ impl Rig {
         let dir = tempfile::tempdir().unwrap();
         let mount = Mount::start(dir.path(), Options::strict()).unwrap();
         let tokens = Tokens::in_dir(dir.path().join("tokens"));
-        Self { tokens, control: mount.control(), _mount: mount, _dir: dir }
+        Self {
+            tokens,
+            control: mount.control(),
+            _mount: mount,
+            _dir: dir,
+        }
     }
 
     /// Cuts the power. Only fsynced data remains.
@@ -34,7 +39,10 @@ impl Rig {
     /// Returns the keys of a token that can sign.
     async fn keys(&self, label: &str) -> Vec<PublicKey> {
         let found = self.tokens.open(label).await.keys().await.unwrap();
-        found.into_iter().filter_map(|found| found.key.ok()).collect()
+        found
+            .into_iter()
+            .filter_map(|found| found.key.ok())
+            .collect()
     }
 }
 
@@ -77,7 +85,10 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
     let (source, copy) = {
         let mut one = rig.tokens.open("one").await;
         let mut two = rig.tokens.open("two").await;
-        let source = one.generate(Curve::P256, &named("key"), true).await.unwrap();
+        let source = one
+            .generate(Curve::P256, &named("key"), true)
+            .await
+            .unwrap();
         let request = two.request().await.unwrap();
         rig.cut();
         let mut one = rig.tokens.open("one").await;
@@ -104,7 +115,13 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
         .arg(&rig.tokens.module)
         .args(["--token-label", "one", "--login", "--pin"])
         .arg(String::from_utf8_lossy(PIN).as_ref())
-        .args(["--keypairgen", "--key-type", "EC:prime256v1", "--label", "key"])
+        .args([
+            "--keypairgen",
+            "--key-type",
+            "EC:prime256v1",
+            "--label",
+            "key",
+        ])
         .envs(&launch.set)
         .output()
         .unwrap();

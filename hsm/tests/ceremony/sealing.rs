@@ -16,7 +16,10 @@ async fn a_sealed_secret_is_in_no_file_r32() {
     let again = tokens.open("one").await;
     let opened = again.unseal("seal", "tz4", &sealed).await.unwrap();
     assert_eq!(opened.as_slice(), SECRET);
-    let files = tokens.files().into_iter().map(|file| std::fs::read(file).unwrap());
+    let files = tokens
+        .files()
+        .into_iter()
+        .map(|file| std::fs::read(file).unwrap());
     for bytes in files.chain([sealed]) {
         assert!(!bytes.windows(SECRET.len()).any(|window| window == SECRET));
     }

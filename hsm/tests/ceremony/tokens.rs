@@ -56,7 +56,10 @@ impl Tokens {
     fn with(dir: PathBuf, home: TempDir) -> Self {
         let module = test_kit::require_some("SoftHSM", shim_faults::softhsm());
         fs::create_dir(&dir).unwrap();
-        let text = format!("directories.tokendir = {}\nobjectstore.backend = file\n", dir.display());
+        let text = format!(
+            "directories.tokendir = {}\nobjectstore.backend = file\n",
+            dir.display()
+        );
         fs::write(home.path().join("softhsm2.conf"), text).unwrap();
         Self { module, dir, home }
     }
@@ -70,7 +73,10 @@ impl Tokens {
         LaunchConfig {
             program: PathBuf::from(env!("CARGO_BIN_EXE_hsm-child")),
             arguments: Vec::new(),
-            set: BTreeMap::from([("SOFTHSM2_CONF".to_owned(), configuration.display().to_string())]),
+            set: BTreeMap::from([(
+                "SOFTHSM2_CONF".to_owned(),
+                configuration.display().to_string(),
+            )]),
             remove: BTreeSet::new(),
         }
     }
@@ -97,11 +103,17 @@ impl Tokens {
     pub(crate) fn config(&self, label: &str) -> TokenConfig {
         TokenConfig {
             module: self.module.clone(),
-            token: TokenName { label: Some(label.to_owned()), ..TokenName::default() },
+            token: TokenName {
+                label: Some(label.to_owned()),
+                ..TokenName::default()
+            },
             keys: Vec::new(),
             sessions: 1,
             launch: self.launch(),
-            timeouts: Timeouts { sign: Duration::from_secs(20), connect: Duration::from_secs(60) },
+            timeouts: Timeouts {
+                sign: Duration::from_secs(20),
+                connect: Duration::from_secs(60),
+            },
         }
     }
 
@@ -124,5 +136,8 @@ fn collect(dir: &Path, all: &mut Vec<PathBuf>) {
 }
 
 pub(crate) fn named(label: &str) -> KeyName {
-    KeyName { id: None, label: Some(label.to_owned()) }
+    KeyName {
+        id: None,
+        label: Some(label.to_owned()),
+    }
 }

@@ -40,7 +40,9 @@ async fn no_pin_is_tried_before_a_late_token_appears_r28() {
     token.take_away();
     let module = token.start_with(token.patient());
     failed(&module, "was not found").await;
-    wait_for("five tries", PATIENCE, async || token.processes() >= 5).await.unwrap();
+    wait_for("five tries", PATIENCE, async || token.processes() >= 5)
+        .await
+        .unwrap();
     assert_eq!(token.faults.calls("C_Login"), 0);
     token.bring_back();
     let back = Instant::now();
@@ -55,14 +57,27 @@ async fn no_pin_is_tried_before_a_late_token_appears_r28() {
 async fn the_error_of_a_missing_token_is_reported_once_r28() {
     let token = Token::new();
     // Each attempt takes longer than the grace period.
-    token.faults.add("slow", &FaultRule::new("C_GetSlotList", FaultAction::DelayMs(400)));
-    token.faults.add("absent", &FaultRule::new("C_GetTokenInfo", FaultAction::Return("CKR_DEVICE_REMOVED".into())));
+    token.faults.add(
+        "slow",
+        &FaultRule::new("C_GetSlotList", FaultAction::DelayMs(400)),
+    );
+    token.faults.add(
+        "absent",
+        &FaultRule::new(
+            "C_GetTokenInfo",
+            FaultAction::Return("CKR_DEVICE_REMOVED".into()),
+        ),
+    );
     let module = token.start_with(token.patient());
     failed(&module, "was not found").await;
     let mut status = module.status();
     status.borrow_and_update();
     let tries = token.processes();
-    wait_for("three more tries", PATIENCE, async || token.processes() >= tries + 3).await.unwrap();
+    wait_for("three more tries", PATIENCE, async || {
+        token.processes() >= tries + 3
+    })
+    .await
+    .unwrap();
     assert!(!status.has_changed().unwrap(), "{:?}", status.borrow());
 }
 
@@ -75,10 +90,16 @@ async fn a_signature_that_hangs_fails_in_time_r30() {
     token.once("C_Sign", FaultAction::DelayMs(60_000));
     let asked = Instant::now();
     let late = signed(&module, key).await.unwrap_err();
-    assert!(asked.elapsed() < SIGN + Duration::from_secs(5), "{:?}", asked.elapsed());
+    assert!(
+        asked.elapsed() < SIGN + Duration::from_secs(5),
+        "{:?}",
+        asked.elapsed()
+    );
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     signs_again(&module, key).await;
-    wait_for("a new process", PATIENCE, async || token.processes() >= 2).await.unwrap();
+    wait_for("a new process", PATIENCE, async || token.processes() >= 2)
+        .await
+        .unwrap();
     signs_again(&module, key).await;
 }
 
@@ -89,7 +110,10 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
     // All four hang before the first of them is late.
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
-    token.faults.add("C_Sign", &FaultRule::new("C_Sign", FaultAction::Hang).times(4));
+    token.faults.add(
+        "C_Sign",
+        &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
+    );
     for used in 1..=4 {
         let gone = signed(&module, key);
         tokio::select! {
@@ -97,7 +121,9 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
             hung = wait_for("a hang", PATIENCE, async || token.faults.used("C_Sign") == used) => hung.unwrap(),
         }
     }
-    wait_for("a new process", PATIENCE, async || token.processes() >= 2).await.unwrap();
+    wait_for("a new process", PATIENCE, async || token.processes() >= 2)
+        .await
+        .unwrap();
     works(&module).await;
     signed(&module, key).await.unwrap();
 }
@@ -105,7 +131,12 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
-    for function in ["C_Initialize", "C_Login", "C_FindObjectsInit", "C_CloseSession"] {
+    for function in [
+        "C_Initialize",
+        "C_Login",
+        "C_FindObjectsInit",
+        "C_CloseSession",
+    ] {
         let token = Token::new();
         let module = token.ready().await;
         let key = key(&module, Curve::P256);
@@ -116,7 +147,11 @@ async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
         };
         token.once("C_Sign", FaultAction::Return(lost.into()));
         signed(&module, key).await.unwrap_err();
-        wait_for(function, PATIENCE, async || token.faults.used(function) == 1).await.unwrap();
+        wait_for(function, PATIENCE, async || {
+            token.faults.used(function) == 1
+        })
+        .await
+        .unwrap();
         signs_again(&module, key).await;
     }
 }
@@ -142,7 +177,11 @@ async fn a_check_that_hangs_does_not_delay_reconnecting_r28() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::P256);
     token.once("C_GetSessionInfo", FaultAction::Hang);
-    wait_for("a hang", PATIENCE, async || token.faults.used("C_GetSessionInfo") == 1).await.unwrap();
+    wait_for("a hang", PATIENCE, async || {
+        token.faults.used("C_GetSessionInfo") == 1
+    })
+    .await
+    .unwrap();
     token.once("C_Sign", FaultAction::Return("CKR_DEVICE_ERROR".into()));
     signed(&module, key).await.unwrap();
 }
@@ -160,7 +199,11 @@ async fn a_module_crash_fails_no_request_r28() {
         assert_eq!(token.processes(), processes);
     }
     token.once("C_GetSessionInfo", FaultAction::Crash);
-    wait_for("a crash without a request", PATIENCE, async || token.processes() >= 4).await.unwrap();
+    wait_for("a crash without a request", PATIENCE, async || {
+        token.processes() >= 4
+    })
+    .await
+    .unwrap();
     signs_again(&module, key).await;
 }
 
@@ -170,12 +213,22 @@ async fn a_module_that_always_crashes_restarts_with_pauses_r28() {
     let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::P256);
-    token.faults.add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
+    token
+        .faults
+        .add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
     signed(&module, key).await.unwrap_err();
     failed(&module, "ended").await;
     let (begun, before) = (Instant::now(), token.processes());
-    wait_for("three more tries", PATIENCE, async || token.processes() >= before + 3).await.unwrap();
-    assert!(begun.elapsed() > Duration::from_millis(500), "{:?}", begun.elapsed());
+    wait_for("three more tries", PATIENCE, async || {
+        token.processes() >= before + 3
+    })
+    .await
+    .unwrap();
+    assert!(
+        begun.elapsed() > Duration::from_millis(500),
+        "{:?}",
+        begun.elapsed()
+    );
     token.faults.remove("crash");
     works(&module).await;
     signs_again(&module, key).await;

@@ -19,9 +19,15 @@ async fn a_different_key_under_a_known_name_is_rejected_r29() {
     let module = token.start_with(config);
     let status = works(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
-    let [rejected] = &status.rejected[..] else { panic!("{status:?}") };
+    let [rejected] = &status.rejected[..] else {
+        panic!("{status:?}")
+    };
     assert_eq!(rejected.name, wanted(1).name);
-    assert!(rejected.reason.contains("bring back the right token"), "{}", rejected.reason);
+    assert!(
+        rejected.reason.contains("bring back the right token"),
+        "{}",
+        rejected.reason
+    );
     for curve in [Curve::Secp256k1, Curve::Ed25519] {
         signed(&module, key(&module, curve)).await.unwrap();
     }
@@ -52,7 +58,9 @@ async fn a_missing_or_ambiguous_key_is_rejected_r41() {
     let module = token.start_with(config);
     let status = works(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
-    let [two, none] = &status.rejected[..] else { panic!("{status:?}") };
+    let [two, none] = &status.rejected[..] else {
+        panic!("{status:?}")
+    };
     assert_eq!(two.name, wanted(1).name);
     assert!(two.reason.contains("2 private keys"), "{}", two.reason);
     assert_eq!(none.name, wanted(9).name);
@@ -64,21 +72,51 @@ async fn a_missing_or_ambiguous_key_is_rejected_r41() {
 async fn without_names_all_keys_that_can_sign_are_found_r41() {
     let token = Token::new();
     let make = |kind, id, label| {
-        let arguments = ["--keypairgen", "--key-type", kind, "--id", id, "--label", label];
+        let arguments = [
+            "--keypairgen",
+            "--key-type",
+            kind,
+            "--id",
+            id,
+            "--label",
+            label,
+        ];
         token.tool(&[&arguments[..], &["--always-auth"]].concat());
     };
     make("EC:prime256v1", "06", "asks");
-    token.tool(&["--keypairgen", "--key-type", "EC:secp384r1", "--id", "07", "--label", "long"]);
+    token.tool(&[
+        "--keypairgen",
+        "--key-type",
+        "EC:secp384r1",
+        "--id",
+        "07",
+        "--label",
+        "long",
+    ]);
     // The first key may not sign its challenge.
-    token.once("C_SignInit", FaultAction::Return("CKR_KEY_FUNCTION_NOT_PERMITTED".into()));
+    token.once(
+        "C_SignInit",
+        FaultAction::Return("CKR_KEY_FUNCTION_NOT_PERMITTED".into()),
+    );
     let mut config = token.patient();
     config.keys.clear();
     let module = token.start_with(config);
     let status = works(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
-    let reason: Vec<_> = status.rejected.iter().map(|it| it.reason.as_str()).collect();
-    for words in ["CKA_ALWAYS_AUTHENTICATE", "CKA_EC_PARAMS", "CKR_KEY_FUNCTION_NOT_PERMITTED"] {
-        assert!(reason.iter().any(|reason| reason.contains(words)), "{words}: {reason:?}");
+    let reason: Vec<_> = status
+        .rejected
+        .iter()
+        .map(|it| it.reason.as_str())
+        .collect();
+    for words in [
+        "CKA_ALWAYS_AUTHENTICATE",
+        "CKA_EC_PARAMS",
+        "CKR_KEY_FUNCTION_NOT_PERMITTED",
+    ] {
+        assert!(
+            reason.iter().any(|reason| reason.contains(words)),
+            "{words}: {reason:?}"
+        );
     }
     assert_eq!(reason.len(), 3, "{reason:?}");
 }
@@ -94,7 +132,10 @@ async fn without_names_two_keys_with_one_name_are_rejected_r41() {
     let status = works(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
     assert_eq!(status.rejected.len(), 1, "{status:?}");
-    assert!(status.rejected[0].reason.contains("2 private keys"), "{status:?}");
+    assert!(
+        status.rejected[0].reason.contains("2 private keys"),
+        "{status:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,9 +152,15 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
     token.delete(1);
     token.generate(1, "EC:prime256v1");
     token.bring_back();
-    let status = until(&module, "a rejected key", |now| !now.rejected.is_empty() && now.error.is_none()).await;
+    let status = until(&module, "a rejected key", |now| {
+        !now.rejected.is_empty() && now.error.is_none()
+    })
+    .await;
     assert_eq!(status.rejected[0].name, wanted(1).name);
-    assert!(status.rejected[0].reason.contains(&p256.to_string()), "{status:?}");
+    assert!(
+        status.rejected[0].reason.contains(&p256.to_string()),
+        "{status:?}"
+    );
     assert!(signed(&module, p256).await.is_err());
     signed(&module, secp256k1).await.unwrap();
     // The right token returns.
@@ -122,7 +169,10 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
     std::fs::remove_dir_all(token.path().join("away")).unwrap();
     rustix::fs::rename(&kept, token.path().join("away")).unwrap();
     token.bring_back();
-    until(&module, "acceptance", |now| now.rejected.is_empty() && now.error.is_none()).await;
+    until(&module, "acceptance", |now| {
+        now.rejected.is_empty() && now.error.is_none()
+    })
+    .await;
     signed(&module, p256).await.unwrap();
 }
 
@@ -131,17 +181,34 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
 async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
     let token = Token::new();
     let mut config = token.patient();
-    config.keys.push(WantedKey { name: KeyName { id: None, label: Some("late".to_owned()) }, public_key_hash: None });
+    config.keys.push(WantedKey {
+        name: KeyName {
+            id: None,
+            label: Some("late".to_owned()),
+        },
+        public_key_hash: None,
+    });
     let module = token.start_with(config);
     assert_eq!(works(&module).await.rejected.len(), 1);
-    token.tool(&["--keypairgen", "--key-type", "EC:edwards25519", "--id", "08", "--label", "late"]);
+    token.tool(&[
+        "--keypairgen",
+        "--key-type",
+        "EC:edwards25519",
+        "--id",
+        "08",
+        "--label",
+        "late",
+    ]);
     retry(&module);
     let status = until(&module, "the late key", |now| now.keys.len() == 4).await;
     assert!(status.rejected.is_empty(), "{status:?}");
 }
 
 fn copy(from: &Path, to: &Path) {
-    let copied = std::process::Command::new("cp").arg("-r").args([from, to]).status();
+    let copied = std::process::Command::new("cp")
+        .arg("-r")
+        .args([from, to])
+        .status();
     assert!(copied.unwrap().success());
 }
 

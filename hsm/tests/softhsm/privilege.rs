@@ -23,26 +23,49 @@ async fn a_module_process_has_only_what_it_needs_r32() {
     let module = token.start_with(config);
     works(&module).await;
     let child = PathBuf::from(format!("/proc/{}", newest(&token)));
-    let read = |name: &str| String::from_utf8_lossy(&fs::read(child.join(name)).unwrap()).into_owned();
+    let read =
+        |name: &str| String::from_utf8_lossy(&fs::read(child.join(name)).unwrap()).into_owned();
     let status = read("status");
     assert!(status.contains("NoNewPrivs:\t1"), "{status}");
     let limits = read("limits");
-    let core = limits.lines().find(|line| line.starts_with("Max core")).unwrap();
-    assert_eq!(core.split_whitespace().filter(|word| *word == "0").count(), 2, "{core}");
+    let core = limits
+        .lines()
+        .find(|line| line.starts_with("Max core"))
+        .unwrap();
+    assert_eq!(
+        core.split_whitespace().filter(|word| *word == "0").count(),
+        2,
+        "{core}"
+    );
     assert!(!read("cmdline").contains("secret"), "{}", read("cmdline"));
 
     // Only root can read more, because the process is not dumpable.
     test_kit::require_root();
     let environment = read("environ");
-    let names: BTreeSet<_> = environment.split('\0').filter_map(|variable| variable.split('=').next()).collect();
+    let names: BTreeSet<_> = environment
+        .split('\0')
+        .filter_map(|variable| variable.split('=').next())
+        .collect();
     assert!(!names.contains("PATH"), "{names:?}");
-    assert!(names.contains("SOFTHSM2_CONF") && names.contains("HOME"), "{names:?}");
-    assert!(!environment.contains("secret pin"), "the PIN is in its environment");
+    assert!(
+        names.contains("SOFTHSM2_CONF") && names.contains("HOME"),
+        "{names:?}"
+    );
+    assert!(
+        !environment.contains("secret pin"),
+        "the PIN is in its environment"
+    );
     let open = files(&child.join("fd"));
-    let sockets: BTreeSet<_> = open.iter().filter(|file| file.starts_with("socket:")).collect();
+    let sockets: BTreeSet<_> = open
+        .iter()
+        .filter(|file| file.starts_with("socket:"))
+        .collect();
     assert_eq!(sockets.len(), 1, "{open:?}");
     let ours = files(Path::new("/proc/self/fd"));
-    assert!(!ours.contains(sockets.first().unwrap().as_str()), "its end of the socket is ours too");
+    assert!(
+        !ours.contains(sockets.first().unwrap().as_str()),
+        "its end of the socket is ours too"
+    );
     let conf = token.path().join("softhsm2.conf").display().to_string();
     assert!(ours.contains(&conf) && !open.contains(&conf), "{open:?}");
     drop((held, other));
@@ -61,7 +84,10 @@ async fn its_own_user_cannot_trace_a_module_process_r32() {
         let module = token.path().join("module.so");
         fs::copy(&config.module, &module).unwrap();
         config.module = module;
-        let made = Command::new("chmod").args(["-R", "a+rwX"]).arg(token.path()).status();
+        let made = Command::new("chmod")
+            .args(["-R", "a+rwX"])
+            .arg(token.path())
+            .status();
         assert!(made.unwrap().success());
         config.launch.program = "setpriv".into();
         config.launch.arguments = ["--reuid=65534", "--clear-groups"].map(Into::into).to_vec();
@@ -86,6 +112,8 @@ fn newest(token: &Token) -> u32 {
 
 /// Returns the open files of a process.
 fn files(dir: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(dir).unwrap().filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+    let entries = fs::read_dir(dir)
+        .unwrap()
+        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
     entries.map(|file| file.display().to_string()).collect()
 }

@@ -39,7 +39,9 @@ async fn subprocess_main() {
     works(&module).await;
     let key = key(&module, Curve::P256);
     if hangs > 0 {
-        token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang));
+        token
+            .faults
+            .add("hang", &FaultRule::new("C_Sign", FaultAction::Hang));
     }
     for _ in 0..hangs {
         let module = Arc::clone(&module);
@@ -51,7 +53,12 @@ async fn subprocess_main() {
 
 fn start_parent(token: &Token, hangs: usize) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "--ignored", "process::subprocess_main", "--nocapture"])
+        .args([
+            "--exact",
+            "--ignored",
+            "process::subprocess_main",
+            "--nocapture",
+        ])
         .env(HOME, token.path())
         .env(HANGS, hangs.to_string())
         .stdout(Stdio::null())
@@ -75,7 +82,10 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
         assert!(runs(child));
         parent.kill().unwrap();
         parent.wait().unwrap();
-        wait_for_blocking("the end of the child", Duration::from_secs(1), || !runs(child)).unwrap();
+        wait_for_blocking("the end of the child", Duration::from_secs(1), || {
+            !runs(child)
+        })
+        .unwrap();
     }
 }
 
@@ -84,8 +94,13 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
 async fn a_process_ends_with_its_module() {
     let token = Token::new();
     let module = token.ready_patient().await;
-    token.faults.add("hang", &FaultRule::new("C_GetSessionInfo", FaultAction::Hang));
-    wait_for("a hang", PATIENCE, async || token.faults.used("hang") >= 1).await.unwrap();
+    token.faults.add(
+        "hang",
+        &FaultRule::new("C_GetSessionInfo", FaultAction::Hang),
+    );
+    wait_for("a hang", PATIENCE, async || token.faults.used("hang") >= 1)
+        .await
+        .unwrap();
     let child = token.pid();
     drop(module);
     wait_for_blocking("the end of the child", SOON, || !runs(child)).unwrap();
@@ -98,7 +113,9 @@ async fn a_killed_idle_process_is_replaced() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     signal(token.pid(), Signal::KILL);
-    wait_for("a new process", PATIENCE, async || token.processes() == 2).await.unwrap();
+    wait_for("a new process", PATIENCE, async || token.processes() == 2)
+        .await
+        .unwrap();
     // SoftHSM writes its token during the login, and loses it if it is killed then.
     signs_again(&module, key).await;
     signal(token.pid(), Signal::KILL);
@@ -112,14 +129,21 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
     let token = Token::new();
     let module = Arc::new(token.ready_patient().await);
     let key = key(&module, Curve::P256);
-    token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang).times(4));
+    token.faults.add(
+        "hang",
+        &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
+    );
     let all: Vec<_> = (0..4)
         .map(|_| {
             let module = Arc::clone(&module);
             tokio::spawn(async move { signed(&module, key).await })
         })
         .collect();
-    wait_for("four hangs", PATIENCE, async || token.faults.used("hang") == 4).await.unwrap();
+    wait_for("four hangs", PATIENCE, async || {
+        token.faults.used("hang") == 4
+    })
+    .await
+    .unwrap();
     signal(token.pid(), Signal::KILL);
     for one in all {
         one.await.unwrap().unwrap();
@@ -170,13 +194,20 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
     }
     let mut config = token.config();
     config.launch.program = "/nonexistent/quorate".into();
-    failed(&token.start_with(config), "cannot start /nonexistent/quorate").await;
+    failed(
+        &token.start_with(config),
+        "cannot start /nonexistent/quorate",
+    )
+    .await;
 }
 
 /// Returns whether a process runs. A zombie does not.
 fn runs(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat.rsplit(')').next().and_then(|rest| rest.trim().chars().next());
+    let state = stat
+        .rsplit(')')
+        .next()
+        .and_then(|rest| rest.trim().chars().next());
     state.is_some_and(|state| state != 'Z' && state != 'X')
 }
 

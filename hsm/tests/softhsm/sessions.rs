@@ -81,9 +81,14 @@ async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     for lost in ["CKR_SESSION_HANDLE_INVALID", "CKR_DEVICE_ERROR"] {
-        for function in
-            ["C_GetTokenInfo", "C_OpenSession", "C_Login", "C_FindObjectsInit", "C_GetAttributeValue", "C_SignInit"]
-        {
+        for function in [
+            "C_GetTokenInfo",
+            "C_OpenSession",
+            "C_Login",
+            "C_FindObjectsInit",
+            "C_GetAttributeValue",
+            "C_SignInit",
+        ] {
             for code in OF_THE_SESSION.iter().chain(&OF_THE_DEVICE) {
                 token.once(function, FaultAction::Return((*code).into()));
                 token.once("C_Sign", FaultAction::Return(lost.into()));
@@ -146,7 +151,11 @@ async fn signing_again_after_an_error_returns_one_signature_r31() {
         signed(&module, key).await.unwrap();
         assert_eq!(token.faults.used("C_Sign"), 1);
     }
-    let ambiguous = token.faults.log().into_iter().filter(|call| call.after.is_some());
+    let ambiguous = token
+        .faults
+        .log()
+        .into_iter()
+        .filter(|call| call.after.is_some());
     assert_eq!(ambiguous.count(), 2);
 }
 
@@ -157,8 +166,15 @@ async fn an_idle_module_notices_a_lost_login_r28() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::P256);
     let logins = token.faults.calls("C_Login");
-    token.once("C_GetSessionInfo", FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()));
-    wait_for("another login", PATIENCE, async || token.faults.calls("C_Login") > logins).await.unwrap();
+    token.once(
+        "C_GetSessionInfo",
+        FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()),
+    );
+    wait_for("another login", PATIENCE, async || {
+        token.faults.calls("C_Login") > logins
+    })
+    .await
+    .unwrap();
     signs_again(&module, key).await;
     assert_eq!(token.processes(), 1);
 }
@@ -169,7 +185,9 @@ async fn a_request_for_a_missing_key_disturbs_nothing() {
     let token = Token::new();
     let module = token.ready_patient().await;
     let other = tezos::SecretKey::generate(Curve::P256).unwrap();
-    let error = signed(&module, other.public_key().hash()).await.unwrap_err();
+    let error = signed(&module, other.public_key().hash())
+        .await
+        .unwrap_err();
     assert_eq!(error.kind, hsm::HsmErrorKind::Unusable);
     signed(&module, key(&module, Curve::P256)).await.unwrap();
     assert_eq!((token.faults.calls("C_Login"), token.processes()), (1, 1));
@@ -216,7 +234,10 @@ async fn a_refresh_fails_no_request() {
         // A request survives only as many refreshes as it has tries.
         let before = so_far();
         wait_for("the end of each request", PATIENCE, async || {
-            so_far().iter().zip(before).all(|(now, before)| *now > before)
+            so_far()
+                .iter()
+                .zip(before)
+                .all(|(now, before)| *now > before)
         })
         .await
         .unwrap();
@@ -225,7 +246,10 @@ async fn a_refresh_fails_no_request() {
     for one in all {
         let refusals = one.await.unwrap();
         // A new request fails immediately after an error was reported.
-        assert!(refusals.is_empty() || slowest >= GRACE, "{slowest:?}: {refusals:?}");
+        assert!(
+            refusals.is_empty() || slowest >= GRACE,
+            "{slowest:?}: {refusals:?}"
+        );
     }
     assert!(token.faults.calls("C_Login") >= 6);
     assert!(token.processes() >= 6, "some modules list keys only once");
@@ -233,7 +257,11 @@ async fn a_refresh_fails_no_request() {
 
 /// Checks that the status changed only if reconnecting took longer than the grace period, as it may
 /// on a slow machine.
-async fn reported_only_if_slow(module: &Module, status: &mut watch::Receiver<ModuleStatus>, took: Duration) {
+async fn reported_only_if_slow(
+    module: &Module,
+    status: &mut watch::Receiver<ModuleStatus>,
+    took: Duration,
+) {
     if status.has_changed().unwrap() {
         assert!(took >= GRACE, "{took:?}: {:?}", status.borrow());
         works(module).await;

@@ -47,7 +47,9 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
     assert!(public_key.verify(b"message", &wrong).is_err());
     let signatures = token.faults.calls("C_Sign");
     module.report_bad_signature(key);
-    wait_for("a new process", PATIENCE, async || token.processes() == 2).await.unwrap();
+    wait_for("a new process", PATIENCE, async || token.processes() == 2)
+        .await
+        .unwrap();
     signs_again(&module, key).await;
     // Three challenges and one request.
     assert_eq!(token.faults.calls("C_Sign"), signatures + 4);
@@ -62,7 +64,10 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
 async fn keys_with_invalid_signatures_are_rejected_r29() {
     let token = Token::new();
     let module = token.ready_patient().await;
-    token.faults.add("wrong", &FaultRule::new("C_Sign", FaultAction::WrongSignature));
+    token.faults.add(
+        "wrong",
+        &FaultRule::new("C_Sign", FaultAction::WrongSignature),
+    );
     module.report_bad_signature(key(&module, Curve::P256));
     let status = until(&module, "rejected keys", |now| now.rejected.len() == 3).await;
     assert!(status.keys.is_empty(), "{status:?}");
@@ -88,7 +93,11 @@ async fn four_sessions_sign_64_simultaneous_requests() {
         one.await.unwrap();
     }
     assert_eq!(token.processes(), 1);
-    assert_eq!(token.faults.calls("C_OpenSession"), before, "no session beside the four");
+    assert_eq!(
+        token.faults.calls("C_OpenSession"),
+        before,
+        "no session beside the four"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +110,10 @@ async fn a_slow_module_is_not_replaced_r30() {
     works(&module).await;
     let key = key(&module, Curve::P256);
     // Four at the same time, one second each: most of 24 requests exceed their three seconds.
-    token.faults.add("slow", &FaultRule::new("C_Sign", FaultAction::DelayMs(1_000)));
+    token.faults.add(
+        "slow",
+        &FaultRule::new("C_Sign", FaultAction::DelayMs(1_000)),
+    );
     let all: Vec<_> = (0..24)
         .map(|_| {
             let module = std::sync::Arc::clone(&module);

@@ -85,7 +85,9 @@ async fn a_slow_tpm_creates_keys_beside_a_node_r28() {
     let mut token = Ceremony::open(device.config(), pins).await.unwrap();
     chip.slow.store(true, SeqCst);
     let baker = async || {
-        wait_for("a busy TPM", PATIENCE, async || chip.busy.load(SeqCst)).await.unwrap();
+        wait_for("a busy TPM", PATIENCE, async || chip.busy.load(SeqCst))
+            .await
+            .unwrap();
         let late = signed(&node, key).await.unwrap_err();
         assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     };

@@ -69,11 +69,17 @@ impl Device {
     pub(crate) fn config(&self) -> TokenConfig {
         TokenConfig {
             module: shim_faults::shim().unwrap(),
-            token: TokenName { label: Some(self.label.clone()), ..TokenName::default() },
+            token: TokenName {
+                label: Some(self.label.clone()),
+                ..TokenName::default()
+            },
             keys: Vec::new(),
             sessions: 2,
             launch: self.launch(),
-            timeouts: Timeouts { sign: Duration::from_secs(4), connect: Duration::from_secs(20) },
+            timeouts: Timeouts {
+                sign: Duration::from_secs(4),
+                connect: Duration::from_secs(20),
+            },
         }
     }
 
@@ -81,13 +87,18 @@ impl Device {
     async fn initialized(self) -> Self {
         let (so_pin, pin) = (Pin::new(SO_PIN.as_bytes()), Pin::new(PIN.as_bytes()));
         let module = shim_faults::shim().unwrap();
-        initialize(&self.launch(), &module, &self.label, &so_pin, &pin).await.unwrap();
+        initialize(&self.launch(), &module, &self.label, &so_pin, &pin)
+            .await
+            .unwrap();
         self
     }
 
     pub(crate) fn habit(self, function: &str, action: FaultAction) -> Self {
         // Faults have earlier names, so they come first.
-        self.faults.add(&format!("habit-{function}"), &FaultRule::new(function, action));
+        self.faults.add(
+            &format!("habit-{function}"),
+            &FaultRule::new(function, action),
+        );
         self
     }
 
@@ -110,8 +121,11 @@ impl Device {
         };
         let succeeds = |line: &str| shell(line).status().unwrap().success();
         test_kit::need(line.split(' ').next().unwrap());
-        self.servers.push(shell(&format!("exec {line}")).spawn().unwrap());
-        wait_for(line, PATIENCE, async || succeeds(ready)).await.unwrap();
+        self.servers
+            .push(shell(&format!("exec {line}")).spawn().unwrap());
+        wait_for(line, PATIENCE, async || succeeds(ready))
+            .await
+            .unwrap();
     }
 }
 
@@ -138,8 +152,12 @@ pub(crate) fn own() -> Option<Device> {
         environment: BTreeMap<String, String>,
     }
     let text = std::env::var("QUORATE_TOKEN").ok()?;
-    let own: Own = serde_json::from_str(&text)
-        .unwrap_or_else(|error| panic!("QUORATE_TOKEN is wrong at column {}; see docs/hsm.md", error.column()));
+    let own: Own = serde_json::from_str(&text).unwrap_or_else(|error| {
+        panic!(
+            "QUORATE_TOKEN is wrong at column {}; see docs/hsm.md",
+            error.column()
+        )
+    });
     let mut device = Device::new(own.module);
     device.label = own.label;
     device.pin = own.pin;
@@ -148,10 +166,16 @@ pub(crate) fn own() -> Option<Device> {
 }
 
 pub(crate) async fn kryoptic() -> Device {
-    let module = require_some("kryoptic, which `make test-hsm` builds", std::env::var_os("QUORATE_KRYOPTIC"));
+    let module = require_some(
+        "kryoptic, which `make test-hsm` builds",
+        std::env::var_os("QUORATE_KRYOPTIC"),
+    );
     let mut device = Device::new(module.into());
     let database = device.home.path().join("token.sql");
-    let text = format!("[[slots]]\nslot = 1\ndbtype = \"sqlite\"\ndbargs = \"{}\"\n", database.display());
+    let text = format!(
+        "[[slots]]\nslot = 1\ndbtype = \"sqlite\"\ndbargs = \"{}\"\n",
+        database.display()
+    );
     let conf = device.write("token.conf", &text);
     device.set.insert("KRYOPTIC_CONF".to_owned(), conf);
     device.initialized().await
@@ -178,8 +202,14 @@ pub(crate) async fn tpm(chip: &Chip) -> Device {
     let swtpm = "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl \
                  --flags not-need-init,startup-clear";
     device.serve(swtpm, "test -S tpm && test -S tpm.ctrl").await;
-    let ask = "dbus-send --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.ListNames";
-    device.serve("dbus-daemon --session --nofork --address=$DBUS_SESSION_BUS_ADDRESS", ask).await;
+    let ask =
+        "dbus-send --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.ListNames";
+    device
+        .serve(
+            "dbus-daemon --session --nofork --address=$DBUS_SESSION_BUS_ADDRESS",
+            ask,
+        )
+        .await;
     chip.serve(device.home.path());
     let manager = "tpm2-abrmd --session --allow-root --tcti=swtpm:path=chip";
     device.serve(manager, &format!("{ask} | grep Tabrmd")).await;
@@ -193,7 +223,10 @@ pub(crate) fn nss(pin: &str) -> Device {
     device.pin = pin.to_owned();
     let database = format!("sql:{}", device.home.path().display());
     let password = device.write("password", &format!("{pin}\n"));
-    let made = test_kit::command("certutil").args(["-N", "-d", &database, "-f", &password]).output().unwrap();
+    let made = test_kit::command("certutil")
+        .args(["-N", "-d", &database, "-f", &password])
+        .output()
+        .unwrap();
     assert!(made.status.success(), "{made:?}");
     let text = format!(
         "configdir='{database}' certPrefix='' keyPrefix='' secmod='secmod.db' flags= updatedir='' \

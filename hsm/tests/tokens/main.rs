@@ -24,22 +24,25 @@ mod waiting;
 use hsm::KeyName;
 use shim_faults::FaultAction;
 use shim_faults::FaultAction::{
-    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return, WrongClock,
+    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return,
+    WrongClock,
 };
 use tezos::Curve;
 
 use device::Device;
 
 /// What SoftHSM can do.
-const MOST: &str =
-    "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
+const MOST: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
 
 /// Tries everything with a token. It must be able to do what `expected` lists; a newer version may do more.
 async fn check(name: &str, device: Device, expected: &str) {
     let can = trial::create_keys(&device, name).await;
     println!("{name} can: {}", can.join(" "));
     for ability in expected.split_whitespace() {
-        assert!(can.iter().any(|can| can.starts_with(ability)), "{name} cannot {ability}");
+        assert!(
+            can.iter().any(|can| can.starts_with(ability)),
+            "{name} cannot {ability}"
+        );
     }
     trial::outages(&device, name).await;
     trial::wrong_pin(&device).await;
@@ -64,7 +67,12 @@ async fn your_own_token_or_softhsm_works_r28() {
 #[tokio::test]
 #[ignore = "needs kryoptic"]
 async fn kryoptic_works_r28() {
-    check("kryoptic", device::kryoptic().await, "generate-tz3 import-tz3 seal-AesGcm").await;
+    check(
+        "kryoptic",
+        device::kryoptic().await,
+        "generate-tz3 import-tz3 seal-AesGcm",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -90,11 +98,19 @@ async fn nss_works_with_and_without_a_login_r28() {
 #[ignore = "needs SoftHSM"]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     let failed = "CKR_FUNCTION_FAILED".into();
-    let cloud = like([("C_OpenSession", RefuseReadOnly(failed)), ("C_EncryptInit", GenerateVector)]).await;
+    let cloud = like([
+        ("C_OpenSession", RefuseReadOnly(failed)),
+        ("C_EncryptInit", GenerateVector),
+    ])
+    .await;
     let search = RefuseKeyType("CKK_EC_EDWARDS".into(), "CKR_TEMPLATE_INCONSISTENT".into());
     let usb = like([("C_FindObjectsInit", search)]).await;
     let network = like([("C_FindObjectsInit", IgnoreKeyType)]).await;
-    let odd = like([("C_GetTokenInfo", WrongClock), ("C_GenerateRandom", Return(failed))]).await;
+    let odd = like([
+        ("C_GetTokenInfo", WrongClock),
+        ("C_GenerateRandom", Return(failed)),
+    ])
+    .await;
     tokio::join!(
         check("like CloudHSM", cloud, MOST),
         check("like YubiHSM 2", usb, MOST),
@@ -108,7 +124,11 @@ async fn tokens_with_the_habits_of_other_hsms_work_r28() {
 #[ignore = "needs SoftHSM"]
 async fn a_token_that_can_only_sign_works_r28() {
     let device = device::softhsm().await;
-    trial::open(&device).await.generate(Curve::P256, &KeyName::default(), false).await.unwrap();
+    trial::open(&device)
+        .await
+        .generate(Curve::P256, &KeyName::default(), false)
+        .await
+        .unwrap();
 
     let refuse = RefuseReadWrite("CKR_TOKEN_WRITE_PROTECTED".into());
     check("read-only", device.habit("C_OpenSession", refuse), "").await;

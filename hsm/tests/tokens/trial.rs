@@ -28,7 +28,10 @@ fn new_name() -> KeyName {
     let first = || (getrandom::u32().unwrap() % 60_000).try_into().unwrap();
     let id = next.get_or_insert_with(first);
     *id += 1;
-    KeyName { id: Some(id.to_be_bytes().into()), label: Some(format!("quorate-test-{id}")) }
+    KeyName {
+        id: Some(id.to_be_bytes().into()),
+        label: Some(format!("quorate-test-{id}")),
+    }
 }
 
 /// Creates keys in every way. Returns the ways that work, and prints the errors of the others.
@@ -42,7 +45,9 @@ pub(crate) async fn create_keys(device: &Device, name: &str) -> Vec<String> {
     for (number, curve) in (1..).zip([Curve::Ed25519, Curve::Secp256k1, Curve::P256]) {
         let generated = token.generate(curve, &new_name(), false).await;
         add(format!("generate-tz{number}"), generated.map(drop));
-        let imported = token.import(&SecretKey::generate(curve).unwrap(), &new_name()).await;
+        let imported = token
+            .import(&SecretKey::generate(curve).unwrap(), &new_name())
+            .await;
         add(format!("import-tz{number}"), imported.map(drop));
         add(format!("copy-tz{number}"), copy(&mut token, curve).await);
     }
@@ -55,8 +60,14 @@ pub(crate) async fn create_keys(device: &Device, name: &str) -> Vec<String> {
     let sealed = token.seal(&label, "tz4", secret.as_bytes()).await.unwrap();
     drop(token);
     let token = open(device).await;
-    assert_eq!(*token.unseal(&label, "tz4", &sealed).await.unwrap(), secret.as_bytes());
-    token.unseal(&label, "another tz4", &sealed).await.unwrap_err();
+    assert_eq!(
+        *token.unseal(&label, "tz4", &sealed).await.unwrap(),
+        secret.as_bytes()
+    );
+    token
+        .unseal(&label, "another tz4", &sealed)
+        .await
+        .unwrap_err();
     let mechanism = token.sealing_mechanism(&label).await.unwrap().unwrap();
     add(format!("seal-{mechanism:?}"), Ok(()));
     can
@@ -83,14 +94,25 @@ pub(crate) async fn outages(device: &Device, name: &str) {
         }
     }
     let remote = ["C_Login", "C_Sign", "C_GenerateRandom"];
-    for code in ["CKR_DEVICE_ERROR", "CKR_FUNCTION_FAILED", "CKR_USER_TYPE_INVALID"] {
+    for code in [
+        "CKR_DEVICE_ERROR",
+        "CKR_FUNCTION_FAILED",
+        "CKR_USER_TYPE_INVALID",
+    ] {
         for function in remote {
-            device.faults.add(function, &FaultRule::new(function, FaultAction::Return(code.into())));
+            device.faults.add(
+                function,
+                &FaultRule::new(function, FaultAction::Return(code.into())),
+            );
         }
         // No request shows it.
         failed(&module, code).await;
         let tries = || device.faults.used("C_Login") + device.faults.used("C_Sign");
-        wait_for("more tries than a wrong PIN gets", PATIENCE, async || tries() > 5).await.unwrap();
+        wait_for("more tries than a wrong PIN gets", PATIENCE, async || {
+            tries() > 5
+        })
+        .await
+        .unwrap();
         remote.iter().for_each(|name| device.faults.remove(name));
         for key in keys.keys() {
             signs_again(&module, *key).await;
@@ -106,16 +128,26 @@ pub(crate) async fn wrong_pin(device: &Device) {
     let pins = Arc::new(TestPins::new(format!("{}0", device.pin).as_bytes()));
     let before = device.faults.calls("C_Login");
     if needs_pin {
-        let refused = Ceremony::open(device.config(), Arc::<TestPins>::clone(&pins)).await.unwrap_err();
+        let refused = Ceremony::open(device.config(), Arc::<TestPins>::clone(&pins))
+            .await
+            .unwrap_err();
         if !refused.is_pin_error() {
             // The right PIN sets the count of the token back.
             open(device).await;
-            panic!("this token has an unclear error for a wrong PIN, so a node would try it three times: {refused}");
+            panic!(
+                "this token has an unclear error for a wrong PIN, so a node would try it three times: {refused}"
+            );
         }
     }
     let module = Module::start(device.config(), Arc::<TestPins>::clone(&pins));
-    until(&module, "a result", |now| now.error.as_ref().is_none_or(HsmError::is_pin_error)).await;
-    assert_eq!(device.faults.calls("C_Login") - before, usize::from(needs_pin));
+    until(&module, "a result", |now| {
+        now.error.as_ref().is_none_or(HsmError::is_pin_error)
+    })
+    .await;
+    assert_eq!(
+        device.faults.calls("C_Login") - before,
+        usize::from(needs_pin)
+    );
     pins.change(Some(device.pin.as_bytes()));
     works(&module).await;
 }

@@ -16,7 +16,9 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
                 check_above_head(admin, *key, chains).await?;
             }
         }
-        OperatorCommand::LostCluster { id, .. } if admin.cluster.view().borrow().cluster == Some(*id) => {
+        OperatorCommand::LostCluster { id, .. }
+            if admin.cluster.view().borrow().cluster == Some(*id) =>
+        {
             return Err("refused: this cluster would order its own nodes to stop".to_owned());
         }
         OperatorCommand::Disable { .. }
@@ -28,7 +30,9 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
         | OperatorCommand::LostCluster { .. } => {}
     }
     match key_status::key_set_to_deterministic(command) {
-        Some(key) => key_status::check_no_token_has(key, &key_status::query_all_nodes(admin, &[key]).await),
+        Some(key) => {
+            key_status::check_no_token_has(key, &key_status::query_all_nodes(admin, &[key]).await)
+        }
         None => Ok(()),
     }
 }
@@ -45,12 +49,25 @@ fn check_first_levels(chains: &Chains) -> Result<(), String> {
 }
 
 /// Checks that a first level which goes down stays above the head. Another signer may have signed up to there.
-async fn check_above_head(admin: &Admin, key: PublicKeyHash, chains: &Chains) -> Result<(), String> {
-    let Some((node, replica)) = admin.config.octez_node.as_ref().zip(admin.cluster.replica()) else {
+async fn check_above_head(
+    admin: &Admin,
+    key: PublicKeyHash,
+    chains: &Chains,
+) -> Result<(), String> {
+    let Some((node, replica)) = admin
+        .config
+        .octez_node
+        .as_ref()
+        .zip(admin.cluster.replica())
+    else {
         return Ok(());
     };
     let chain = node.chain();
-    let old = replica.state().keys.get(&key).and_then(|key| key.policy.chains.first_level(chain));
+    let old = replica
+        .state()
+        .keys
+        .get(&key)
+        .and_then(|key| key.policy.chains.first_level(chain));
     let Some(new) = chains.first_level(chain).filter(|new| Some(*new) < old) else {
         return Ok(());
     };

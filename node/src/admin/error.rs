@@ -19,12 +19,18 @@ pub(super) struct ApiError {
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, error: error.into() }
+        Self {
+            status,
+            error: error.into(),
+        }
     }
 
     /// Says that this node is not in a cluster yet.
     pub(super) fn no_cluster() -> Self {
-        Self::new(StatusCode::CONFLICT, "this node is not in a cluster yet; run `quorate cluster bootstrap`")
+        Self::new(
+            StatusCode::CONFLICT,
+            "this node is not in a cluster yet; run `quorate cluster bootstrap`",
+        )
     }
 }
 
@@ -43,11 +49,15 @@ impl From<ExitError> for ApiError {
 impl From<CommitError> for ApiError {
     fn from(unavailable: CommitError) -> Self {
         let next = match &unavailable {
-            CommitError::NotLeader { .. } => "nothing was changed; check `quorate cluster status` and try again",
+            CommitError::NotLeader { .. } => {
+                "nothing was changed; check `quorate cluster status` and try again"
+            }
             CommitError::LostLeadership { .. } | CommitError::TimedOut => {
                 "check with `quorate key list` whether it worked; it is safe to run the command again"
             }
-            CommitError::Stopped { .. } => "see the log of this node, and run the command on another node",
+            CommitError::Stopped { .. } => {
+                "see the log of this node, and run the command on another node"
+            }
         };
         Self::new(StatusCode::BAD_GATEWAY, format!("{unavailable}; {next}"))
     }
@@ -58,7 +68,10 @@ impl From<ProposeError> for ApiError {
         let text = match error {
             ProposeError::Commit(error) => return error.into(),
             ProposeError::Refused(refusal) => return refusal.into(),
-            ProposeError::Format { format: AUTO_FORMAT, reason } => format!(
+            ProposeError::Format {
+                format: AUTO_FORMAT,
+                reason,
+            } => format!(
                 "refused: `auto` signatures require a version newer than 0.7.0 on every node, but {reason}, \
                  or use `--signatures recorded`"
             ),
@@ -69,7 +82,10 @@ impl From<ProposeError> for ApiError {
 }
 
 impl From<Refusal> for ApiError {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most refusals say enough without advice")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "most refusals say enough without advice"
+    )]
     fn from(refusal: Refusal) -> Self {
         let next = match &refusal {
             Refusal::UnknownKey => "; enroll it with `quorate key enroll`",
@@ -79,7 +95,9 @@ impl From<Refusal> for ApiError {
             Refusal::AlreadyEnrolled => "; change it with `quorate key edit`",
             Refusal::ImportIntoEnabled => "; run `quorate key disable` first",
             Refusal::FirstLevelTooLow { .. } => "; use a level above the high watermark",
-            Refusal::NodeRemoved { .. } => "; create a new data directory with `quorate init --join`",
+            Refusal::NodeRemoved { .. } => {
+                "; create a new data directory with `quorate init --join`"
+            }
             Refusal::UnknownNode { .. } => "; see `quorate cluster status`",
             Refusal::ClusterSize { joining, .. } if joining.is_empty() => {
                 "; replace a node with `quorate cluster replace`, or add or remove two"

@@ -42,13 +42,19 @@ impl Open {
     pub(super) fn load(dir: &DataDir) -> Self {
         let stored: Option<(Fingerprint, Option<Invitation>)> = load(&dir.path().join(FILE));
         let own = stored.filter(|(node, _)| *node == dir.fingerprint());
-        Self { invitation: own.and_then(|(_, invitation)| invitation), names: BTreeMap::new() }
+        Self {
+            invitation: own.and_then(|(_, invitation)| invitation),
+            names: BTreeMap::new(),
+        }
     }
 
     /// Returns whether no guest at another address has this name.
     fn is_free(&self, name: &NodeName, address: &Address) -> bool {
-        let guests =
-            self.invitation.iter().flat_map(|open| &open.guests).map(|guest| (&guest.member.address, &guest.name));
+        let guests = self
+            .invitation
+            .iter()
+            .flat_map(|open| &open.guests)
+            .map(|guest| (&guest.member.address, &guest.name));
         let mut all = guests.chain(&self.names);
         all.all(|(at, taken)| at == address || taken != name)
     }
@@ -56,7 +62,9 @@ impl Open {
     /// Returns the invitation until it ends. The guests of a used one get their keys also after that.
     fn valid(&self) -> Option<Invitation> {
         let now_s = system_clock()().as_secs();
-        self.invitation.clone().filter(|open| now_s < open.ends_at_s || open.is_used())
+        self.invitation
+            .clone()
+            .filter(|open| now_s < open.ends_at_s || open.is_used())
     }
 }
 
@@ -66,10 +74,16 @@ impl Admin {
     }
 
     /// Replaces the invitation, if it is still the one that was seen. So a yes counts only for the guests in its question.
-    pub(super) fn replace_invitation(&self, seen: Option<&Invitation>, new: Option<Invitation>) -> Result<(), String> {
+    pub(super) fn replace_invitation(
+        &self,
+        seen: Option<&Invitation>,
+        new: Option<Invitation>,
+    ) -> Result<(), String> {
         let mut open = lock_blocking(&self.invitation);
         if new.is_some() && open.valid().as_ref() != seen {
-            return Err("the invitation has changed meanwhile; run the same command again".to_owned());
+            return Err(
+                "the invitation has changed meanwhile; run the same command again".to_owned(),
+            );
         }
         if new.as_ref().is_none_or(|new| new.guests.is_empty()) {
             open.names.clear();
@@ -79,7 +93,8 @@ impl Admin {
 
     fn store_invitation(&self, open: &mut Open, new: Option<Invitation>) -> Result<(), String> {
         let dir = self.cluster.data_dir();
-        store(&dir.path().join(FILE), &(dir.fingerprint(), &new)).map_err(|error| error.to_string())?;
+        store(&dir.path().join(FILE), &(dir.fingerprint(), &new))
+            .map_err(|error| error.to_string())?;
         open.invitation = new;
         Ok(())
     }
@@ -95,34 +110,61 @@ impl Admin {
         let status = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut open = lock_blocking(&self.invitation);
-        let valid = open.valid().filter(|invitation| invitation.code == *code && !invitation.is_used());
+        let valid = open
+            .valid()
+            .filter(|invitation| invitation.code == *code && !invitation.is_used());
         let mut invitation = valid.ok_or("the invitation has just ended")?;
-        let staying: Vec<_> = status.nodes.iter().filter(|node| !invitation.replaces.contains(&node.id)).collect();
-        if let Some(node) = staying.iter().find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
+        let staying: Vec<_> = status
+            .nodes
+            .iter()
+            .filter(|node| !invitation.replaces.contains(&node.id))
+            .collect();
+        if let Some(node) = staying
+            .iter()
+            .find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
         {
             return Err(format!(
                 "this machine is {0}, which the cluster needs. To replace it, use `quorate invite {0}`.",
                 node.name
             ));
         }
-        let numbered = (last_id.unwrap_or(1)..).skip(1).filter_map(|id| format!("n{id}").parse().ok());
-        let mut names = wish.into_iter().chain(numbered).filter(|name| staying.iter().all(|node| node.name != **name));
-        let name = names.find(|name| open.is_free(name, &address)).ok_or("no name is free")?;
+        let numbered = (last_id.unwrap_or(1)..)
+            .skip(1)
+            .filter_map(|id| format!("n{id}").parse().ok());
+        let mut names = wish
+            .into_iter()
+            .chain(numbered)
+            .filter(|name| staying.iter().all(|node| node.name != **name));
+        let name = names
+            .find(|name| open.is_free(name, &address))
+            .ok_or("no name is free")?;
 
         let mut with_guest = invitation.clone();
-        let member = Member { address: address.clone(), fingerprint: fingerprint.unwrap_or_default() };
-        with_guest.admit(Guest { name: name.clone(), member })?;
+        let member = Member {
+            address: address.clone(),
+            fingerprint: fingerprint.unwrap_or_default(),
+        };
+        with_guest.admit(Guest {
+            name: name.clone(),
+            member,
+        })?;
         if fingerprint.is_some() {
             self.store_invitation(&mut open, Some(with_guest.clone()))?;
             invitation = with_guest;
         } else if open.names.len() < NAMES_MAX {
             open.names.insert(address, name.clone());
         }
-        let members =
-            staying.iter().map(|node| Member { address: node.address.clone(), fingerprint: node.fingerprint });
+        let members = staying.iter().map(|node| Member {
+            address: node.address.clone(),
+            fingerprint: node.fingerprint,
+        });
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
-        let device_keys = status.nodes.iter().flat_map(|node| &node.device_keys).copied();
+        let device_keys = status
+            .nodes
+            .iter()
+            .flat_map(|node| &node.device_keys)
+            .copied();
         Ok(Welcome {
             host: status.own_name().parse()?,
             name,
@@ -140,19 +182,28 @@ impl Admin {
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
             has_shares: !status.shared_keys.is_empty(),
-            device_keys: device_keys.filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled)).collect(),
+            device_keys: device_keys
+                .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled))
+                .collect(),
         })
     }
 
     /// Takes the next step for confirmed guests. Returns what has failed, once there is no next step.
     async fn add_guests(&self, invitation: &Invitation) -> Option<Vec<String>> {
         let keys = invitation.confirmed.as_ref()?;
-        let join: Vec<_> = invitation.guests.iter().map(|guest| guest.member.clone()).collect();
+        let join: Vec<_> = invitation
+            .guests
+            .iter()
+            .map(|guest| guest.member.clone())
+            .collect();
         let guests: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
         let mut added = self.cluster.replica()?.state().nodes.clone();
         added.retain(|_, node| guests.contains(&node.member.fingerprint) && node.status.stays());
         if added.len() < guests.len() {
-            let command = OperatorCommand::ChangeNodes { join, leave: invitation.replaces.clone() };
+            let command = OperatorCommand::ChangeNodes {
+                join,
+                leave: invitation.replaces.clone(),
+            };
             tracing::info!(%command, "adding the invited nodes");
             let committed = self.cluster.propose(command, self.deadline()).await.ok()?;
             let ApplyOutcome::Refused(refusal) = committed.outcome else {
@@ -174,24 +225,35 @@ impl Host for Admin {
     }
 
     fn code(&self) -> Option<Code> {
-        self.invitation().filter(|invitation| !invitation.is_used()).map(|invitation| invitation.code)
+        self.invitation()
+            .filter(|invitation| !invitation.is_used())
+            .map(|invitation| invitation.code)
     }
 
-    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, Refusal>> {
+    fn answer(
+        self: Arc<Self>,
+        code: Code,
+        visit: Visit,
+    ) -> BoxFuture<'static, Result<Welcome, Refusal>> {
         Box::pin(async move {
             let (address, name, fingerprint) = match visit {
                 Visit::Ask { address, name } => (address, name, None),
-                Visit::Arrive(Guest { name, member }) => (member.address, Some(name), Some(member.fingerprint)),
+                Visit::Arrive(Guest { name, member }) => {
+                    (member.address, Some(name), Some(member.fingerprint))
+                }
             };
             let reached = resolver::connect(&address, CONNECT_TIMEOUT);
-            reached.await.map_err(|error| Refusal::Unreachable { unreachable: error.to_string() })?;
+            reached.await.map_err(|error| Refusal::Unreachable {
+                unreachable: error.to_string(),
+            })?;
             // The operator confirms an address, so the key must really be there.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {
                 return Err(Refusal::Text(format!(
                     "another node answers at {address}; correct peers.address in node.toml"
                 )));
             }
-            self.welcome(&code, address, name, fingerprint).map_err(Refusal::Text)
+            self.welcome(&code, address, name, fingerprint)
+                .map_err(Refusal::Text)
         })
     }
 }
@@ -199,12 +261,23 @@ impl Host for Admin {
 /// Adds confirmed guests to the cluster, and sends them their keys. Runs until it is aborted.
 pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
     loop {
-        admin.cluster.ticker().next(admin.config.times.hello_interval).await;
-        if let Some(seen) = admin.invitation().filter(|seen| seen.is_used() && seen.finished.is_none())
+        admin
+            .cluster
+            .ticker()
+            .next(admin.config.times.hello_interval)
+            .await;
+        if let Some(seen) = admin
+            .invitation()
+            .filter(|seen| seen.is_used() && seen.finished.is_none())
             && let Some(failures) = admin.add_guests(&seen).await
         {
-            failures.iter().for_each(|failure| tracing::warn!("{failure}"));
-            let finished = Invitation { finished: Some(failures), ..seen.clone() };
+            failures
+                .iter()
+                .for_each(|failure| tracing::warn!("{failure}"));
+            let finished = Invitation {
+                finished: Some(failures),
+                ..seen.clone()
+            };
             admin.replace_invitation(Some(&seen), Some(finished)).ok();
         }
     }

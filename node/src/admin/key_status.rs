@@ -73,7 +73,9 @@ pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Res
         keys.any(|held| held.key == key && held.deterministic == Some(false))
     };
     let nodes = statuses.iter().filter(in_token);
-    let nodes: Vec<String> = nodes.map(|status| format!("node {}", status.node)).collect();
+    let nodes: Vec<String> = nodes
+        .map(|status| format!("node {}", status.node))
+        .collect();
     match nodes.is_empty() {
         true => Ok(()),
         false => Err(format!(
@@ -94,10 +96,18 @@ mod tests {
         let key = secret.public_key().hash();
         let held = |node, deterministic| NodeKeyStatus {
             node,
-            keys: vec![KeyStatus { key, deterministic, error: None }],
+            keys: vec![KeyStatus {
+                key,
+                deterministic,
+                error: None,
+            }],
             error: None,
         };
-        let silent = NodeKeyStatus { node: 3, keys: Vec::new(), error: Some("no response".to_owned()) };
+        let silent = NodeKeyStatus {
+            node: 3,
+            keys: Vec::new(),
+            error: Some("no response".to_owned()),
+        };
         let files = [held(1, Some(true)), held(2, None), silent.clone()];
         assert_eq!(check_no_token_has(key, &files), Ok(()));
         let token = [held(1, Some(true)), held(2, Some(false)), silent];

@@ -21,8 +21,8 @@ pub(crate) use inviting::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic};
 pub(crate) use serve::{bind, serve};
 pub use types::{
-    AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports, ReloadResponse,
-    WatermarkReport,
+    AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,
+    ReloadResponse, WatermarkReport,
 };
 pub(crate) use watermarks::back_up_members;
 pub use watermarks::{ExportedKey, FORMAT as EXPORT_FORMAT, WatermarkExport};

@@ -80,7 +80,9 @@ pub(crate) async fn serve(
     let stopped = async move {
         drop(stop.wait_for(|stop| *stop).await);
     };
-    axum::serve(listener, routes).with_graceful_shutdown(stopped).await
+    axum::serve(listener, routes)
+        .with_graceful_shutdown(stopped)
+        .await
 }
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
@@ -96,9 +98,21 @@ async fn nodes(State(admin): State<Arc<Admin>>) -> Json<Roster> {
     Json(admin.observer.roster())
 }
 
-async fn note_drill(State(admin): State<Arc<Admin>>, Json(has_failed): Json<bool>) -> Result<Json<()>, ApiError> {
-    let failed = |error| ApiError::new(StatusCode::CONFLICT, format!("the result was not stored: {error}"));
-    admin.observer.note_drill(has_failed).map(Json).map_err(failed)
+async fn note_drill(
+    State(admin): State<Arc<Admin>>,
+    Json(has_failed): Json<bool>,
+) -> Result<Json<()>, ApiError> {
+    let failed = |error| {
+        ApiError::new(
+            StatusCode::CONFLICT,
+            format!("the result was not stored: {error}"),
+        )
+    };
+    admin
+        .observer
+        .note_drill(has_failed)
+        .map(Json)
+        .map_err(failed)
 }
 
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
@@ -107,15 +121,24 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
         && admin.is_up_to_date(admin.cluster.deadline()).await
     {
         // The default signature mode shouldn't depend on how soon after a bootstrap a key is enrolled.
-        admin.cluster.wait_for_format_support(replica, AUTO_FORMAT, after(PEER_STATUS_WAIT)).await.ok();
+        admin
+            .cluster
+            .wait_for_format_support(replica, AUTO_FORMAT, after(PEER_STATUS_WAIT))
+            .await
+            .ok();
     }
     Json(key_reports::of(&admin))
 }
 
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
     // Without a majority, this node's watermarks still help a recovery.
-    let confirmed = admin.is_up_to_date(admin.config.times.operator_deadline).await;
-    admin.export(confirmed).map(Json).ok_or_else(ApiError::no_cluster)
+    let confirmed = admin
+        .is_up_to_date(admin.config.times.operator_deadline)
+        .await;
+    admin
+        .export(confirmed)
+        .map(Json)
+        .ok_or_else(ApiError::no_cluster)
 }
 
 async fn bootstrap(
@@ -131,10 +154,16 @@ async fn bootstrap(
         "bound to a cluster"
     );
     // On the last node of the cluster, this waits for the first leader.
-    let until = Instant::now().checked_add(admin.config.times.leader_wait).unwrap_or_else(Instant::now);
+    let until = Instant::now()
+        .checked_add(admin.config.times.leader_wait)
+        .unwrap_or_else(Instant::now);
     let leader = admin.cluster.wait_for_leader(until).await;
     let cluster_id = hex::encode(binding.cluster_id);
-    Ok(Json(BootstrapResponse { cluster_id, me: binding.me, leader }))
+    Ok(Json(BootstrapResponse {
+        cluster_id,
+        me: binding.me,
+        leader,
+    }))
 }
 
 async fn set_address(
@@ -158,7 +187,9 @@ async fn propose(
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    checks::check(&admin, &command).await.map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
+    checks::check(&admin, &command)
+        .await
+        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
     let text = command.to_string();
     let committed = admin.cluster.propose(command, admin.deadline()).await?;
     tracing::info!(
@@ -176,7 +207,10 @@ async fn propose(
         | ApplyOutcome::Recorded { .. }
         | ApplyOutcome::Permitted { .. } => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!("internal error: entry {} has the outcome of a signing request", committed.entry),
+            format!(
+                "internal error: entry {} has the outcome of a signing request",
+                committed.entry
+            ),
         )),
     }
 }
@@ -188,7 +222,12 @@ async fn outstanding(
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    Ok(Json(admin.cluster.outstanding(entry.index, admin.deadline()).await))
+    Ok(Json(
+        admin
+            .cluster
+            .outstanding(entry.index, admin.deadline())
+            .await,
+    ))
 }
 
 async fn reload(
@@ -200,17 +239,27 @@ async fn reload(
     // Decrypting keys takes processor time, and HSMs may be slow.
     let reloaded = tokio::task::spawn_blocking(move || keyring.reload(retry_pins, within)).await;
     let reloaded = reloaded.map_err(|ended| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the reload of the keys was aborted: {ended}"))
+        ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("the reload of the keys was aborted: {ended}"),
+        )
     })?;
     let problems = reloaded.map_err(|error| {
         let what = format!("{error}\nthe keys that were loaded before stay in use");
         ApiError::new(StatusCode::CONFLICT, what)
     })?;
-    Ok(Json(ReloadResponse { keys: admin.keyring.public_keys(), errors: problems.errors, warnings: problems.warnings }))
+    Ok(Json(ReloadResponse {
+        keys: admin.keyring.public_keys(),
+        errors: problems.errors,
+        warnings: problems.warnings,
+    }))
 }
 
 async fn files_open(State(admin): State<Arc<Admin>>, Json(keystores): Json<String>) -> Json<bool> {
-    Json(keystores == format!("{:?}", admin.config.keystores) && run_blocking(|| admin.keyring.check_files()).is_ok())
+    Json(
+        keystores == format!("{:?}", admin.config.keystores)
+            && run_blocking(|| admin.keyring.check_files()).is_ok(),
+    )
 }
 
 async fn key_statuses(
@@ -236,7 +285,9 @@ async fn send_keys(
     Json((nodes, keys)): Json<(Vec<Fingerprint>, Vec<PublicKeyHash>)>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     let failures = admin.send_keys(&nodes, &keys).await;
-    failures.map(Json).map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+    failures
+        .map(Json)
+        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
 }
 
 async fn invitation(State(admin): State<Arc<Admin>>) -> Json<Option<Invitation>> {
@@ -248,19 +299,35 @@ async fn replace_invitation(
     Json([seen, new]): Json<[Option<Invitation>; 2]>,
 ) -> Result<Json<()>, ApiError> {
     let replaced = admin.replace_invitation(seen.as_ref(), new);
-    replaced.map(Json).map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+    replaced
+        .map(Json)
+        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
 }
 
-async fn prove(State(admin): State<Arc<Admin>>, Json(key): Json<PublicKeyHash>) -> Result<Json<Signature>, ApiError> {
-    let keys = admin.cluster.key_holder().ok_or_else(ApiError::no_cluster)?;
-    let request = ProveRequest { key, bls_pk: None, requester: Requester::Operator, authorized_only: false };
+async fn prove(
+    State(admin): State<Arc<Admin>>,
+    Json(key): Json<PublicKeyHash>,
+) -> Result<Json<Signature>, ApiError> {
+    let keys = admin
+        .cluster
+        .key_holder()
+        .ok_or_else(ApiError::no_cluster)?;
+    let request = ProveRequest {
+        key,
+        bls_pk: None,
+        requester: Requester::Operator,
+        authorized_only: false,
+    };
     match keys.sign(SignerRequest::Prove(request), None).await {
         Reply::Proven { proof } => Ok(Json(proof)),
         Reply::Signed { .. } => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal error: the proof of possession is a signature",
         )),
-        Reply::Refused(refused) => Err(ApiError::new(StatusCode::CONFLICT, refused.text(Known::default()))),
+        Reply::Refused(refused) => Err(ApiError::new(
+            StatusCode::CONFLICT,
+            refused.text(Known::default()),
+        )),
         Reply::Failed(failed) => Err(ApiError::new(StatusCode::BAD_GATEWAY, failed.to_string())),
     }
 }

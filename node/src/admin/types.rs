@@ -100,22 +100,44 @@ struct KeyPolicyJson {
 
 impl From<KeyPolicyReport> for KeyPolicyJson {
     fn from(report: KeyPolicyReport) -> Self {
-        let KeyPolicyReport { generation, enabled, mut policy, watermarks } = report;
+        let KeyPolicyReport {
+            generation,
+            enabled,
+            mut policy,
+            watermarks,
+        } = report;
         let auto_signatures = policy.signatures == SignatureMode::Auto;
         if auto_signatures {
             policy.signatures = SignatureMode::Recorded;
         }
-        Self { generation, enabled, policy, auto_signatures, watermarks }
+        Self {
+            generation,
+            enabled,
+            policy,
+            auto_signatures,
+            watermarks,
+        }
     }
 }
 
 impl From<KeyPolicyJson> for KeyPolicyReport {
     fn from(json: KeyPolicyJson) -> Self {
-        let KeyPolicyJson { generation, enabled, mut policy, auto_signatures, watermarks } = json;
+        let KeyPolicyJson {
+            generation,
+            enabled,
+            mut policy,
+            auto_signatures,
+            watermarks,
+        } = json;
         if auto_signatures {
             policy.signatures = SignatureMode::Auto;
         }
-        Self { generation, enabled, policy, watermarks }
+        Self {
+            generation,
+            enabled,
+            policy,
+            watermarks,
+        }
     }
 }
 
@@ -166,13 +188,21 @@ impl KeyReports {
             Some(enrolled) => enrolled.policy.signatures == SignatureMode::Auto,
             None => self.auto_signatures_available,
         };
-        if is_automatic { SignatureMode::Auto } else { SignatureMode::Recorded }
+        if is_automatic {
+            SignatureMode::Auto
+        } else {
+            SignatureMode::Recorded
+        }
     }
 
     /// Returns the keys that the cluster may sign with.
     #[must_use]
     pub fn enabled(&self) -> Vec<PublicKeyHash> {
-        let enabled = self.keys.iter().filter(|key| key.enrolled.as_ref().is_some_and(|enrolled| enrolled.enabled));
+        let enabled = self.keys.iter().filter(|key| {
+            key.enrolled
+                .as_ref()
+                .is_some_and(|enrolled| enrolled.enabled)
+        });
         enabled.map(|key| key.public_key_hash).collect()
     }
 
@@ -185,8 +215,13 @@ impl KeyReports {
 
     /// Returns the keys whose requests this node signs with its share of a key.
     pub fn bakers_of(&self, key: PublicKeyHash) -> &[PublicKey] {
-        let report = self.keys.iter().find(|report| report.public_key_hash == key);
-        report.and_then(|report| report.bakers.as_ref()).unwrap_or(&self.bakers)
+        let report = self
+            .keys
+            .iter()
+            .find(|report| report.public_key_hash == key);
+        report
+            .and_then(|report| report.bakers.as_ref())
+            .unwrap_or(&self.bakers)
     }
 
     /// Returns whether this node has a share of a key.
@@ -229,8 +264,11 @@ impl KeyPolicyReport {
                 None => WatermarkState::Closed,
                 Some(digest) => WatermarkState::Granted { digest, signature },
             };
-            let watermark =
-                HighWatermark { level_round: LevelRound::new(report.level, report.round), state, raised_at_s: 0 };
+            let watermark = HighWatermark {
+                level_round: LevelRound::new(report.level, report.round),
+                state,
+                raised_at_s: 0,
+            };
             ((report.chain, report.kind), watermark)
         });
         EnrolledKey {

@@ -85,14 +85,20 @@ impl WatermarkExport {
             }
             false => node.state_with_whole_log()?,
         };
-        Some(Self { confirmed, ..Self::of(&state, applied, cluster, peers) })
+        Some(Self {
+            confirmed,
+            ..Self::of(&state, applied, cluster, peers)
+        })
     }
 
     /// Adds what a node knows of shared keys. What its peers only claim could block a recovery, so it is left out.
     #[must_use]
     pub fn with_shared(mut self, records: &SharedKeys) -> Self {
         for key in &mut self.keys {
-            key.splits = records.0.get(&key.public_key_hash).map(|record| record.splits.clone());
+            key.splits = records
+                .0
+                .get(&key.public_key_hash)
+                .map(|record| record.splits.clone());
             key.shared = key.splits.is_some();
         }
         self
@@ -100,7 +106,12 @@ impl WatermarkExport {
 
     /// Exports `state` after the entry at `applied`, as `node` of this cluster has it. `peers` has
     /// the last addresses of the others.
-    pub fn of(state: &State, applied: u64, (cluster_id, node): ([u8; 16], u64), peers: &PeerRecords) -> Self {
+    pub fn of(
+        state: &State,
+        applied: u64,
+        (cluster_id, node): ([u8; 16], u64),
+        peers: &PeerRecords,
+    ) -> Self {
         let keys = state.keys.iter().map(|(hash, key)| ExportedKey {
             public_key_hash: *hash,
             public_key: key.public_key.clone(),
@@ -114,7 +125,10 @@ impl WatermarkExport {
             .iter()
             .filter(|(_, node)| votes(node.status))
             .map(|(id, node)| (*id, peers.present(*id, &node.member)));
-        let removed = state.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Removed);
+        let removed = state
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.status == NodeStatus::Removed);
         let removed = removed.map(|(id, node)| OldNode {
             fingerprint: Fingerprint::default(),
             ..OldNode::new(cluster_id, *id, peers.present(*id, &node.member))
@@ -166,14 +180,25 @@ impl Admin {
 /// Writes a backup after each change of the members or their addresses, if the directory for backups exists. A recovery
 /// looks for the nodes that its backup names. Runs until it is aborted.
 pub(crate) async fn back_up_members(admin: Arc<Admin>) {
-    let (dir, peers) = (&admin.config.backup_dir, admin.cluster.data_dir().peer_records());
+    let (dir, peers) = (
+        &admin.config.backup_dir,
+        admin.cluster.data_dir().peer_records(),
+    );
     let mut known = None;
     loop {
-        admin.cluster.ticker().next(admin.config.times.hello_interval).await;
+        admin
+            .cluster
+            .ticker()
+            .next(admin.config.times.hello_interval)
+            .await;
         let nodes = admin.cluster.view().borrow().nodes.clone();
-        let nodes = nodes.iter().map(|(id, node)| (peers.present(*id, &node.member), node.status));
+        let nodes = nodes
+            .iter()
+            .map(|(id, node)| (peers.present(*id, &node.member), node.status));
         let nodes: Vec<_> = nodes.collect();
-        if known.replace(nodes.clone()).is_some_and(|known| known != nodes)
+        if known
+            .replace(nodes.clone())
+            .is_some_and(|known| known != nodes)
             && run_blocking(|| dir.is_dir())
             && let Some(export) = admin.export(false).filter(|export| !export.keys.is_empty())
             && let Err(error) = run_blocking(|| export.write_into(dir))

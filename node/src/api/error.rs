@@ -36,7 +36,9 @@ pub(crate) enum RequestError {
     )]
     ContentType,
     /// 406: the client does not accept JSON.
-    #[error("this signer answers in JSON only; send the header `Accept: application/json`, or none")]
+    #[error(
+        "this signer answers in JSON only; send the header `Accept: application/json`, or none"
+    )]
     NotAcceptable,
     /// 400: the text starts with that of octez-signer.
     #[error("{0}")]

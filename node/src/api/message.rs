@@ -17,7 +17,9 @@ pub(crate) fn read(body: &[u8]) -> Result<Vec<u8>, String> {
         return Err("write the hexadecimal digits without 0x".to_owned());
     }
     if let Some(position) = text.chars().position(|digit| !digit.is_ascii_hexdigit()) {
-        return Err(format!("no hexadecimal digit at position {position} of the string"));
+        return Err(format!(
+            "no hexadecimal digit at position {position} of the string"
+        ));
     }
     hex::decode(&text).map_err(|_odd| {
         let digits = text.len();
@@ -29,7 +31,8 @@ pub(crate) fn read(body: &[u8]) -> Result<Vec<u8>, String> {
 fn describe(error: &serde_json::Error, body: &[u8]) -> String {
     let found = match error.classify() {
         _ if body.iter().all(u8::is_ascii_whitespace) => {
-            return "expected one JSON string of hexadecimal digits, found an empty body".to_owned();
+            return "expected one JSON string of hexadecimal digits, found an empty body"
+                .to_owned();
         }
         Category::Data => "another JSON value",
         Category::Eof => "its end missing",
@@ -56,27 +59,60 @@ mod tests {
     #[test]
     fn a_wrong_body_is_refused_with_its_position() {
         for (body, expected) in [
-            (&b""[..], "expected one JSON string of hexadecimal digits, found an empty body"),
-            (b" \n", "expected one JSON string of hexadecimal digits, found an empty body"),
+            (
+                &b""[..],
+                "expected one JSON string of hexadecimal digits, found an empty body",
+            ),
+            (
+                b" \n",
+                "expected one JSON string of hexadecimal digits, found an empty body",
+            ),
             (b"\"\"", "can't sign empty data"),
             (b"\"0x11\"", "write the hexadecimal digits without 0x"),
-            (b"\"111\"", "3 hexadecimal digits are not a whole number of bytes"),
-            (b"\"11zz\"", "no hexadecimal digit at position 2 of the string"),
-            (b"\"11z\"", "no hexadecimal digit at position 2 of the string"),
-            (b"\"1\xc3\xa9\"", "no hexadecimal digit at position 1 of the string"),
-            (b"11ff", "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 2"),
+            (
+                b"\"111\"",
+                "3 hexadecimal digits are not a whole number of bytes",
+            ),
+            (
+                b"\"11zz\"",
+                "no hexadecimal digit at position 2 of the string",
+            ),
+            (
+                b"\"11z\"",
+                "no hexadecimal digit at position 2 of the string",
+            ),
+            (
+                b"\"1\xc3\xa9\"",
+                "no hexadecimal digit at position 1 of the string",
+            ),
+            (
+                b"11ff",
+                "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 2",
+            ),
             (
                 b"{\"data\":\"11\"}",
                 "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 0",
             ),
-            (b"null", "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 4"),
+            (
+                b"null",
+                "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 4",
+            ),
             (
                 b"\"11\" \"22\"",
                 "expected one JSON string of hexadecimal digits, found something else at line 1 column 6",
             ),
-            (b"\"11\"x", "expected one JSON string of hexadecimal digits, found something else at line 1 column 5"),
-            (b"\"11", "expected one JSON string of hexadecimal digits, found its end missing at line 1 column 3"),
-            (b"\"\xff\"", "expected one JSON string of hexadecimal digits, found something else at line 1 column 2"),
+            (
+                b"\"11\"x",
+                "expected one JSON string of hexadecimal digits, found something else at line 1 column 5",
+            ),
+            (
+                b"\"11",
+                "expected one JSON string of hexadecimal digits, found its end missing at line 1 column 3",
+            ),
+            (
+                b"\"\xff\"",
+                "expected one JSON string of hexadecimal digits, found something else at line 1 column 2",
+            ),
         ] {
             let error = read(body).unwrap_err();
             assert_eq!(error, expected, "{}", body.escape_ascii());

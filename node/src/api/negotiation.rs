@@ -19,13 +19,16 @@ pub(crate) fn reads(headers: &HeaderMap) -> bool {
 /// zero, which means no. (Octez sends `q=1000`, which is not valid in HTTP.)
 pub(crate) fn accepted(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT).iter();
-    let accepts_json = values.filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(',')).any(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        let covers = parts
-            .next()
-            .is_some_and(|range| is_json(range) || range == "*/*" || range.eq_ignore_ascii_case("application/*"));
-        covers && !parts.any(is_zero_weight)
-    });
+    let accepts_json = values
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .any(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            let covers = parts.next().is_some_and(|range| {
+                is_json(range) || range == "*/*" || range.eq_ignore_ascii_case("application/*")
+            });
+            covers && !parts.any(is_zero_weight)
+        });
     accepts_json || !headers.contains_key(header::ACCEPT)
 }
 
@@ -49,7 +52,10 @@ mod tests {
     use super::*;
 
     fn headers(name: header::HeaderName, values: &[&'static str]) -> HeaderMap {
-        values.iter().map(|value| (name.clone(), HeaderValue::from_static(value))).collect()
+        values
+            .iter()
+            .map(|value| (name.clone(), HeaderValue::from_static(value)))
+            .collect()
     }
 
     #[test]
@@ -63,7 +69,11 @@ mod tests {
             (&["application/x-www-form-urlencoded"], false),
             (&[""], false),
         ] {
-            assert_eq!(reads(&headers(header::CONTENT_TYPE, values)), expected, "{values:?}");
+            assert_eq!(
+                reads(&headers(header::CONTENT_TYPE, values)),
+                expected,
+                "{values:?}"
+            );
         }
     }
 
@@ -90,7 +100,11 @@ mod tests {
             (&["text/html"], false),
             (&["application/bson, application/octet-stream"], false),
         ] {
-            assert_eq!(accepted(&headers(header::ACCEPT, values)), expected, "{values:?}");
+            assert_eq!(
+                accepted(&headers(header::ACCEPT, values)),
+                expected,
+                "{values:?}"
+            );
         }
     }
 }

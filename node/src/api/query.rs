@@ -32,7 +32,9 @@ impl Query {
                     [] => "none".to_owned(),
                     known => known.join(" and "),
                 };
-                return Err(format!("unknown parameter {name:?}; the parameters are: {known}"));
+                return Err(format!(
+                    "unknown parameter {name:?}; the parameters are: {known}"
+                ));
             }
             if value.is_empty() {
                 return Err(format!("parameter {name:?} is empty"));
@@ -97,10 +99,26 @@ mod tests {
                 Query::PROVE,
                 r#"unknown parameter "version"; the parameters are: authentication and bls_pk"#,
             ),
-            ("x", Query::NONE, r#"unknown parameter "x"; the parameters are: none"#),
-            ("version=3&version=3", Query::SIGN, r#"parameter "version" appears more than once"#),
-            ("authentication=a&authentication=a", Query::SIGN, r#"parameter "authentication" appears more than once"#),
-            ("authentication=", Query::SIGN, r#"parameter "authentication" is empty"#),
+            (
+                "x",
+                Query::NONE,
+                r#"unknown parameter "x"; the parameters are: none"#,
+            ),
+            (
+                "version=3&version=3",
+                Query::SIGN,
+                r#"parameter "version" appears more than once"#,
+            ),
+            (
+                "authentication=a&authentication=a",
+                Query::SIGN,
+                r#"parameter "authentication" appears more than once"#,
+            ),
+            (
+                "authentication=",
+                Query::SIGN,
+                r#"parameter "authentication" is empty"#,
+            ),
             ("version", Query::SIGN, r#"parameter "version" is empty"#),
             ("version=-1", Query::SIGN, r#"version "-1" is not a number"#),
         ] {

@@ -29,8 +29,12 @@ impl Route {
             (Some("authorized_keys"), _) => Ok(Self::AuthorizedKeys),
             (Some("known_keys"), _) => Ok(Self::KnownKeys),
             (Some(key), Some(after @ "keys")) => argument(after, key).map(Self::Key),
-            (Some(key), Some(after @ "bls_prove_possession")) => argument(after, key).map(Self::ProvePossession),
-            _ => Err(RequestError::NoRoute { base_path: base_path.to_owned() }),
+            (Some(key), Some(after @ "bls_prove_possession")) => {
+                argument(after, key).map(Self::ProvePossession)
+            }
+            _ => Err(RequestError::NoRoute {
+                base_path: base_path.to_owned(),
+            }),
         }
     }
 
@@ -67,13 +71,23 @@ mod tests {
 
     #[test]
     fn a_route_is_found_under_any_base_path() {
-        for base in ["", "/signer", "/a/b/c", "/keys/tz1x", "//odd//", "/authorized_keys"] {
+        for base in [
+            "",
+            "/signer",
+            "/a/b/c",
+            "/keys/tz1x",
+            "//odd//",
+            "/authorized_keys",
+        ] {
             let key = KEY.parse().unwrap();
             for (tail, route) in [
                 ("/authorized_keys".to_owned(), Route::AuthorizedKeys),
                 ("/known_keys/".to_owned(), Route::KnownKeys),
                 (format!("/keys/{KEY}"), Route::Key(key)),
-                (format!("/bls_prove_possession/{KEY}"), Route::ProvePossession(key)),
+                (
+                    format!("/bls_prove_possession/{KEY}"),
+                    Route::ProvePossession(key),
+                ),
             ] {
                 let path = format!("{base}{tail}");
                 assert_eq!(Route::find(&path, ""), Ok(route), "{path}");
@@ -83,7 +97,16 @@ mod tests {
 
     #[test]
     fn other_paths_are_no_routes() {
-        for path in ["", "/", "/keys", "/keys/", "/mode/x", "/keysx/tz1abc", "*", "/tz1abc/keys"] {
+        for path in [
+            "",
+            "/",
+            "/keys",
+            "/keys/",
+            "/mode/x",
+            "/keysx/tz1abc",
+            "*",
+            "/tz1abc/keys",
+        ] {
             assert_eq!(Route::find(path, ""), Err(no_route("")), "{path}");
         }
     }

@@ -42,12 +42,19 @@ pub struct SignerService {
 impl SignerService {
     /// Creates the routes that `config` allows.
     pub fn new(path: Arc<SignPath>, config: SignerApi, metrics: Arc<Metrics>) -> Arc<Self> {
-        Arc::new(Self { path, config, metrics })
+        Arc::new(Self {
+            path,
+            config,
+            metrics,
+        })
     }
 
     /// Handles a request.
     pub async fn respond(&self, request: Request<Body>) -> HttpResponse {
-        let response = self.try_respond(request).await.unwrap_or_else(|error| error.http());
+        let response = self
+            .try_respond(request)
+            .await
+            .unwrap_or_else(|error| error.http());
         self.metrics.count_response(response.status().as_u16());
         response
     }
@@ -67,7 +74,9 @@ impl SignerService {
                 text: "List known keys request not allowed.",
                 setting: "allow_list_known_keys",
             }),
-            Route::Key(key) if request.method() == Method::POST => self.sign(key, query, request).await,
+            Route::Key(key) if request.method() == Method::POST => {
+                self.sign(key, query, request).await
+            }
             Route::Key(key) => Ok(self.public_key(key)),
             Route::ProvePossession(key) if self.config.allow_to_prove_possession => {
                 self.prove(key, query, ClientAddress::of(&request)).await
@@ -102,8 +111,9 @@ impl SignerService {
             Route::ProvePossession(_) => Query::PROVE,
             Route::Key(_) | Route::KnownKeys | Route::AuthorizedKeys => Query::NONE,
         };
-        let query = Query::read(request.uri().query(), known)
-            .map_err(|error| RequestError::Malformed(format!("Failed to parse the query string: {error}")))?;
+        let query = Query::read(request.uri().query(), known).map_err(|error| {
+            RequestError::Malformed(format!("Failed to parse the query string: {error}"))
+        })?;
         Ok((route, query))
     }
 
@@ -115,8 +125,9 @@ impl SignerService {
     ) -> Result<HttpResponse, RequestError> {
         let client = ClientAddress::of(&request);
         let body = body::read(request, &self.config.limits).await?;
-        let bytes = message::read(&body)
-            .map_err(|error| RequestError::Malformed(format!("Failed to parse the request body: {error}")))?;
+        let bytes = message::read(&body).map_err(|error| {
+            RequestError::Malformed(format!("Failed to parse the request body: {error}"))
+        })?;
         let is_test = bytes.starts_with(&[0x03]) && bytes.len() <= OPERATION_HEAD_BYTES;
         if is_test && self.path.replica().state().keys.contains_key(&key) {
             return Err(RequestError::TestMessage);
@@ -137,13 +148,19 @@ impl SignerService {
         query: Query,
         client: ClientAddress,
     ) -> Result<HttpResponse, RequestError> {
-        let bls_pk = query.bls_pk.map(|text| text.parse::<PublicKey>()).transpose();
-        let bls_pk = bls_pk
-            .map_err(|error| RequestError::Malformed(format!("Failed to parse the query string: bls_pk: {error}")))?;
+        let bls_pk = query
+            .bls_pk
+            .map(|text| text.parse::<PublicKey>())
+            .transpose();
+        let bls_pk = bls_pk.map_err(|error| {
+            RequestError::Malformed(format!("Failed to parse the query string: bls_pk: {error}"))
+        })?;
         let signer_request = SignerRequest::Prove(ProveRequest {
             key,
             bls_pk,
-            requester: Requester::Client { authentication: query.authentication },
+            requester: Requester::Client {
+                authentication: query.authentication,
+            },
             authorized_only: self.authorized_only(),
         });
         Ok(self.reply(client, signer_request).await)
@@ -155,7 +172,12 @@ impl SignerService {
         let reply = self.path.request_of(client, request).await;
         let state = self.path.replica().state();
         let enrolled = state.keys.get(&key);
-        reply.http_with(Known { enrolled, client, proves, is_shared: self.path.is_shared(&key) })
+        reply.http_with(Known {
+            enrolled,
+            client,
+            proves,
+            is_shared: self.path.is_shared(&key),
+        })
     }
 
     fn authorized_only(&self) -> bool {
@@ -165,7 +187,11 @@ impl SignerService {
     fn public_key(&self, key: PublicKeyHash) -> HttpResponse {
         let state = self.path.replica().state();
         let Some(enrolled) = state.keys.get(&key) else {
-            let refused = Refused { key, consensus: None, refusal: Refusal::UnknownKey };
+            let refused = Refused {
+                key,
+                consensus: None,
+                refusal: Refusal::UnknownKey,
+            };
             return Reply::from(refused).http();
         };
         let body = json!({ "public_key": enrolled.public_key });
@@ -183,8 +209,10 @@ impl SignerService {
     fn authorized_keys(&self) -> HttpResponse {
         let state = self.path.replica().state();
         let enabled = state.keys.values().filter(|key| key.enabled);
-        let clients: BTreeSet<PublicKeyHash> =
-            enabled.flat_map(|key| &key.policy.authorized_keys).map(PublicKey::hash).collect();
+        let clients: BTreeSet<PublicKeyHash> = enabled
+            .flat_map(|key| &key.policy.authorized_keys)
+            .map(PublicKey::hash)
+            .collect();
         let body = match clients.is_empty() {
             true => json!({}),
             false => json!({ "authorized_keys": clients }),

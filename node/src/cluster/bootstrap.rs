@@ -33,7 +33,9 @@ pub enum BootstrapError {
         found: String,
     },
     /// The fingerprint in the text is too short.
-    #[error("{found:?} has {digits} of the 64 digits of a fingerprint: the line was cut; copy all of it")]
+    #[error(
+        "{found:?} has {digits} of the 64 digits of a fingerprint: the line was cut; copy all of it"
+    )]
     Cut {
         /// The text.
         found: String,
@@ -81,17 +83,29 @@ impl FromStr for MemberSpec {
             let (address, fingerprint) = trim(text).split_once('#')?;
             // `010` and `10` must make the same cluster.
             let address = address.parse().ok().filter(Address::is_specific)?;
-            Some((format!("{}:{}", address.host(), address.port()).parse().ok()?, fingerprint))
+            Some((
+                format!("{}:{}", address.host(), address.port())
+                    .parse()
+                    .ok()?,
+                fingerprint,
+            ))
         };
-        let (address, digits) = parse().ok_or_else(|| BootstrapError::NotAMember { found: found() })?;
+        let (address, digits) =
+            parse().ok_or_else(|| BootstrapError::NotAMember { found: found() })?;
         let fingerprint = digits.parse().map_err(|_wrong| {
             let digits = digits.trim_start_matches("sha256:");
             match digits.len() < 64 && digits.chars().all(|digit| digit.is_ascii_hexdigit()) {
-                true => BootstrapError::Cut { found: found(), digits: digits.len() },
+                true => BootstrapError::Cut {
+                    found: found(),
+                    digits: digits.len(),
+                },
                 false => BootstrapError::NotAMember { found: found() },
             }
         })?;
-        Ok(Self { address, fingerprint })
+        Ok(Self {
+            address,
+            fingerprint,
+        })
     }
 }
 
@@ -118,12 +132,20 @@ impl fmt::Display for MemberSpec {
 impl MemberSpec {
     /// Returns the key to sort by. IP addresses are sorted by number, not as text.
     fn sort_key(&self) -> (Option<IpAddr>, &str, u16, Fingerprint) {
-        (self.address.ip(), self.address.host(), self.address.port(), self.fingerprint)
+        (
+            self.address.ip(),
+            self.address.host(),
+            self.address.port(),
+            self.fingerprint,
+        )
     }
 
     /// Returns the address and key of this member.
     pub fn member(&self) -> Member {
-        Member { address: self.address.clone(), fingerprint: self.fingerprint }
+        Member {
+            address: self.address.clone(),
+            fingerprint: self.fingerprint,
+        }
     }
 }
 
@@ -139,15 +161,25 @@ pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding,
     let mut sorted: Vec<_> = specs.iter().collect();
     sorted.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     let mut seen = BTreeSet::new();
-    for what in sorted.iter().flat_map(|spec| [spec.address.to_string(), spec.fingerprint.to_string()]) {
+    for what in sorted
+        .iter()
+        .flat_map(|spec| [spec.address.to_string(), spec.fingerprint.to_string()])
+    {
         if !seen.insert(what.clone()) {
             return Err(BootstrapError::Twice { what });
         }
     }
-    let members: BTreeMap<u64, Member> = (1..).zip(&sorted).map(|(id, spec)| (id, spec.member())).collect();
+    let members: BTreeMap<u64, Member> = (1..)
+        .zip(&sorted)
+        .map(|(id, spec)| (id, spec.member()))
+        .collect();
     let me = members.iter().find(|(_, member)| member.fingerprint == own);
     let me = *me.ok_or(BootstrapError::Absent { own })?.0;
-    Ok(ClusterBinding { cluster_id: cluster_id(&sorted), members, me })
+    Ok(ClusterBinding {
+        cluster_id: cluster_id(&sorted),
+        members,
+        me,
+    })
 }
 
 fn cluster_id(sorted: &[&MemberSpec]) -> [u8; 16] {
@@ -167,30 +199,60 @@ mod tests {
 
     #[test]
     fn the_order_of_members_does_not_matter() {
-        let mut members = [member("10.0.0.10", 7101, 1), member("10.0.0.9", 7101, 2), member("n1", 7, 3)];
+        let mut members = [
+            member("10.0.0.10", 7101, 1),
+            member("10.0.0.9", 7101, 2),
+            member("n1", 7, 3),
+        ];
         let first = binding(&members, Fingerprint([2; 32])).unwrap();
         members.reverse();
         let second = binding(&members, Fingerprint([1; 32])).unwrap();
-        assert_eq!((first.cluster_id, &first.members), (second.cluster_id, &second.members));
+        assert_eq!(
+            (first.cluster_id, &first.members),
+            (second.cluster_id, &second.members)
+        );
         assert_eq!(&*first.members[&first.me].address, "10.0.0.9:7101");
-        assert_eq!((first.me, second.me), (2, 3), "names first, then addresses by number");
+        assert_eq!(
+            (first.me, second.me),
+            (2, 3),
+            "names first, then addresses by number"
+        );
         assert_eq!(second.members.len(), 3);
         members[0] = member("n1", 7, 4);
         let other = binding(&members, Fingerprint([1; 32])).unwrap();
-        assert_ne!(other.cluster_id, first.cluster_id, "another key makes another cluster");
+        assert_ne!(
+            other.cluster_id, first.cluster_id,
+            "another key makes another cluster"
+        );
     }
 
     #[test]
     fn wrong_members_are_refused_with_a_reason() {
         let own = Fingerprint([1; 32]);
         let [a, b, c] = [member("a", 1, 1), member("b", 1, 2), member("c", 1, 3)];
-        assert_eq!(binding(&[a.clone(), b.clone()], own), Err(BootstrapError::Size(2)));
+        assert_eq!(
+            binding(&[a.clone(), b.clone()], own),
+            Err(BootstrapError::Size(2))
+        );
         let refused = binding(&[a.clone(), b.clone(), member("a", 1, 4)], own);
-        assert_eq!(refused, Err(BootstrapError::Twice { what: "a:1".to_owned() }));
+        assert_eq!(
+            refused,
+            Err(BootstrapError::Twice {
+                what: "a:1".to_owned()
+            })
+        );
         let refused = binding(&[a.clone(), b.clone(), member("c", 1, 2)], own);
-        assert_eq!(refused, Err(BootstrapError::Twice { what: Fingerprint([2; 32]).to_string() }));
+        assert_eq!(
+            refused,
+            Err(BootstrapError::Twice {
+                what: Fingerprint([2; 32]).to_string()
+            })
+        );
         let own = Fingerprint([9; 32]);
-        assert_eq!(binding(&[a, b, c], own), Err(BootstrapError::Absent { own }));
+        assert_eq!(
+            binding(&[a, b, c], own),
+            Err(BootstrapError::Absent { own })
+        );
     }
 
     #[test]
@@ -207,9 +269,18 @@ mod tests {
         }
         let hex = "07".repeat(32);
         assert_eq!(format!("n:1#{hex}").parse(), Ok(member("n", 1, 7)));
-        for bad in ["n1", "n1:7101", ":1#", "n:0#", "n:70000#", "a/b:1#", "n 1:1#"] {
-            let text = if bad.ends_with('#') { format!("{bad}{hex}") } else { bad.to_owned() };
-            assert_eq!(text.parse::<MemberSpec>(), Err(BootstrapError::NotAMember { found: text }));
+        for bad in [
+            "n1", "n1:7101", ":1#", "n:0#", "n:70000#", "a/b:1#", "n 1:1#",
+        ] {
+            let text = if bad.ends_with('#') {
+                format!("{bad}{hex}")
+            } else {
+                bad.to_owned()
+            };
+            assert_eq!(
+                text.parse::<MemberSpec>(),
+                Err(BootstrapError::NotAMember { found: text })
+            );
         }
     }
 }

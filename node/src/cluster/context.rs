@@ -45,13 +45,15 @@ impl Context {
     pub(super) fn own_capabilities(&self) -> Capabilities {
         let view = self.view.borrow();
         let reached_by = view.me.map(|me| view.reached_by(me));
-        Capabilities { reached_by: reached_by.unwrap_or_default(), ..self.capabilities.borrow().clone() }
+        Capabilities {
+            reached_by: reached_by.unwrap_or_default(),
+            ..self.capabilities.borrow().clone()
+        }
     }
 
     pub(super) fn leave(&self) -> ExitError {
         self.retire(ClusterState::Removed);
-        let what =
-            "this node was removed from its cluster; leave it stopped, and run `quorate erase` to delete its keys";
+        let what = "this node was removed from its cluster; leave it stopped, and run `quorate erase` to delete its keys";
         ExitError::new(Exit::Identity, what)
     }
 

@@ -68,7 +68,8 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
             last.values_mut().for_each(|(began, _)| *began = None);
         }
         for (id, member) in raft_node.members() {
-            let interval = match context.peers.is_trusted(id) && context.peers.trusts_this_node(id) {
+            let interval = match context.peers.is_trusted(id) && context.peers.trusts_this_node(id)
+            {
                 true => context.times.hello_interval,
                 false => context.times.heartbeat,
             };
@@ -79,7 +80,8 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
                 let began = Some(Instant::now());
                 let gossip = Arc::clone(&gossip);
                 let raft_node = Arc::clone(&raft_node);
-                let exchange = within(async move { gossip.exchange(&raft_node, id, &member).await });
+                let exchange =
+                    within(async move { gossip.exchange(&raft_node, id, &member).await });
                 last.insert(id, (began, exchanges.spawn(exchange)));
             }
         }
@@ -90,7 +92,13 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
 impl Gossip {
     pub(super) fn new(context: Arc<Context>, rivals: Arc<Rivals>) -> Self {
         let channel = HelloChannel::new(Arc::clone(&context));
-        Self { context, rivals, channel, sequence: Mutex::default(), published: Mutex::default() }
+        Self {
+            context,
+            rivals,
+            channel,
+            sequence: Mutex::default(),
+            published: Mutex::default(),
+        }
     }
 
     pub(super) fn publish(&self, update: impl FnOnce(&mut Extensions)) {
@@ -117,10 +125,19 @@ impl Gossip {
         extensions.device_keys = capabilities.device_keys;
         extensions.trial_keys = capabilities.trial_keys;
         extensions.deterministic_keys = capabilities.deterministic_keys;
-        let keystore = self.context.keystore_timing.lock().last_signature.map(|sample| sample.duration);
-        extensions.latency = Some(Latency { keystore, ..self.context.view.borrow().own_latency() });
+        let keystore = self
+            .context
+            .keystore_timing
+            .lock()
+            .last_signature
+            .map(|sample| sample.duration);
+        extensions.latency = Some(Latency {
+            keystore,
+            ..self.context.view.borrow().own_latency()
+        });
         extensions.votes_only = capabilities.votes_only;
-        extensions.stuck = self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk);
+        extensions.stuck =
+            self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk);
         self.rivals.add_rivals(&mut extensions);
 
         let hello = Hello {
@@ -145,7 +162,10 @@ impl Gossip {
             clock: (self.context.clock)(),
             more: extensions.encode(),
         };
-        NumberedHello { sequence: *sequence, hello }
+        NumberedHello {
+            sequence: *sequence,
+            hello,
+        }
     }
 
     /// Handles a peer's hello, and returns the body of the response.
@@ -156,10 +176,19 @@ impl Gossip {
         kind: RequestKind,
         body: Vec<u8>,
     ) -> Result<Vec<u8>, CallError> {
-        self.channel.serve(peer.id, kind, body, |hello| self.reply_to(raft_node, peer, hello.decode())).await
+        self.channel
+            .serve(peer.id, kind, body, |hello| {
+                self.reply_to(raft_node, peer, hello.decode())
+            })
+            .await
     }
 
-    async fn reply_to(&self, raft_node: &RaftNode, peer: Peer, received: ReceivedHello) -> HelloReply {
+    async fn reply_to(
+        &self,
+        raft_node: &RaftNode,
+        peer: Peer,
+        received: ReceivedHello,
+    ) -> HelloReply {
         let trust = self.receive_hello(raft_node, peer, &received);
 
         // The peer rejects Raft's messages until it knows that it is trusted, so it may have missed this leader's first.
@@ -167,7 +196,10 @@ impl Gossip {
         if trust == PeerTrust::Trusted && raft_node.leadership().is_some_and(is_news) {
             raft_node.welcome(peer.id).await;
         }
-        HelloReply { trust, hello: self.next_hello(raft_node) }
+        HelloReply {
+            trust,
+            hello: self.next_hello(raft_node),
+        }
     }
 
     /// Decides whether to trust the sender of a hello.
@@ -176,7 +208,10 @@ impl Gossip {
             return PeerTrust::Removed;
         }
         let (cluster, leadership) = (raft_node.binding.cluster_id, raft_node.leadership());
-        let trust = self.context.peers.receive_hello(peer, cluster, hello, leadership);
+        let trust = self
+            .context
+            .peers
+            .receive_hello(peer, cluster, hello, leadership);
         if trust == PeerTrust::Trusted
             && let Some(batch) = &hello.extensions.signing_history
         {
@@ -212,12 +247,19 @@ impl Gossip {
         for address in addresses {
             let started = Instant::now();
             let fingerprint = member.fingerprint;
-            let member = Member { address, fingerprint };
+            let member = Member {
+                address,
+                fingerprint,
+            };
             match self.send_hello(raft_node, id, &member).await {
                 Ok(trust) => {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
-                    if self.context.peers.record_exchange(id, member.address, trust, round_trip) {
+                    if self
+                        .context
+                        .peers
+                        .record_exchange(id, member.address, trust, round_trip)
+                    {
                         raft_node.welcome(id).await;
                     }
                     return;
@@ -228,26 +270,42 @@ impl Gossip {
                 }
             }
         }
-        self.context.peers.record_call_error(id, first_error.unwrap_or_default());
+        self.context
+            .peers
+            .record_call_error(id, first_error.unwrap_or_default());
     }
 
     /// Exchanges hellos with a peer, and returns whether the peer trusts this node.
-    async fn send_hello(&self, raft_node: &RaftNode, id: u64, member: &Member) -> Result<PeerTrust, String> {
+    async fn send_hello(
+        &self,
+        raft_node: &RaftNode,
+        id: u64,
+        member: &Member,
+    ) -> Result<PeerTrust, String> {
         let hello = self.next_hello(raft_node);
         let (before, timeout) = self.context.peers.read(id, |peer| {
             // After a failure, the peer may be farther away than this node knows.
-            let least = peer.call_error.as_ref().map(|_| self.context.times.response_timeout());
+            let least = peer
+                .call_error
+                .as_ref()
+                .map(|_| self.context.times.response_timeout());
             let timeout = plus_round_trips(self.context.times.peer_timeout(), 4, peer.rtt());
             (peer.last_hello(), timeout.max(least.unwrap_or_default()))
         });
-        let HelloReply { trust, hello } =
-            self.channel.call(id, member, hello, timeout).await.map_err(|error| error.to_string())?;
+        let HelloReply { trust, hello } = self
+            .channel
+            .call(id, member, hello, timeout)
+            .await
+            .map_err(|error| error.to_string())?;
         let boot = hello.hello.boot;
         if before.is_some_and(|before| before.0 == boot && before.1 >= hello.sequence) {
             let sign = "its answer is older than a hello that came before the question";
             self.context.peers.record_restore(id, boot, sign);
         }
-        let peer = Peer { id, key: member.fingerprint };
+        let peer = Peer {
+            id,
+            key: member.fingerprint,
+        };
         self.receive_hello(raft_node, peer, &hello.decode());
         Ok(trust)
     }

@@ -43,7 +43,11 @@ struct Outgoing {
 
 impl HelloChannel {
     pub(super) fn new(context: Arc<Context>) -> Self {
-        Self { context, outgoing: Mutex::default(), incoming: Mutex::default() }
+        Self {
+            context,
+            outgoing: Mutex::default(),
+            incoming: Mutex::default(),
+        }
     }
 
     /// Sends a hello to a peer and returns its reply.
@@ -57,12 +61,18 @@ impl HelloChannel {
         let started = Instant::now();
         let send = |kind, body| {
             let remaining = timeout.saturating_sub(started.elapsed());
-            self.context.clients.call(peer, member, kind, body, remaining)
+            self.context
+                .clients
+                .call(peer, member, kind, body, remaining)
         };
 
         // Only a successful exchange puts an entry back.
         let previous = self.outgoing.lock().remove(&peer);
-        if let Some(Outgoing { baseline, mut probed_at }) = previous {
+        if let Some(Outgoing {
+            baseline,
+            mut probed_at,
+        }) = previous
+        {
             let mut min_length = 0;
             if self.is_probe_due(peer, probed_at) {
                 min_length = probe_length();
@@ -70,7 +80,12 @@ impl HelloChannel {
             }
 
             let request = codec::encode(&hello)?;
-            match send(RequestKind::HelloDelta, baseline.compress_request(&request, min_length)?).await {
+            match send(
+                RequestKind::HelloDelta,
+                baseline.compress_request(&request, min_length)?,
+            )
+            .await
+            {
                 Ok(response) => {
                     let reply = baseline.expand_reply(&response.body)?;
                     return Ok(self.finish_call(peer, request, reply, probed_at)?);
@@ -97,7 +112,10 @@ impl HelloChannel {
         let (request, baseline) = if kind == RequestKind::HelloDelta {
             let baseline = self.incoming.lock().get(&peer).cloned();
             let baseline = baseline.ok_or_else(|| not_handled(ExpandError::UnknownBaseline))?;
-            (baseline.expand_request(&body).map_err(not_handled)?, Some(baseline))
+            (
+                baseline.expand_request(&body).map_err(not_handled)?,
+                Some(baseline),
+            )
         } else {
             (body, None)
         };
@@ -112,7 +130,9 @@ impl HelloChannel {
 
         // An untrusted copy of the peer must not displace the baseline of the original.
         if reply.trust == PeerTrust::Trusted {
-            self.incoming.lock().insert(peer, Arc::new(Baseline::new(request, encoded)));
+            self.incoming
+                .lock()
+                .insert(peer, Arc::new(Baseline::new(request, encoded)));
         }
         Ok(response)
     }
@@ -133,14 +153,24 @@ impl HelloChannel {
     ) -> Result<HelloReply, CodecError> {
         let decoded: HelloReply = codec::decode(&reply)?;
         if decoded.trust == PeerTrust::Trusted && accepts_deltas(&decoded.hello.hello) {
-            self.outgoing.lock().insert(peer, Outgoing { baseline: Baseline::new(request, reply), probed_at });
+            self.outgoing.lock().insert(
+                peer,
+                Outgoing {
+                    baseline: Baseline::new(request, reply),
+                    probed_at,
+                },
+            );
         }
         Ok(decoded)
     }
 }
 
 fn probe_length() -> usize {
-    if mutant::active(Mutant::HelloNotPadded) { 0 } else { PACKET_MAX.into() }
+    if mutant::active(Mutant::HelloNotPadded) {
+        0
+    } else {
+        PACKET_MAX.into()
+    }
 }
 
 fn encode_padded(mut numbered: NumberedHello) -> Result<Vec<u8>, CodecError> {

@@ -45,7 +45,11 @@ pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
 impl Cluster {
     /// Asks a member for the cluster. This node does not know any ids yet, so `number` only tells
     /// the members apart.
-    async fn request_binding(&self, number: u64, member: &Member) -> Result<ClusterBinding, String> {
+    async fn request_binding(
+        &self,
+        number: u64,
+        member: &Member,
+    ) -> Result<ClusterBinding, String> {
         let timeout = self.0.context.times.response_timeout();
         let clients = &self.0.context.clients;
         let response = clients
@@ -71,7 +75,11 @@ pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBin
         .iter()
         .filter(|(_, node)| node.status != NodeStatus::Removed)
         .map(|(id, node)| (*id, node.member.clone()));
-    let binding = ClusterBinding { cluster_id: raft_node.binding.cluster_id, members: members.collect(), me: peer.id };
+    let binding = ClusterBinding {
+        cluster_id: raft_node.binding.cluster_id,
+        members: members.collect(),
+        me: peer.id,
+    };
     match binding.members.get(&peer.id) {
         Some(member) if member.fingerprint == peer.key => Ok(binding),
         Some(_) | None => Err(CallError::NotHandled("this node was not added".to_owned())),

@@ -17,7 +17,9 @@ pub(super) struct Latencies {
 
 impl Latencies {
     pub(super) fn disk(&self, node: u64) -> Duration {
-        self.nodes.get(&node).map_or(Duration::ZERO, |latency| latency.disk)
+        self.nodes
+            .get(&node)
+            .map_or(Duration::ZERO, |latency| latency.disk)
     }
 
     pub(super) fn keystore(&self, node: u64) -> Option<Duration> {
@@ -32,8 +34,17 @@ impl Latencies {
 
         let measured = |from, to| self.nodes.get(&from)?.rtts.get(&to).copied();
         // An unmeasured link must not look attractive, so assume that it is as bad as the worst one.
-        let worst = || self.nodes.values().flat_map(|latency| latency.rtts.values()).max().copied();
-        measured(one, other).max(measured(other, one)).or_else(worst).unwrap_or_default()
+        let worst = || {
+            self.nodes
+                .values()
+                .flat_map(|latency| latency.rtts.values())
+                .max()
+                .copied()
+        };
+        measured(one, other)
+            .max(measured(other, one))
+            .or_else(worst)
+            .unwrap_or_default()
     }
 
     /// Returns how long `leader` takes to get an entry onto the disks of a quorum, which needn't include its own.
@@ -49,8 +60,16 @@ impl Latencies {
     /// Returns how long an election of `candidate` waits for disks before the first heartbeat. The candidate stores
     /// its vote, the voters store theirs, and the candidate then stores that it has won.
     pub(super) fn election(&self, candidate: u64) -> Duration {
-        let voters = self.until_quorum(|node| if node == candidate { Duration::ZERO } else { self.disk(node) });
-        self.disk(candidate).saturating_mul(2).saturating_add(voters)
+        let voters = self.until_quorum(|node| {
+            if node == candidate {
+                Duration::ZERO
+            } else {
+                self.disk(node)
+            }
+        });
+        self.disk(candidate)
+            .saturating_mul(2)
+            .saturating_add(voters)
     }
 
     /// Returns when the fastest quorum has finished, given the time that each node needs.

@@ -68,12 +68,22 @@ pub(super) async fn log_changes(monitor: Arc<LeaderMonitor>) {
     let mut views = monitor.context.view.subscribe();
     let mut previous = None;
     let mut previous_term = 0;
-    while let Ok(view) = views.wait_for(|view| view.leader.is_some() && view.term > previous_term).await {
-        let election = monitor.election.lock().filter(|election| election.term > previous_term);
+    while let Ok(view) = views
+        .wait_for(|view| view.leader.is_some() && view.term > previous_term)
+        .await
+    {
+        let election = monitor
+            .election
+            .lock()
+            .filter(|election| election.term > previous_term);
         let reason = match previous {
             None => "first leader seen since this node started",
-            Some(_) if election.is_some_and(|election| election.is_transfer) => "the previous leader stepped down",
-            Some(id) if view.peers.get(&id).is_some_and(PeerState::has_ended) => "the previous leader exited",
+            Some(_) if election.is_some_and(|election| election.is_transfer) => {
+                "the previous leader stepped down"
+            }
+            Some(id) if view.peers.get(&id).is_some_and(PeerState::has_ended) => {
+                "the previous leader exited"
+            }
             Some(_) => "a quorum stopped hearing from the previous leader",
         };
         let leader = view.leader;
@@ -98,7 +108,10 @@ pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
             }
             // Half a round trip early, so that the question arrives when the other node misses the leader.
             let on_the_way = max_rtt_without(view, view.leader).div_f32(2.0);
-            since.elapsed().min(monitor.silence()).saturating_add(on_the_way)
+            since
+                .elapsed()
+                .min(monitor.silence())
+                .saturating_add(on_the_way)
         };
         monitor.wait_for_leader_loss(term_since).await;
         monitor.elect_next(&raft_node).await;
@@ -120,9 +133,16 @@ impl LeaderMonitor {
     pub(super) fn record_election(&self, term: u64, candidate: u64, is_transfer: bool) {
         let mut election = self.election.lock();
         // If the target of a transfer doesn't respond, another node stands in the same term.
-        let is_replaced = |known: Election| known.term == term && known.is_transfer && known.candidate != candidate;
+        let is_replaced = |known: Election| {
+            known.term == term && known.is_transfer && known.candidate != candidate
+        };
         if election.is_none_or(|known| known.term < term || is_replaced(known)) {
-            *election = Some(Election { term, candidate, started: Instant::now(), is_transfer });
+            *election = Some(Election {
+                term,
+                candidate,
+                started: Instant::now(),
+                is_transfer,
+            });
         }
     }
 
@@ -132,7 +152,8 @@ impl LeaderMonitor {
             return false;
         };
         let view = self.context.view.borrow();
-        let is_decided = view.term > election.term || (view.term == election.term && view.leader.is_some());
+        let is_decided =
+            view.term > election.term || (view.term == election.term && view.leader.is_some());
         let allowance = view.election_allowance(election.candidate, &self.context.times);
         // The margin covers a write that was already in progress.
         !is_decided && election.started.elapsed() < allowance.mul_f32(1.5)
@@ -142,8 +163,13 @@ impl LeaderMonitor {
     /// message after it has begun to write the entries of the next one.
     pub(super) async fn turn_to_append(&self) -> Result<SemaphorePermit<'_>, CallError> {
         // While the disk hangs, those that wait must not fill the connection.
-        let turn = timeout(self.context.times.response_timeout(), self.appending.acquire()).await;
-        turn.map_err(|_elapsed| not_handled("its disk hangs"))?.map_err(not_handled)
+        let turn = timeout(
+            self.context.times.response_timeout(),
+            self.appending.acquire(),
+        )
+        .await;
+        turn.map_err(|_elapsed| not_handled("its disk hangs"))?
+            .map_err(not_handled)
     }
 
     /// Records that Raft has accepted a message from the leader.
@@ -159,9 +185,14 @@ impl LeaderMonitor {
     }
 
     /// Checks that a candidate whose log ends at `last` passes the candidate filter.
-    pub(super) fn check_candidate(&self, raft_node: &RaftNode, last: Option<LogId>) -> Result<(), CallError> {
+    pub(super) fn check_candidate(
+        &self,
+        raft_node: &RaftNode,
+        last: Option<LogId>,
+    ) -> Result<(), CallError> {
         // A node that has just started must not wait for its next tick to vote.
-        self.candidate_filter.update(raft_node.other_voters(), raft_node.log.durable().last);
+        self.candidate_filter
+            .update(raft_node.other_voters(), raft_node.log.durable().last);
         self.candidate_filter.check(last).map_err(not_handled)
     }
 
@@ -192,7 +223,10 @@ impl LeaderMonitor {
     fn has_listened(&self, raft_node: &RaftNode) -> bool {
         let reaches_majority = || {
             let view = self.context.view.borrow();
-            let reached = view.live_voters(Liveness::Fresh, &self.context.times).len().saturating_add(1);
+            let reached = view
+                .live_voters(Liveness::Fresh, &self.context.times)
+                .len()
+                .saturating_add(1);
             reached.saturating_mul(2) > view.voters.len()
         };
         if raft_node.may_lead.load(Ordering::Relaxed) {
@@ -203,12 +237,15 @@ impl LeaderMonitor {
         }
         let since = raft_node.reached_majority_at.get();
         // A node that only votes lets the others begin.
-        let later = self.context.times.election_max.saturating_mul(if self.context.capabilities.borrow().votes_only {
-            2
-        } else {
-            0
-        });
-        let has_waited = since.is_some_and(|since| since.elapsed() >= MEETING_TIME.saturating_add(later));
+        let later = self.context.times.election_max.saturating_mul(
+            if self.context.capabilities.borrow().votes_only {
+                2
+            } else {
+                0
+            },
+        );
+        let has_waited =
+            since.is_some_and(|since| since.elapsed() >= MEETING_TIME.saturating_add(later));
         raft_node.may_lead.fetch_or(has_waited, Ordering::Relaxed);
         has_waited
     }
@@ -260,7 +297,11 @@ impl LeaderMonitor {
             missed.map_err(|_elapsed| not_handled("this node still hears its leader"))?;
             give_up_lease(raft_node, term).await;
         }
-        let response = raft_node.raft.pre_vote(request).await.map_err(not_handled)?;
+        let response = raft_node
+            .raft
+            .pre_vote(request)
+            .await
+            .map_err(not_handled)?;
         // The other node cannot win with its shorter log, so this one need not wait for its turn.
         let is_leader = self.context.view.borrow().is_leader;
         if !is_leader && its_last < response.last_log_id && self.is_candidate(raft_node) {
@@ -294,7 +335,10 @@ impl LeaderMonitor {
             (view.leader, view.term)
         };
         if let Some(leader) = lost {
-            tracing::warn!(leader, "the process of the leader has ended, or it is silent");
+            tracing::warn!(
+                leader,
+                "the process of the leader has ended, or it is silent"
+            );
             give_up_lease(raft_node, first_term).await;
         }
         let has_leader = |view: &View| {
@@ -306,15 +350,22 @@ impl LeaderMonitor {
         let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(self.candidate_rank(lost)));
         while timeout(wait, view.wait_for(has_leader)).await.is_err() {
             // The view lags behind a vote that has just been stored.
-            let stored_term = raft_node.log.durable().vote.map_or(0, |vote| vote.leader_id.term);
+            let stored_term = raft_node
+                .log
+                .durable()
+                .vote
+                .map_or(0, |vote| vote.leader_id.term);
             let now = view.borrow().term.max(stored_term);
             self.record_own_vote(raft_node);
             wait = if std::mem::replace(&mut term, now) != now {
                 // An election has begun. It may only be slow, or the votes were split all the same.
-                turn = turn.saturating_mul(2).min(self.context.times.response_timeout());
+                turn = turn
+                    .saturating_mul(2)
+                    .min(self.context.times.response_timeout());
                 turn.saturating_mul(self.candidate_rank(lost).saturating_add(1))
             } else if self.must_wait(raft_node) {
-                turn.min(self.context.times.heartbeat).saturating_add(turn.saturating_mul(self.candidate_rank(lost)))
+                turn.min(self.context.times.heartbeat)
+                    .saturating_add(turn.saturating_mul(self.candidate_rank(lost)))
             } else if self.is_candidate(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
                 // Not at the end of a turn, when the next candidate starts.
@@ -334,7 +385,9 @@ impl LeaderMonitor {
         let view = self.context.view.borrow();
         let own_rank = own.rank(view.me.unwrap_or_default());
         let mut others = view.live_voters(Liveness::Fresh, &self.context.times);
-        others.retain(|id, other| Some(*id) != lost && view.keeps_up(*id) && other.rank(*id) < own_rank);
+        others.retain(|id, other| {
+            Some(*id) != lost && view.keeps_up(*id) && other.rank(*id) < own_rank
+        });
         others.into_keys().collect()
     }
 
@@ -350,7 +403,12 @@ impl LeaderMonitor {
         let times = &self.context.times;
         let latencies = view.latencies(times);
         let candidates = earlier.into_iter().chain(view.me);
-        let fsync = candidates.map(|id| latencies.disk(id)).max().unwrap_or_default().min(times.stuck()).mul_f32(1.5);
+        let fsync = candidates
+            .map(|id| latencies.disk(id))
+            .max()
+            .unwrap_or_default()
+            .min(times.stuck())
+            .mul_f32(1.5);
         // The third round trip is for a lost packet, which would otherwise split the votes.
         plus_round_trips(fsync, 3, max_rtt_without(&view, lost)).max(TURN_MIN)
     }
@@ -368,7 +426,10 @@ fn max_rtt_without(view: &View, leader: Option<u64>) -> Duration {
 async fn give_up_lease(raft_node: &RaftNode, term: u64) {
     let raft = &raft_node.raft;
     let metrics = raft.metrics().borrow_watched().clone();
-    if let Some(leader) = metrics.current_leader.filter(|id| *id != metrics.id && metrics.current_term == term) {
+    if let Some(leader) = metrics
+        .current_leader
+        .filter(|id| *id != metrics.id && metrics.current_term == term)
+    {
         let to_itself = TransferLeaderRequest::new(metrics.vote, leader, None);
         raft.handle_transfer_leader(to_itself).await.ok();
     }

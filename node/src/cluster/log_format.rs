@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use raft_store::replica::{CommitError, Committed, Replica};
 use rules::command::{FORMAT, OperatorCommand, Refusal};
-use rules::log_format::{INITIAL_FORMAT, needed_by_command, needed_by_state, refusal_after_activation};
+use rules::log_format::{
+    INITIAL_FORMAT, needed_by_command, needed_by_state, refusal_after_activation,
+};
 use tokio::time::{Instant, sleep_until};
 
 use super::requests::after;
@@ -27,7 +29,8 @@ pub enum FormatUnavailable {
 impl Cluster {
     /// Returns whether `format` is active or could be activated now.
     pub(crate) fn supports_format(&self, format: u16) -> bool {
-        self.replica().is_some_and(|replica| check_support(&self.0.context, replica, format).is_ok())
+        self.replica()
+            .is_some_and(|replica| check_support(&self.0.context, replica, format).is_ok())
     }
 
     /// Checks that `format` is active or can be activated. Waits until `deadline` for missing status
@@ -41,7 +44,9 @@ impl Cluster {
         let context = &self.0.context;
         loop {
             let support = check_support(context, replica, format);
-            if !matches!(support, Err(FormatUnavailable::Unreported(_))) || Instant::now() >= deadline {
+            if !matches!(support, Err(FormatUnavailable::Unreported(_)))
+                || Instant::now() >= deadline
+            {
                 return support;
             }
             sleep_until(after(context.times.heartbeat).min(deadline)).await;
@@ -67,14 +72,19 @@ impl Cluster {
             return Ok(());
         }
 
-        match self.wait_for_format_support(replica, format, deadline).await {
+        match self
+            .wait_for_format_support(replica, format, deadline)
+            .await
+        {
             Ok(()) => {
                 self.catch_up(deadline).await?;
                 if let Some(refusal) = predict_refusal(&self.0.context, replica, command) {
                     return Err(ProposeError::Refused(refusal));
                 }
 
-                let result = self.commit(OperatorCommand::Format { format }, deadline).await;
+                let result = self
+                    .commit(OperatorCommand::Format { format }, deadline)
+                    .await;
                 log_activation(format, &result);
                 result.map(drop).map_err(ProposeError::from)
             }
@@ -100,7 +110,9 @@ pub(super) async fn activate_format_for_forwarded(
         Ok(()) => {}
         Err(FormatUnavailable::Outdated(_)) => return Ok(()),
         // Every version takes this to mean that nothing was proposed, and retries.
-        Err(FormatUnavailable::Unreported(_)) => return Err(CommitError::NotLeader { leader: None }),
+        Err(FormatUnavailable::Unreported(_)) => {
+            return Err(CommitError::NotLeader { leader: None });
+        }
     }
 
     replica.confirm(deadline).await?;
@@ -108,12 +120,18 @@ pub(super) async fn activate_format_for_forwarded(
         return Ok(());
     }
 
-    let result = replica.propose(OperatorCommand::Format { format }, deadline).await;
+    let result = replica
+        .propose(OperatorCommand::Format { format }, deadline)
+        .await;
     log_activation(format, &result);
     result.map(drop)
 }
 
-fn predict_refusal(context: &Context, replica: &Replica, command: &OperatorCommand) -> Option<Refusal> {
+fn predict_refusal(
+    context: &Context,
+    replica: &Replica,
+    command: &OperatorCommand,
+) -> Option<Refusal> {
     refusal_after_activation(&replica.state(), command, (context.clock)().as_secs())
 }
 
@@ -121,23 +139,35 @@ fn predict_refusal(context: &Context, replica: &Replica, command: &OperatorComma
 pub(super) async fn activate_pending_format(context: &Context, replica: &Replica) {
     let active = replica.state().format;
     let needed = needed_by_state(&replica.state());
-    let is_ready = |format: &u16| *format > active && check_support(context, replica, *format).is_ok();
+    let is_ready =
+        |format: &u16| *format > active && check_support(context, replica, *format).is_ok();
 
     // A converted state leaves format 0 even while a later format has to wait.
     if let Some(format) = [needed, INITIAL_FORMAT].into_iter().find(is_ready) {
-        let result = replica.propose(OperatorCommand::Format { format }, after(context.times.deadline)).await;
+        let result = replica
+            .propose(
+                OperatorCommand::Format { format },
+                after(context.times.deadline),
+            )
+            .await;
         log_activation(format, &result);
     }
 }
 
 fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
     match result {
-        Ok(committed) => tracing::info!(format, entry = %committed.entry, "the nodes use a new log format"),
+        Ok(committed) => {
+            tracing::info!(format, entry = %committed.entry, "the nodes use a new log format")
+        }
         Err(error) => tracing::info!(format, %error, "the new log format is not committed yet"),
     }
 }
 
-fn check_support(context: &Context, replica: &Replica, format: u16) -> Result<(), FormatUnavailable> {
+fn check_support(
+    context: &Context,
+    replica: &Replica,
+    format: u16,
+) -> Result<(), FormatUnavailable> {
     if replica.state().format >= format {
         return Ok(());
     }
@@ -162,7 +192,10 @@ fn check_support(context: &Context, replica: &Replica, format: u16) -> Result<()
 
 /// Checks the formats that each node has reported. An outdated node takes precedence over a missing
 /// report, because waiting wouldn't help.
-fn check_reports(format: u16, reports: &BTreeMap<u64, Option<&[u16]>>) -> Result<(), FormatUnavailable> {
+fn check_reports(
+    format: u16,
+    reports: &BTreeMap<u64, Option<&[u16]>>,
+) -> Result<(), FormatUnavailable> {
     let mut support = Ok(());
     for (id, formats) in reports {
         match formats {
@@ -181,12 +214,32 @@ mod tests {
 
     #[test]
     fn a_format_needs_every_voter() {
-        let check = |format, voters: [Option<&[u16]>; 3]| check_reports(format, &(1..).zip(voters).collect());
-        assert_eq!(check(2, [Some(&[1, 2]), Some(&[1, 2]), Some(&[1, 2])]), Ok(()));
-        assert_eq!(check(2, [Some(&[1, 2]), Some(&[1]), Some(&[1, 2])]), Err(Outdated(2)));
-        assert_eq!(check(2, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]), Ok(()));
-        assert_eq!(check(3, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]), Err(Outdated(2)));
-        assert_eq!(check(2, [Some(&[1, 2]), None, Some(&[1, 2])]), Err(Unreported(2)));
-        assert_eq!(check(2, [Some(&[1, 2]), None, Some(&[1])]), Err(Outdated(3)));
+        let check = |format, voters: [Option<&[u16]>; 3]| {
+            check_reports(format, &(1..).zip(voters).collect())
+        };
+        assert_eq!(
+            check(2, [Some(&[1, 2]), Some(&[1, 2]), Some(&[1, 2])]),
+            Ok(())
+        );
+        assert_eq!(
+            check(2, [Some(&[1, 2]), Some(&[1]), Some(&[1, 2])]),
+            Err(Outdated(2))
+        );
+        assert_eq!(
+            check(2, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]),
+            Ok(())
+        );
+        assert_eq!(
+            check(3, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]),
+            Err(Outdated(2))
+        );
+        assert_eq!(
+            check(2, [Some(&[1, 2]), None, Some(&[1, 2])]),
+            Err(Unreported(2))
+        );
+        assert_eq!(
+            check(2, [Some(&[1, 2]), None, Some(&[1])]),
+            Err(Outdated(3))
+        );
     }
 }

@@ -39,7 +39,10 @@ impl RaftNode {
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
-        let mut members: BTreeMap<_, _> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
+        let mut members: BTreeMap<_, _> = membership
+            .nodes()
+            .map(|(id, member)| (*id, member.clone()))
+            .collect();
         if !members.contains_key(&self.binding.me) {
             members.extend(self.binding.members.clone());
         }
@@ -71,7 +74,8 @@ impl RaftNode {
     pub(super) fn is_removed(&self, id: u64) -> bool {
         let state = self.replica.state();
         let node = state.nodes.get(&id);
-        node.is_some_and(|node| node.status == NodeStatus::Removed) && !mutant::active(Mutant::RemovedNodeTrusted)
+        node.is_some_and(|node| node.status == NodeStatus::Removed)
+            && !mutant::active(Mutant::RemovedNodeTrusted)
     }
 
     /// Makes a leader send to a peer that is back, without waiting for a back-off or the next heartbeat.
@@ -83,7 +87,9 @@ impl RaftNode {
     /// Returns the leadership of this node, if it leads.
     pub(super) fn leadership(&self) -> Option<LeaderPosition> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        (metrics.state == ServerState::Leader)
-            .then_some(LeaderPosition { vote: metrics.vote, committed: metrics.local_committed })
+        (metrics.state == ServerState::Leader).then_some(LeaderPosition {
+            vote: metrics.vote,
+            committed: metrics.local_committed,
+        })
     }
 }

@@ -32,7 +32,10 @@ pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
         let change = match metrics.state {
             ServerState::Leader => leader.next(&context, &raft_node, &metrics),
-            ServerState::Learner | ServerState::Follower | ServerState::Candidate | ServerState::Shutdown => {
+            ServerState::Learner
+            | ServerState::Follower
+            | ServerState::Candidate
+            | ServerState::Shutdown => {
                 leader = Leader::default();
                 None
             }
@@ -40,8 +43,12 @@ pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
         if let Some(change) = change {
             tracing::info!(%change, "changing the membership");
             let last_membership_log_id = *metrics.membership_config.log_id();
-            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
-            let changing = raft_node.raft.change_membership_if(change, true, [unchanged]);
+            let unchanged = Precondition::LastMembershipLogId {
+                last_membership_log_id,
+            };
+            let changing = raft_node
+                .raft
+                .change_membership_if(change, true, [unchanged]);
             // After any error, the next step follows from the state again.
             match timeout(context.times.operator_deadline, changing).await {
                 Ok(Ok(_)) => {}
@@ -65,10 +72,20 @@ struct Leader {
 
 impl Leader {
     /// Returns the next change, if one is possible now.
-    fn next(&mut self, context: &Context, raft_node: &RaftNode, metrics: &RaftMetrics<Types>) -> Option<Change> {
-        let previous = std::mem::replace(&mut self.committed, metrics.local_committed.map(|id| (id, Instant::now())));
+    fn next(
+        &mut self,
+        context: &Context,
+        raft_node: &RaftNode,
+        metrics: &RaftMetrics<Types>,
+    ) -> Option<Change> {
+        let previous = std::mem::replace(
+            &mut self.committed,
+            metrics.local_committed.map(|id| (id, Instant::now())),
+        );
         // After this process was paused, the previous heartbeat is too old to show that a new node has caught up.
-        let committed = previous.filter(|(_, at)| at.elapsed() < context.times.election_max).map(|(id, _)| id);
+        let committed = previous
+            .filter(|(_, at)| at.elapsed() < context.times.election_max)
+            .map(|(id, _)| id);
         if metrics.membership_config != metrics.committed_membership_config {
             return None;
         }
@@ -100,7 +117,12 @@ impl Leader {
 
     /// Returns the leaving nodes that no longer vote and do not respond. A node that responds gets
     /// some time to finish its requests and to store that it was removed.
-    fn gone(&mut self, context: &Context, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) -> BTreeSet<u64> {
+    fn gone(
+        &mut self,
+        context: &Context,
+        nodes: &BTreeMap<u64, NodeRecord>,
+        membership: &Membership,
+    ) -> BTreeSet<u64> {
         let times = &context.times;
         let view = context.view.borrow();
         let leaving = nodes.iter().filter(|(id, node)| {
@@ -109,7 +131,10 @@ impl Leader {
         let leaving: BTreeSet<u64> = leaving.map(|(id, _)| *id).collect();
         self.left.retain(|id, _| leaving.contains(id));
         let is_gone = |id: &u64| {
-            let is_responsive = view.peers.get(id).is_some_and(|peer| peer.liveness(times).is_responsive());
+            let is_responsive = view
+                .peers
+                .get(id)
+                .is_some_and(|peer| peer.liveness(times).is_responsive());
             let left = self.left.entry(*id).or_insert_with(Instant::now);
             !is_responsive || left.elapsed() >= times.operator_deadline
         };
@@ -146,7 +171,9 @@ fn next_step(
     if !staying.contains(&me) && staying.iter().any(|id| voters.contains(id)) {
         return None;
     }
-    let new = nodes.iter().filter(|(id, node)| node.status == NodeStatus::Joining && membership.get_node(id).is_none());
+    let new = nodes.iter().filter(|(id, node)| {
+        node.status == NodeStatus::Joining && membership.get_node(id).is_none()
+    });
     let new: BTreeMap<_, _> = new.map(|(id, node)| (*id, node.member.clone())).collect();
     if !new.is_empty() {
         return Some(Step::Change(Change::AddNodes(new)));
@@ -199,7 +226,11 @@ fn check_ready(
         }
     }
     // The key of a node that does not respond is lost already.
-    let alive = |id: &u64| view.peers.get(id).filter(|peer| peer.liveness(&context.times).is_responsive());
+    let alive = |id: &u64| {
+        view.peers
+            .get(id)
+            .filter(|peer| peer.liveness(&context.times).is_responsive())
+    };
     let own = context.capabilities.borrow().clone();
     let node = |id: u64| match id == metrics.id {
         true => Some((id, own.clone())),
@@ -228,7 +259,12 @@ mod tests {
         }
     }
 
-    fn step(nodes: &[(u64, NodeStatus)], voters: &[&[u64]], listed: &[u64], gone: &[u64]) -> Option<Step> {
+    fn step(
+        nodes: &[(u64, NodeStatus)],
+        voters: &[&[u64]],
+        listed: &[u64],
+        gone: &[u64],
+    ) -> Option<Step> {
         let nodes = nodes.iter().map(|(id, status)| {
             let (member, status) = (member(*id), *status);
             (*id, NodeRecord { member, status })
@@ -236,7 +272,12 @@ mod tests {
         let sets = voters.iter().map(|set| set.iter().copied().collect());
         let listed: BTreeMap<_, _> = listed.iter().map(|id| (*id, member(*id))).collect();
         let membership = Membership::new(sets.collect(), listed).unwrap();
-        next_step(&nodes.collect(), &membership, 1, &gone.iter().copied().collect())
+        next_step(
+            &nodes.collect(),
+            &membership,
+            1,
+            &gone.iter().copied().collect(),
+        )
     }
 
     #[test]
@@ -255,7 +296,13 @@ mod tests {
 
     #[test]
     fn an_interrupted_change_of_voters_is_completed_first() {
-        let goal = [(1, Voter), (2, Leaving), (3, Leaving), (4, Joining), (5, Joining)];
+        let goal = [
+            (1, Voter),
+            (2, Leaving),
+            (3, Leaving),
+            (4, Joining),
+            (5, Joining),
+        ];
         let complete = Some(Step::Change(BTreeSet::from([1, 2, 4]).into()));
         let sets: [&[u64]; 2] = [&[1, 2, 3], &[1, 2, 4]];
         assert_eq!(step(&goal, &sets, &[1, 2, 3, 4], &[3]), complete);

@@ -27,7 +27,10 @@ pub mod view;
 mod view_loop;
 
 #[cfg(test)]
-#[expect(clippy::arithmetic_side_effects, reason = "a deadline of a test is near")]
+#[expect(
+    clippy::arithmetic_side_effects,
+    reason = "a deadline of a test is near"
+)]
 pub(crate) mod tests;
 
 use std::sync::{Arc, Weak};
@@ -121,7 +124,11 @@ impl Cluster {
 
     /// Returns the replicated state, once this node is in a cluster.
     pub fn replica(&self) -> Option<&Replica> {
-        self.0.context.raft_node.get().map(|raft_node| &raft_node.replica)
+        self.0
+            .context
+            .raft_node
+            .get()
+            .map(|raft_node| &raft_node.replica)
     }
 
     /// Returns the state after all entries of the log, and the index of the last one.
@@ -141,7 +148,10 @@ impl Cluster {
         let deadline = self.0.context.times.deadline;
         let view = self.0.context.view.borrow();
         // If every quorum is slow, a retry only adds another commit. The load balancer's timeout leaves this much room.
-        let fsyncs = view.quorum_fsync.saturating_mul(2).min(deadline.div_f32(5.0));
+        let fsyncs = view
+            .quorum_fsync
+            .saturating_mul(2)
+            .min(deadline.div_f32(5.0));
         view.plus_round_trips(deadline.saturating_add(fsyncs), 6)
     }
 
@@ -180,12 +190,20 @@ impl Cluster {
     /// Returns whether every other voter last reported a deterministic keystore for `key`, or none.
     pub(crate) fn peers_are_deterministic(&self, key: &PublicKeyHash) -> bool {
         let view = self.0.context.view.borrow();
-        view.voters.iter().filter(|id| Some(**id) != view.me).all(|id| {
-            let Some(peer) = view.peers.get(id) else { return false };
-            let cannot_sign = peer.hello.as_ref().is_some_and(|hello| hello.can_sign.get(key) == Some(&false));
-            let lacks_key = cannot_sign && !peer.extensions.device_keys.contains_key(key);
-            lacks_key || peer.extensions.deterministic_keys.contains(key)
-        })
+        view.voters
+            .iter()
+            .filter(|id| Some(**id) != view.me)
+            .all(|id| {
+                let Some(peer) = view.peers.get(id) else {
+                    return false;
+                };
+                let cannot_sign = peer
+                    .hello
+                    .as_ref()
+                    .is_some_and(|hello| hello.can_sign.get(key) == Some(&false));
+                let lacks_key = cannot_sign && !peer.extensions.device_keys.contains_key(key);
+                lacks_key || peer.extensions.deterministic_keys.contains(key)
+            })
     }
 
     /// Returns the part of this node that has its keys, while it signs.
@@ -288,7 +306,10 @@ impl Cluster {
 
 /// Returns the next 32 records, round-robin, so that hellos stay small and peers eventually receive every record.
 /// Records that fit in one batch keep their place, so a compressed hello carries only those that have changed.
-pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(records: I, round: usize) -> impl Iterator<Item = I::Item> {
+pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(
+    records: I,
+    round: usize,
+) -> impl Iterator<Item = I::Item> {
     let count = records.len().min(32);
     let first = round.wrapping_mul(count).checked_rem(records.len());
     records.cycle().skip(first.unwrap_or(0)).take(count)

@@ -59,7 +59,9 @@ impl Cluster {
     fn outstanding_now(&self, index: u64) -> OutstandingGrants {
         let view = self.0.context.view.borrow().clone();
         let Some(replica) = self.replica() else {
-            return OutstandingGrants { waiting: BTreeMap::from([(0, OutstandingReason::NotHeard)]) };
+            return OutstandingGrants {
+                waiting: BTreeMap::from([(0, OutstandingReason::NotHeard)]),
+            };
         };
         // A node that no longer votes may still hold a grant from when it was the leader.
         let never_voted = |id: &&u64| {
@@ -79,7 +81,9 @@ impl Cluster {
             };
             Some((*id, waiting?))
         });
-        OutstandingGrants { waiting: waiting.collect() }
+        OutstandingGrants {
+            waiting: waiting.collect(),
+        }
     }
 }
 
@@ -101,8 +105,17 @@ mod tests {
     fn a_node_is_done_when_it_holds_no_earlier_grant() {
         assert_eq!(check(7, Some(7), None), None);
         assert_eq!(check(7, Some(9), Some(8)), None, "a later grant");
-        assert_eq!(check(7, Some(9), Some(7)), Some(OutstandingReason::Granted { outstanding: 7 }));
-        assert_eq!(check(7, Some(6), None), Some(OutstandingReason::Behind { applied: Some(6) }));
-        assert_eq!(check(7, None, None), Some(OutstandingReason::Behind { applied: None }));
+        assert_eq!(
+            check(7, Some(9), Some(7)),
+            Some(OutstandingReason::Granted { outstanding: 7 })
+        );
+        assert_eq!(
+            check(7, Some(6), None),
+            Some(OutstandingReason::Behind { applied: Some(6) })
+        );
+        assert_eq!(
+            check(7, None, None),
+            Some(OutstandingReason::Behind { applied: None })
+        );
     }
 }

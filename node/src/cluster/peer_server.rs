@@ -20,7 +20,9 @@ use super::member::RaftNode;
 use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
 use crate::peers::peer_table::NumberedHello;
-use crate::peers::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
+use crate::peers::transport::{
+    CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
+};
 use crate::peers::trust::PeerTrust;
 
 /// The response to a hello.
@@ -38,7 +40,11 @@ impl PeerService for Weak<Inner> {
         running(self)?.check_sender(peer, kind, boot).map(drop)
     }
 
-    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+    fn handle(
+        &self,
+        peer: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let node = Self::clone(self);
         Box::pin(async move {
             if request.kind == RequestKind::Watch {
@@ -70,12 +76,20 @@ impl PeerService for Weak<Inner> {
 
 impl Inner {
     /// Checks that the sender is trusted. Anyone with a pinned key may send a hello, or ask to join.
-    fn check_sender(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<&RaftNode, CallError> {
+    fn check_sender(
+        &self,
+        peer: Peer,
+        kind: RequestKind,
+        boot: Boot,
+    ) -> Result<&RaftNode, CallError> {
         let raft_node = self.context.joined()?;
         if self.rivals.is_stopping() {
             return Err(not_handled("this node has an order to stop"));
         }
-        if matches!(kind, RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Join) {
+        if matches!(
+            kind,
+            RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Join
+        ) {
             return Ok(raft_node);
         }
         if raft_node.is_removed(peer.id) {
@@ -89,7 +103,9 @@ impl Inner {
         // be all that shows the other nodes that the disk is old.
         match self.context.peers.trusts_this_node(peer.id) {
             true => Ok(raft_node),
-            false => Err(not_handled("this node does not know yet whether it is trusted")),
+            false => Err(not_handled(
+                "this node does not know yet whether it is trusted",
+            )),
         }
     }
 
@@ -102,23 +118,35 @@ impl Inner {
                 self.gossip.serve(raft_node, peer, request.kind, body).await
             }
             // Tells a node that an operator has added to which cluster it belongs.
-            RequestKind::Join => codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled),
-            RequestKind::Stop | RequestKind::Card => Err(not_handled("this request is for strangers")),
+            RequestKind::Join => {
+                codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled)
+            }
+            RequestKind::Stop | RequestKind::Card => {
+                Err(not_handled("this request is for strangers"))
+            }
             RequestKind::Watch => Err(not_handled("this request has no response")),
             RequestKind::Raft => self.handle_raft(raft_node, peer, &body).await,
             RequestKind::Snapshot => self.install_snapshot(raft_node, peer, &body).await,
             RequestKind::Forward => {
                 let request: ForwardedRequest = codec::decode(&body).map_err(not_handled)?;
-                self.forward_handler.handle(&self.context, &raft_node.replica, request, peer.id).await
+                self.forward_handler
+                    .handle(&self.context, &raft_node.replica, request, peer.id)
+                    .await
             }
         }
     }
 
-    async fn handle_raft(&self, raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
+    async fn handle_raft(
+        &self,
+        raft_node: &RaftNode,
+        peer: Peer,
+        body: &[u8],
+    ) -> Result<Vec<u8>, CallError> {
         let request: Request = codec::decode_form(body).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
         if let Request::Vote(r) | Request::PreVote(r) = &request {
-            self.leader_monitor.check_candidate(raft_node, r.last_log_id)?;
+            self.leader_monitor
+                .check_candidate(raft_node, r.last_log_id)?;
         }
         let raft = &raft_node.raft;
         let response = match request {
@@ -134,15 +162,24 @@ impl Inner {
                 let LeaderId { term, voted_for } = r.vote.leader_id;
                 let vote = raft.vote(r).await.map_err(not_handled)?;
                 if vote.vote_granted {
-                    raft_node.replica.auditor().emit(|| AuditEvent::Vote { term, candidate: voted_for });
+                    raft_node.replica.auditor().emit(|| AuditEvent::Vote {
+                        term,
+                        candidate: voted_for,
+                    });
                 }
                 Response::Vote(vote)
             }
-            Request::PreVote(r) => Response::Vote(self.leader_monitor.pre_vote(raft_node, r).await?),
+            Request::PreVote(r) => {
+                Response::Vote(self.leader_monitor.pre_vote(raft_node, r).await?)
+            }
             Request::TransferLeader(r) => {
                 let next_term = r.from_leader().leader_id.term.saturating_add(1);
-                self.leader_monitor.record_election(next_term, *r.to_node_id(), true);
-                raft.handle_transfer_leader(r).await.map(Response::TransferLeader).map_err(not_handled)?
+                self.leader_monitor
+                    .record_election(next_term, *r.to_node_id(), true);
+                raft.handle_transfer_leader(r)
+                    .await
+                    .map(Response::TransferLeader)
+                    .map_err(not_handled)?
             }
             Request::Snapshot { .. } => {
                 return Err(not_handled("a snapshot must be sent to its own path"));
@@ -151,8 +188,14 @@ impl Inner {
         codec::encode_form(&response).map_err(not_handled)
     }
 
-    async fn install_snapshot(&self, raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
-        let (request, data) = split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
+    async fn install_snapshot(
+        &self,
+        raft_node: &RaftNode,
+        peer: Peer,
+        body: &[u8],
+    ) -> Result<Vec<u8>, CallError> {
+        let (request, data) =
+            split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
         let request: Request = codec::decode_form(request).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
         let Request::Snapshot { vote, meta, .. } = request else {
@@ -162,10 +205,22 @@ impl Inner {
         // It also stops if it installs a snapshot that ends before its log does. It skips one whose entries are committed.
         let last = meta.last_log_id;
         if raft_node.log.durable().last > last {
-            let commit = AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
-            raft_node.raft.append_entries(commit).await.map_err(not_handled)?;
+            let commit = AppendEntriesRequest {
+                vote,
+                prev_log_id: last,
+                entries: Vec::new(),
+                leader_commit: last,
+            };
+            raft_node
+                .raft
+                .append_entries(commit)
+                .await
+                .map_err(not_handled)?;
         }
-        let snapshot = SnapshotOf::<Types, _> { meta, snapshot: data.to_vec() };
+        let snapshot = SnapshotOf::<Types, _> {
+            meta,
+            snapshot: data.to_vec(),
+        };
         let installed = raft_node.raft.install_full_snapshot(vote, snapshot).await;
         let response = Response::Snapshot(installed.map_err(not_handled)?);
         codec::encode_form(&response).map_err(not_handled)
@@ -173,7 +228,8 @@ impl Inner {
 }
 
 fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {
-    node.upgrade().ok_or_else(|| not_handled("this node is shutting down"))
+    node.upgrade()
+        .ok_or_else(|| not_handled("this node is shutting down"))
 }
 
 /// **Invariant:** the key of the connection says who sent a message, not the message.
@@ -181,7 +237,10 @@ fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
     if sender == peer.id {
         return Ok(());
     }
-    Err(CallError::NotHandled(format!("message of node {sender} on a connection of node {}", peer.id)))
+    Err(CallError::NotHandled(format!(
+        "message of node {sender} on a connection of node {}",
+        peer.id
+    )))
 }
 
 pub(super) fn not_handled(error: impl ToString) -> CallError {

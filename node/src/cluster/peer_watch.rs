@@ -43,7 +43,12 @@ pub(super) async fn run(context: Arc<Context>) {
         old.for_each(|(_, (_, task))| task.abort());
         while tasks.try_join_next().is_some() {}
         for (id, boot) in boots {
-            let start = || (boot, tasks.spawn(within(watch(Arc::clone(&context), id, boot))));
+            let start = || {
+                (
+                    boot,
+                    tasks.spawn(within(watch(Arc::clone(&context), id, boot))),
+                )
+            };
             watched.entry(id).or_insert_with(start);
         }
         if view.changed().await.is_err() {
@@ -69,7 +74,9 @@ async fn has_ended(context: &Context, peer: u64) -> bool {
     };
     let clients = &context.clients;
     let since = Instant::now();
-    let watched = clients.call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX).await;
+    let watched = clients
+        .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX)
+        .await;
     tracing::debug!(peer, result = ?watched, "the watch request has returned");
     if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
         return false;
@@ -77,7 +84,10 @@ async fn has_ended(context: &Context, peer: u64) -> bool {
 
     // The kernel can drop a connection attempt that arrives while it is closing the port, and TCP would wait a second
     // before sending it again.
-    let check_timeout = context.view.borrow().plus_round_trips(PORT_CHECK_TIMEOUT, 2);
+    let check_timeout = context
+        .view
+        .borrow()
+        .plus_round_trips(PORT_CHECK_TIMEOUT, 2);
     let is_port_closed = async {
         for _ in 0..PORT_CHECKS {
             let is_refused = timeout(check_timeout, clients.is_refused(peer, &member)).await;

@@ -60,14 +60,27 @@ impl Progress {
         }
         let limit = times.stuck();
         let quorum_fsync = view.latencies(times).quorum_fsync();
-        view.quorum_fsync = if quorum_fsync > limit { Duration::ZERO } else { quorum_fsync };
+        view.quorum_fsync = if quorum_fsync > limit {
+            Duration::ZERO
+        } else {
+            quorum_fsync
+        };
 
-        let mut positions = BTreeMap::from_iter(view.me.map(|me| (me, (None, stored.min(view.applied), now))));
-        let mut stuck = BTreeMap::from_iter(view.me.filter(|_| view.delay > limit).map(|me| (me, Stuck::Disk)));
+        let mut positions = BTreeMap::from_iter(
+            view.me
+                .map(|me| (me, (None, stored.min(view.applied), now))),
+        );
+        let mut stuck = BTreeMap::from_iter(
+            view.me
+                .filter(|_| view.delay > limit)
+                .map(|me| (me, Stuck::Disk)),
+        );
         // Not only what is committed, because a cluster that commits nothing would reach every goal.
         let mut newest = view.committed.max(stored.filter(|_| view.is_leader));
-        for (id, peer) in
-            view.peers.iter().filter(|(_, peer)| peer.liveness(times).is_responsive() && !peer.has_ended())
+        for (id, peer) in view
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.liveness(times).is_responsive() && !peer.has_ended())
         {
             if let Some((hello, at)) = peer.trusted_hello().zip(peer.hello_at) {
                 let stored = hello.durable.map(|id| id.index);
@@ -96,7 +109,8 @@ impl Progress {
     /// behind, but nobody is to blame for missing an entry that wasn't committed, or for a long outage.
     fn pause(&mut self, committed: Option<u64>, limit: Duration) {
         let paused_at = *self.paused_at.get_or_insert_with(Instant::now);
-        self.goals.retain(|_, (_, goal)| goal.index <= committed && paused_at.elapsed() < limit);
+        self.goals
+            .retain(|_, (_, goal)| goal.index <= committed && paused_at.elapsed() < limit);
     }
 
     fn resume(&mut self) {
@@ -104,17 +118,33 @@ impl Progress {
             return;
         };
         for (_, goal) in self.goals.values_mut() {
-            goal.since = goal.since.checked_add(paused_at.elapsed()).unwrap_or(goal.since);
+            goal.since = goal
+                .since
+                .checked_add(paused_at.elapsed())
+                .unwrap_or(goal.since);
         }
     }
 
     /// Returns the nodes that have missed their goal, and have reached none in time since. A node that has reached
     /// its goal gets `newest` as the next one.
-    fn behind(&mut self, positions: &BTreeMap<u64, Position>, newest: Option<u64>, limit: Duration) -> Vec<u64> {
-        self.goals.retain(|id, (boot, _)| positions.get(id).is_some_and(|now| now.0 == *boot));
-        let next = |is_behind| Goal { index: newest, since: Instant::now(), is_behind };
+    fn behind(
+        &mut self,
+        positions: &BTreeMap<u64, Position>,
+        newest: Option<u64>,
+        limit: Duration,
+    ) -> Vec<u64> {
+        self.goals
+            .retain(|id, (boot, _)| positions.get(id).is_some_and(|now| now.0 == *boot));
+        let next = |is_behind| Goal {
+            index: newest,
+            since: Instant::now(),
+            is_behind,
+        };
         for (id, (boot, index, at)) in positions {
-            let (_, goal) = self.goals.entry(*id).or_insert_with(|| (*boot, next(false)));
+            let (_, goal) = self
+                .goals
+                .entry(*id)
+                .or_insert_with(|| (*boot, next(false)));
             let is_late = at.saturating_duration_since(goal.since) > limit;
             // The next leader may have a shorter log.
             match *index >= goal.index.min(newest) {
@@ -131,7 +161,9 @@ impl Progress {
 fn follow_hellos(view: &mut View) {
     let hellos = view.peers.values().filter_map(|peer| peer.trusted_hello());
     let votes = hellos.filter_map(|hello: &Hello| hello.vote.filter(|vote| vote.committed));
-    let newest = votes.map(|vote| vote.leader_id).max_by_key(|leader| leader.term);
+    let newest = votes
+        .map(|vote| vote.leader_id)
+        .max_by_key(|leader| leader.term);
     let is_news = |term| term > view.term || (term == view.term && view.leader.is_none());
     if let Some(leader) = newest.filter(|it| is_news(it.term) && Some(it.voted_for) != view.me) {
         (view.leader, view.is_leader) = (Some(leader.voted_for), false);

@@ -63,6 +63,9 @@ mod tests {
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.allow_log_reversion, None);
-        assert_eq!((config.election_timeout_min, config.election_timeout_max), (2350, 2500));
+        assert_eq!(
+            (config.election_timeout_min, config.election_timeout_max),
+            (2350, 2500)
+        );
     }
 }

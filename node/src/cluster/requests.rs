@@ -86,7 +86,11 @@ pub struct Forwarded {
 /// The part of a node that has its keys.
 pub trait KeyHolder: Send + Sync {
     /// Handles a request that was made on this node or forwarded to it.
-    fn sign(self: Arc<Self>, request: SignerRequest, forwarded: Option<Forwarded>) -> BoxFuture<'static, Reply>;
+    fn sign(
+        self: Arc<Self>,
+        request: SignerRequest,
+        forwarded: Option<Forwarded>,
+    ) -> BoxFuture<'static, Reply>;
 
     /// Returns whether this node can sign with these keys.
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus>;
@@ -122,24 +126,46 @@ impl Cluster {
         key: PublicKeyHash,
         step: Delivery,
     ) -> Result<Result<Receipt, String>, CallError> {
-        let receipt: Result<_, String> = self.call(to, ForwardedAction::Receive(key, step), REMAINING_MAX).await?;
+        let receipt: Result<_, String> = self
+            .call(to, ForwardedAction::Receive(key, step), REMAINING_MAX)
+            .await?;
         Ok(receipt.map_err(|why| line(&why)))
     }
 
     /// Forwards a request for a signature to node `to`.
-    pub async fn forward(&self, to: u64, request: &SignerRequest, remaining: Duration) -> Result<Reply, CallError> {
-        self.call(to, ForwardedAction::Sign(request.clone()), remaining).await
+    pub async fn forward(
+        &self,
+        to: u64,
+        request: &SignerRequest,
+        remaining: Duration,
+    ) -> Result<Reply, CallError> {
+        self.call(to, ForwardedAction::Sign(request.clone()), remaining)
+            .await
     }
 
     /// Asks node `to` for its parts of a signature.
-    pub async fn parts(&self, to: u64, request: PartRequest, remaining: Duration) -> Result<Parts, String> {
+    pub async fn parts(
+        &self,
+        to: u64,
+        request: PartRequest,
+        remaining: Duration,
+    ) -> Result<Parts, String> {
         let parts = self.call(to, ForwardedAction::Parts(request), remaining);
-        parts.await.unwrap_or_else(|error| Err(error.to_string())).map_err(|why: String| line(&why))
+        parts
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(|why: String| line(&why))
     }
 
     /// Asks node `to` for its shares.
-    pub(super) async fn shares(&self, to: u64, delete_old: bool, remaining: Duration) -> Result<NodeShares, CallError> {
-        self.call(to, ForwardedAction::Shares { delete_old }, remaining).await
+    pub(super) async fn shares(
+        &self,
+        to: u64,
+        delete_old: bool,
+        remaining: Duration,
+    ) -> Result<NodeShares, CallError> {
+        self.call(to, ForwardedAction::Shares { delete_old }, remaining)
+            .await
     }
 
     /// Asks node `to` whether it can sign with these keys.
@@ -149,7 +175,8 @@ impl Cluster {
         keys: &[PublicKeyHash],
         remaining: Duration,
     ) -> Result<Vec<KeyStatus>, CallError> {
-        self.call(to, ForwardedAction::KeyStatus(keys.to_vec()), remaining).await
+        self.call(to, ForwardedAction::KeyStatus(keys.to_vec()), remaining)
+            .await
     }
 
     /// Commits an operator's command, on this node or through the leader, and applies it here: a
@@ -159,12 +186,20 @@ impl Cluster {
     /// # Errors
     /// Returns an error if the command is not known to be committed. It names a generation, so it
     /// may be sent again.
-    pub async fn propose(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, ProposeError> {
+    pub async fn propose(
+        &self,
+        command: OperatorCommand,
+        deadline: Instant,
+    ) -> Result<Committed, ProposeError> {
         self.activate_format_for(&command, deadline).await?;
         Ok(self.commit(command, deadline).await?)
     }
 
-    pub(super) async fn commit(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, CommitError> {
+    pub(super) async fn commit(
+        &self,
+        command: OperatorCommand,
+        deadline: Instant,
+    ) -> Result<Committed, CommitError> {
         let mut view = self.view();
         loop {
             let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
@@ -211,7 +246,9 @@ impl Cluster {
             .await
             .unwrap_or(Err(CommitError::NotLeader { leader: None }));
         match index? {
-            Some(index) if !raft_node.replica.applied(index, deadline).await => Err(CommitError::TimedOut),
+            Some(index) if !raft_node.replica.applied(index, deadline).await => {
+                Err(CommitError::TimedOut)
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -227,7 +264,10 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn raft_node_and_leader(&self, deadline: Instant) -> Result<(&RaftNode, u64), CommitError> {
+    pub(super) async fn raft_node_and_leader(
+        &self,
+        deadline: Instant,
+    ) -> Result<(&RaftNode, u64), CommitError> {
         let leader = self.wait_for_leader(deadline).await;
         let raft_node = self.0.context.joined().ok().zip(leader);
         raft_node.ok_or(CommitError::NotLeader { leader: None })
@@ -246,11 +286,15 @@ impl Cluster {
             return Err(not_handled("a node does not forward to itself"));
         }
         let members = raft_node.members();
-        let member = members.get(&to).ok_or_else(|| not_handled("no such member"))?;
+        let member = members
+            .get(&to)
+            .ok_or_else(|| not_handled("no such member"))?;
         let request = ForwardedRequest { remaining, action };
         let body = codec::encode(&request).map_err(|error| not_handled(&error.to_string()))?;
         let clients = &self.0.context.clients;
-        let response = clients.call_trusted(to, member, RequestKind::Forward, body, remaining).await?;
+        let response = clients
+            .call_trusted(to, member, RequestKind::Forward, body, remaining)
+            .await?;
         codec::decode(&response).map_err(|error| CallError::Unknown(error.to_string()))
     }
 }
@@ -275,7 +319,10 @@ impl ForwardHandler {
         let deadline = after(remaining);
         let keys = || {
             let text = "this node does not sign now: it is starting or shutting down";
-            self.key_holder.lock().clone().ok_or_else(|| CallError::NotHandled(text.to_owned()))
+            self.key_holder
+                .lock()
+                .clone()
+                .ok_or_else(|| CallError::NotHandled(text.to_owned()))
         };
         let response = match request.action {
             ForwardedAction::Sign(request) => {
@@ -283,8 +330,12 @@ impl ForwardHandler {
                 codec::encode(&keys()?.sign(request, forwarded).await)
             }
             ForwardedAction::KeyStatus(hashes) => codec::encode(&keys()?.key_status(&hashes)),
-            ForwardedAction::Parts(request) => codec::encode(&keys()?.parts(from, request, deadline).await),
-            ForwardedAction::Shares { delete_old } => codec::encode(&keys()?.shares(delete_old).await),
+            ForwardedAction::Parts(request) => {
+                codec::encode(&keys()?.parts(from, request, deadline).await)
+            }
+            ForwardedAction::Shares { delete_old } => {
+                codec::encode(&keys()?.shares(delete_old).await)
+            }
             ForwardedAction::Propose(command) => {
                 let committed = async {
                     activate_format_for_forwarded(context, replica, &command, deadline).await?;
@@ -293,9 +344,17 @@ impl ForwardHandler {
                 codec::encode(&committed.await)
             }
             ForwardedAction::Receive(key, step) => {
-                let receiver = self.key_receiver.get().and_then(|receiver| receiver.upgrade());
+                let receiver = self
+                    .key_receiver
+                    .get()
+                    .and_then(|receiver| receiver.upgrade());
                 let starting = || CallError::NotHandled("this node is starting".to_owned());
-                codec::encode(&receiver.ok_or_else(starting)?.receive(from, key, step).await)
+                codec::encode(
+                    &receiver
+                        .ok_or_else(starting)?
+                        .receive(from, key, step)
+                        .await,
+                )
             }
             ForwardedAction::Confirm => {
                 let confirmed = replica.confirm(deadline).await;

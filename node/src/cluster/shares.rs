@@ -32,8 +32,12 @@ pub struct NodeShares {
 /// Returns how many of these nodes may fail while the others sign with a key; `None` if they cannot sign with it.
 pub(super) fn spare(key: &PublicKeyHash, nodes: &BTreeMap<u64, Capabilities>) -> Option<usize> {
     let holding = |id| nodes.get(&id)?.shares.get(key);
-    let shares = nodes.keys().filter_map(|id| holding(*id)).flat_map(|it| &it.shares);
-    let with_shares = shares.filter_map(|share| share.spare(|id| holding(id).is_some_and(|it| it.has(id, share.id))));
+    let shares = nodes
+        .keys()
+        .filter_map(|id| holding(*id))
+        .flat_map(|it| &it.shares);
+    let with_shares = shares
+        .filter_map(|share| share.spare(|id| holding(id).is_some_and(|it| it.has(id, share.id))));
     let whole = nodes.values().filter(|node| node.has_whole_key(key));
     with_shares.max().max(whole.count().checked_sub(1))
 }
@@ -45,18 +49,29 @@ impl View {
         let helps = |id: u64, share: &ShareReport| match self.peers.get(&id) {
             _ if self.me == Some(id) => own.has(id, share.id),
             Some(peer) if !peer.has_ended() && !self.silent.contains(&id) => {
-                peer.hello.is_none() || peer.extensions.shares.get(key).is_some_and(|other| other.has(id, share.id))
+                peer.hello.is_none()
+                    || peer
+                        .extensions
+                        .shares
+                        .get(key)
+                        .is_some_and(|other| other.has(id, share.id))
             }
             Some(_) | None => false,
         };
-        let mut shares = own.shares.iter().filter(|share| self.me == Some(share.holder));
+        let mut shares = own
+            .shares
+            .iter()
+            .filter(|share| self.me == Some(share.holder));
         shares.any(|share| share.spare(|id| helps(id, share)).is_some())
     }
 }
 
 impl Cluster {
     /// Returns the shares of all other nodes. With `delete_old`, each of them first does what [`Self::own_shares`] does.
-    pub(crate) async fn shares_of_peers(&self, delete_old: bool) -> BTreeMap<u64, Result<NodeShares, String>> {
+    pub(crate) async fn shares_of_peers(
+        &self,
+        delete_old: bool,
+    ) -> BTreeMap<u64, Result<NodeShares, String>> {
         let peers: Vec<u64> = self.view().borrow().peers.keys().copied().collect();
         let within = match delete_old {
             true => self.0.context.times.operator_deadline,
@@ -74,14 +89,23 @@ impl Cluster {
     /// **Invariant:** each node asks the holders itself. So a node that lies cannot make another one delete a share
     /// before the honest ones have the new split.
     pub(crate) async fn own_shares(&self, keyring: &Arc<Keyring>, delete_old: bool) -> NodeShares {
-        let mut own = NodeShares { holdings: keyring.holdings(), ..NodeShares::default() };
+        let mut own = NodeShares {
+            holdings: keyring.holdings(),
+            ..NodeShares::default()
+        };
         let me = self.view().borrow().me;
-        let has_old = own.holdings.values().any(|holding| !holding.old().is_empty());
+        let has_old = own
+            .holdings
+            .values()
+            .any(|holding| !holding.old().is_empty());
         let Some(me) = me.filter(|_| delete_old && has_old) else {
             return own;
         };
-        let peers =
-            self.shares_of_peers(false).await.into_iter().filter_map(|(id, shares)| Some((id, shares.ok()?.holdings)));
+        let peers = self
+            .shares_of_peers(false)
+            .await
+            .into_iter()
+            .filter_map(|(id, shares)| Some((id, shares.ok()?.holdings)));
         let all = peers.chain([(me, own.holdings.clone())]).collect();
         let mut ids = BTreeSet::new();
         for (key, holding) in &own.holdings {
@@ -93,14 +117,21 @@ impl Cluster {
         if ids.is_empty() {
             return own;
         }
-        let (deleting, timeout) = (Arc::clone(keyring), self.0.context.times.operator_deadline.div_f32(2.0));
+        let (deleting, timeout) = (
+            Arc::clone(keyring),
+            self.0.context.times.operator_deadline.div_f32(2.0),
+        );
         let deleted = spawn_blocking(move || deleting.delete_shares(&ids, timeout)).await;
         own.error = match deleted {
             Ok(deleted) => deleted.err().map(|error| error.what),
             Err(ended) => Some(ended.to_string()),
         };
         own.holdings = keyring.holdings();
-        let is_gone = |key: &_| own.holdings.get(key).is_some_and(|now| now.old().is_empty());
+        let is_gone = |key: &_| {
+            own.holdings
+                .get(key)
+                .is_some_and(|now| now.old().is_empty())
+        };
         own.deleted.retain(is_gone);
         for key in &own.deleted {
             tracing::info!(%key, "deleted the old shares");
@@ -142,7 +173,10 @@ mod tests {
             holders: (*holders).into(),
             holder,
         });
-        let holding = Holding { shares: shares.collect(), has_whole_key: false };
+        let holding = Holding {
+            shares: shares.collect(),
+            has_whole_key: false,
+        };
         [(key(), holding)].into()
     }
 
@@ -161,7 +195,10 @@ mod tests {
         };
         assert_eq!(spare(&[(1, &[OLD]), (2, &[OLD]), (3, &[OLD])]), Some(1));
         assert_eq!(spare(&[(1, &[OLD]), (2, &[OLD]), (4, &[])]), Some(0));
-        assert_eq!(spare(&[(1, &[OLD, NEW]), (2, &[OLD]), (4, &[NEW])]), Some(0));
+        assert_eq!(
+            spare(&[(1, &[OLD, NEW]), (2, &[OLD]), (4, &[NEW])]),
+            Some(0)
+        );
         assert_eq!(spare(&[(2, &[OLD]), (4, &[NEW])]), None);
     }
 
@@ -169,7 +206,10 @@ mod tests {
     fn a_split_is_complete_when_it_is_the_newest_of_all_holders() {
         let own = holdings(1, &[OLD, NEW]);
         let is_complete = |second: Holdings, fourth: Option<Holdings>| {
-            let all = [(1, own.clone()), (2, second)].into_iter().chain(fourth.map(|fourth| (4, fourth))).collect();
+            let all = [(1, own.clone()), (2, second)]
+                .into_iter()
+                .chain(fourth.map(|fourth| (4, fourth)))
+                .collect();
             is_complete(&key(), &own[&key()], &all)
         };
         let new = |holder| holdings(holder, &[OLD, NEW]);
@@ -177,6 +217,9 @@ mod tests {
         assert!(!is_complete(new(2), None), "node 4 does not respond");
         assert!(!is_complete(holdings(2, &[OLD]), Some(new(4))));
         assert!(!is_complete(holdings(2, &[NEW, OLD]), Some(new(4))));
-        assert!(!is_complete(new(2), Some(new(2))), "the share of another node");
+        assert!(
+            !is_complete(new(2), Some(new(2))),
+            "the share of another node"
+        );
     }
 }

@@ -17,9 +17,9 @@ use tokio::task::JoinSet;
 use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
-    BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor, Leadership, Rivals,
-    Setup, Ticker, View, gossip, join, leader_watch, leadership, membership, peer_watch, progress, raft_config, rivals,
-    view_loop,
+    BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor,
+    Leadership, Rivals, Setup, Ticker, View, gossip, join, leader_watch, leadership, membership,
+    peer_watch, progress, raft_config, rivals, view_loop,
 };
 use crate::config::{RTT_MAX, Times, plus_round_trips};
 use crate::exit::{Exit, ExitError};
@@ -44,7 +44,15 @@ impl Cluster {
     /// # Errors
     /// Returns an error with the exit code of the process.
     pub async fn start(setup: Setup) -> Result<Self, ExitError> {
-        let Setup { data_dir, transport, times, snapshots, clock, audit, address } = setup;
+        let Setup {
+            data_dir,
+            transport,
+            times,
+            snapshots,
+            clock,
+            audit,
+            address,
+        } = setup;
         let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
         let clients = Clients {
             transport: Arc::clone(&transport),
@@ -72,10 +80,16 @@ impl Cluster {
         });
 
         let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));
-        let rivals = Arc::new(Rivals::new(Arc::clone(&context), Arc::clone(&leader_monitor)));
+        let rivals = Arc::new(Rivals::new(
+            Arc::clone(&context),
+            Arc::clone(&leader_monitor),
+        ));
         let inner = Arc::new(Inner {
             gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
-            leadership: Arc::new(Leadership::new(Arc::clone(&context), Arc::clone(&leader_monitor))),
+            leadership: Arc::new(Leadership::new(
+                Arc::clone(&context),
+                Arc::clone(&leader_monitor),
+            )),
             leader_monitor,
             context,
             rivals,
@@ -99,7 +113,9 @@ impl Cluster {
                 let _one_at_a_time = cluster.0.bootstrapping.lock().await;
                 cluster.join(binding).await?;
             }
-            ClusterState::Joining(members) => cluster.0.context.spawn(join::run(cluster.clone(), members)),
+            ClusterState::Joining(members) => {
+                cluster.0.context.spawn(join::run(cluster.clone(), members))
+            }
             ClusterState::None | ClusterState::Removed | ClusterState::Outdated => {}
         }
         Ok(cluster)
@@ -119,7 +135,10 @@ impl Cluster {
             self.join(binding.clone()).await?;
         }
         let initialized = self.initialize(&binding).await?;
-        Ok(Bootstrapped { binding, initialized })
+        Ok(Bootstrapped {
+            binding,
+            initialized,
+        })
     }
 
     async fn initialize(&self, binding: &ClusterBinding) -> Result<bool, ExitError> {
@@ -148,26 +167,32 @@ impl Cluster {
             ExitError::new(Exit::Config, what)
         })?;
         // With this, the records have every node's current address, even when they are read from a stopped node's disk.
-        context.data_dir.peer_records().set_address(binding.me, &context.address);
+        context
+            .data_dir
+            .peer_records()
+            .set_address(binding.me, &context.address);
         let auditor = Auditor::new(binding.me, inner.audit.clone());
         let (log, machine) = run_blocking(|| {
             let log = context.data_dir.open_store(&auditor)?;
-            let machine =
-                StateMachine::open(log.clone()).map_err(|error| view_loop::storage_error(error.to_string()))?;
+            let machine = StateMachine::open(log.clone())
+                .map_err(|error| view_loop::storage_error(error.to_string()))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
         let whole = reader.with_whole_log(&log);
         let at_start = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
         let network = Links(context.clients.clone(), log.clone());
-        let raft = Raft::new(binding.me, config, network, log.clone(), machine).await.map_err(|fatal| {
-            let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
-            view_loop::exit_error(&fatal).unwrap_or_else(stopped)
-        })?;
+        let raft = Raft::new(binding.me, config, network, log.clone(), machine)
+            .await
+            .map_err(|fatal| {
+                let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
+                view_loop::exit_error(&fatal).unwrap_or_else(stopped)
+            })?;
         let clock = Clock::clone(&context.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
         // Another cluster can have only the keys that are enabled here.
-        let listens = at_start.0.keys.values().any(|key| key.enabled) && !mutant::active(Mutant::NoWaitAtStart);
+        let listens = at_start.0.keys.values().any(|key| key.enabled)
+            && !mutant::active(Mutant::NoWaitAtStart);
         let raft_node = Arc::new(RaftNode {
             binding,
             raft,
@@ -180,18 +205,39 @@ impl Cluster {
         });
         self.check_own_key(&raft_node)?;
         inner.pins.replace(raft_node.pins());
-        context.view.send_replace(view_loop::current_view(context, &raft_node));
+        context
+            .view
+            .send_replace(view_loop::current_view(context, &raft_node));
         if context.raft_node.set(Arc::clone(&raft_node)).is_err() {
             return Ok(()); // impossible: `bootstrapping` is locked
         }
 
-        context.spawn(view_loop::run(Arc::clone(context), inner.pins.clone(), Arc::clone(&raft_node)));
-        context.spawn(gossip::run(Arc::clone(&inner.gossip), Arc::clone(&raft_node)));
-        context.spawn(leadership::run(Arc::clone(&inner.leadership), Arc::clone(&raft_node)));
-        context.spawn(leader_watch::run(Arc::clone(&inner.leader_monitor), Arc::clone(&raft_node)));
+        context.spawn(view_loop::run(
+            Arc::clone(context),
+            inner.pins.clone(),
+            Arc::clone(&raft_node),
+        ));
+        context.spawn(gossip::run(
+            Arc::clone(&inner.gossip),
+            Arc::clone(&raft_node),
+        ));
+        context.spawn(leadership::run(
+            Arc::clone(&inner.leadership),
+            Arc::clone(&raft_node),
+        ));
+        context.spawn(leader_watch::run(
+            Arc::clone(&inner.leader_monitor),
+            Arc::clone(&raft_node),
+        ));
         context.spawn(leader_watch::log_changes(Arc::clone(&inner.leader_monitor)));
-        context.spawn(leader_watch::beat(Arc::clone(context), Arc::clone(&raft_node)));
-        context.spawn(progress::append_idle_noops(Arc::clone(context), Arc::clone(&raft_node)));
+        context.spawn(leader_watch::beat(
+            Arc::clone(context),
+            Arc::clone(&raft_node),
+        ));
+        context.spawn(progress::append_idle_noops(
+            Arc::clone(context),
+            Arc::clone(&raft_node),
+        ));
         context.spawn(peer_watch::run(Arc::clone(context)));
         context.spawn(rivals::run(self.clone()));
         context.spawn(rivals::keep(Arc::clone(&inner.rivals)));

@@ -68,7 +68,9 @@ mod tests {
     /// Node 1 has state 1 from entry 5 to entry 9.
     fn compare(peers: &[(u64, u64, u8)], voters: usize) -> StateCheck {
         let own = |entry| (5..=9).contains(&entry).then(|| hash(1));
-        let peers = peers.iter().map(|(id, at, state)| (*id, (*at, hash(*state))));
+        let peers = peers
+            .iter()
+            .map(|(id, at, state)| (*id, (*at, hash(*state))));
         check(own, &peers.collect(), voters)
     }
 
@@ -76,7 +78,10 @@ mod tests {
     fn only_the_minority_is_wrong_r37() {
         assert_eq!(compare(&[(2, 9, 1), (3, 7, 1)], 3), StateCheck::Same);
         assert_eq!(compare(&[(2, 9, 1), (3, 9, 2)], 3), StateCheck::Same);
-        let wrong = StateCheck::Wrong { nodes: vec![2, 3], entry: 9 };
+        let wrong = StateCheck::Wrong {
+            nodes: vec![2, 3],
+            entry: 9,
+        };
         assert_eq!(compare(&[(2, 9, 2), (3, 9, 2)], 3), wrong);
     }
 
@@ -85,7 +90,11 @@ mod tests {
         let unclear = StateCheck::Unclear { node: 2, entry: 9 };
         assert_eq!(compare(&[(2, 9, 2)], 3), unclear);
         assert_eq!(compare(&[(2, 9, 2), (3, 9, 3)], 3), unclear);
-        assert_eq!(compare(&[(2, 9, 2), (3, 20, 2)], 3), unclear, "not comparable");
+        assert_eq!(
+            compare(&[(2, 9, 2), (3, 20, 2)], 3),
+            unclear,
+            "not comparable"
+        );
     }
 
     #[test]

@@ -12,7 +12,9 @@ pub struct Ticker {
 
 impl Ticker {
     pub(crate) fn start() -> Self {
-        Self { origin: Instant::now() }
+        Self {
+            origin: Instant::now(),
+        }
     }
 
     /// Returns an interval that ticks immediately, and then at each multiple of `period`.
@@ -25,7 +27,11 @@ impl Ticker {
     /// Waits for the next multiple of `period`.
     pub(crate) async fn next(self, period: Duration) {
         let now = Instant::now();
-        let phase = now.duration_since(self.origin).as_nanos().checked_rem(period.as_nanos()).unwrap_or_default();
+        let phase = now
+            .duration_since(self.origin)
+            .as_nanos()
+            .checked_rem(period.as_nanos())
+            .unwrap_or_default();
         let remaining = period.saturating_sub(Duration::from_nanos_u128(phase));
         sleep_until(now.checked_add(remaining).unwrap_or(now)).await;
     }

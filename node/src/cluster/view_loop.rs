@@ -69,8 +69,12 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
     let committed = &metrics.committed_membership_config;
     let mut states = context.peers.all();
     let others = members.keys().filter(|id| **id != me);
-    let peers: BTreeMap<_, _> = others.map(|id| (*id, states.remove(id).unwrap_or_default())).collect();
-    let silent = peers.iter().filter(|(_, peer)| peer.liveness(&context.times) == Liveness::Silent);
+    let peers: BTreeMap<_, _> = others
+        .map(|id| (*id, states.remove(id).unwrap_or_default()))
+        .collect();
+    let silent = peers
+        .iter()
+        .filter(|(_, peer)| peer.liveness(&context.times) == Liveness::Silent);
     let silent = silent.map(|(id, _)| *id).collect();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let reported = peers.iter().filter(|(id, _)| voters.contains(id));
@@ -79,8 +83,16 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         Some((*id, (hello.applied?, hello.state?)))
     });
     let state = raft_node.replica.state();
-    let state_check = state_check::check(|entry| state.hash_at(entry), &reported.collect(), voters.len());
-    let acked = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| Some((*id, ago(at.as_ref()?.elapsed())?)));
+    let state_check = state_check::check(
+        |entry| state.hash_at(entry),
+        &reported.collect(),
+        voters.len(),
+    );
+    let acked = metrics
+        .heartbeat
+        .iter()
+        .flatten()
+        .filter_map(|(id, at)| Some((*id, ago(at.as_ref()?.elapsed())?)));
     View {
         me: Some(me),
         cluster: Some(raft_node.binding.cluster_id),
@@ -123,9 +135,9 @@ pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
         Fatal::StorageError(error) if !error.to_string().contains(STATE_MACHINE_GONE) => {
             Some(storage_error(format!("Raft stopped: {error}")))
         }
-        Fatal::Panicked | Fatal::StorageError(_) => {
-            Some(ExitError::failed("Raft crashed; restart this node, and report the error logged above"))
-        }
+        Fatal::Panicked | Fatal::StorageError(_) => Some(ExitError::failed(
+            "Raft crashed; restart this node, and report the error logged above",
+        )),
     }
 }
 
@@ -152,7 +164,13 @@ mod tests {
     fn only_damaged_data_prevents_a_restart() {
         assert_eq!(exit_error(&Fatal::Panicked).unwrap().exit, Exit::Failed);
         assert_eq!(exit_after("cannot send to sm::Worker"), Exit::Failed);
-        assert_eq!(exit_after("No space left on device (os error 28)"), Exit::Io);
-        assert_eq!(exit_after("entries are missing before log entry 7"), Exit::Damaged);
+        assert_eq!(
+            exit_after("No space left on device (os error 28)"),
+            Exit::Io
+        );
+        assert_eq!(
+            exit_after("entries are missing before log entry 7"),
+            Exit::Damaged
+        );
     }
 }

@@ -69,10 +69,16 @@ impl<'a> Checker<'a> {
     /// Parses the text of `file`.
     pub(super) fn new(text: &'a str, file: &'a Path) -> Result<Self, Diagnostics> {
         let (table, errors) = DeTable::parse_recoverable(text);
-        let mut checker = Self { file, text, settings: DeValue::Table(table.into_inner()), errors: Vec::new() };
+        let mut checker = Self {
+            file,
+            text,
+            settings: DeValue::Table(table.into_inner()),
+            errors: Vec::new(),
+        };
         for error in errors {
-            let text = input::odd_character(text, &error)
-                .unwrap_or_else(|| format!("{}; fix the TOML syntax of this line", error.message()));
+            let text = input::odd_character(text, &error).unwrap_or_else(|| {
+                format!("{}; fix the TOML syntax of this line", error.message())
+            });
             checker.error_at(error.span(), "", text);
         }
         checker.finish()?;
@@ -99,7 +105,9 @@ impl<'a> Checker<'a> {
             };
             let text = match setting_for_the_node(error.message()) {
                 Some(name) => {
-                    format!("{name} is a setting of the whole node; write it above the first [table] of the file")
+                    format!(
+                        "{name} is a setting of the whole node; write it above the first [table] of the file"
+                    )
                 }
                 None => format!("{}{}", error.message(), advice(error.message())),
             };
@@ -169,14 +177,19 @@ impl<'a> Checker<'a> {
         }
         self.errors.sort_by_key(|error| error.line);
         self.errors.dedup();
-        Err(Diagnostics { file: self.file.to_owned(), errors: std::mem::take(&mut self.errors) })
+        Err(Diagnostics {
+            file: self.file.to_owned(),
+            errors: std::mem::take(&mut self.errors),
+        })
     }
 }
 
 /// Says what to do about an error of serde.
 fn advice(error: &str) -> &'static str {
     match error {
-        "invalid type: map, expected a sequence" => "; write the name in two brackets, [[keystore]]",
+        "invalid type: map, expected a sequence" => {
+            "; write the name in two brackets, [[keystore]]"
+        }
         _ if error.starts_with("unknown field") => "; fix its name or remove it",
         _ if error.starts_with("unknown variant") => "; write one of these",
         _ if error.starts_with("missing field") => "; add it",
@@ -198,7 +211,14 @@ fn setting_for_the_node(error: &str) -> Option<&str> {
 }
 
 /// Settings whose texts are names in an HSM, or values for its library. They may have any characters.
-const AS_WRITTEN: [&str; 6] = ["environment", "label", "sealing_key", "serial", "token", "uri"];
+const AS_WRITTEN: [&str; 6] = [
+    "environment",
+    "label",
+    "sealing_key",
+    "serial",
+    "token",
+    "uri",
+];
 
 /// Reads each text as its author meant it: without spaces around it, and with the home directory in place of
 /// `~`. A path that exists as it is written stays.
@@ -225,7 +245,11 @@ fn tidy(value: &mut DeValue<'_>, dir: &Path, wrong: &mut Vec<(Range<usize>, Stri
             .filter(|(name, _)| !AS_WRITTEN.contains(&&**name.get_ref()))
             .for_each(|(_, value)| tidy_one(value)),
         DeValue::Array(array) => array.iter_mut().for_each(tidy_one),
-        DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {}
+        DeValue::String(_)
+        | DeValue::Integer(_)
+        | DeValue::Float(_)
+        | DeValue::Boolean(_)
+        | DeValue::Datetime(_) => {}
     }
 }
 
@@ -237,7 +261,9 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
             let found = table.iter().find(|(name, value)| {
                 // An item of a list cannot be removed, so the whole list is.
                 let items = value.get_ref().as_array();
-                name.span() == *span || is_there(value) || items.is_some_and(|items| items.iter().any(is_there))
+                name.span() == *span
+                    || is_there(value)
+                    || items.is_some_and(|items| items.iter().any(is_there))
             });
             if let Some(name) = found.map(|(name, _)| name.get_ref().to_string()) {
                 table.remove(name.as_str());
@@ -252,9 +278,11 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
             let below = remove(value.get_mut(), span)?;
             Some(format!("{index}.{below}"))
         }),
-        DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {
-            None
-        }
+        DeValue::String(_)
+        | DeValue::Integer(_)
+        | DeValue::Float(_)
+        | DeValue::Boolean(_)
+        | DeValue::Datetime(_) => None,
     }
 }
 
@@ -267,6 +295,8 @@ where
     let number = u64::deserialize(from)?;
     match T::try_from(number) {
         Ok(fitting) if (MIN..=MAX).contains(&number) => Ok(fitting),
-        _ => Err(D::Error::custom(format!("{number} is not between {MIN} and {MAX}; fix it, or remove the line"))),
+        _ => Err(D::Error::custom(format!(
+            "{number} is not between {MIN} and {MAX}; fix it, or remove the line"
+        ))),
     }
 }

@@ -46,7 +46,10 @@ impl Config {
                  `data_dir_survives_reboots = true`",
             );
         }
-        let reason = format!("{}, so files here can be missing or old after a power cut; {advice}", doubt.reason);
+        let reason = format!(
+            "{}, so files here can be missing or old after a power cut; {advice}",
+            doubt.reason
+        );
         let path = path.to_owned();
         Err(DataDirError::UnsuitableFilesystem { path, reason })
     }

@@ -19,12 +19,18 @@ impl HeartbeatUrl {
     /// Checks that its path has no placeholder. Earlier versions have started with one, so this one does too.
     pub fn check(&self) -> Result<(), String> {
         let path = self.0.path();
-        let is_variable = path.rsplit_once("/$").is_some_and(|(_, name)| !name.contains(char::is_lowercase));
+        let is_variable = path
+            .rsplit_once("/$")
+            .is_some_and(|(_, name)| !name.contains(char::is_lowercase));
         // The others are `…`, `<` and `{`.
-        match is_variable || ["...", "%E2%80%A6", "%3C", "%7B"].iter().any(|mark| path.contains(mark)) {
-            true => {
-                Err(format!("the URL at {self} has a placeholder; copy the whole ping or push URL of your service"))
-            }
+        match is_variable
+            || ["...", "%E2%80%A6", "%3C", "%7B"]
+                .iter()
+                .any(|mark| path.contains(mark))
+        {
+            true => Err(format!(
+                "the URL at {self} has a placeholder; copy the whole ping or push URL of your service"
+            )),
             false => Ok(()),
         }
     }
@@ -36,7 +42,9 @@ impl TryFrom<String> for HeartbeatUrl {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let text = tezos::typed::trim(&text);
         // A space in the middle is from a copied command, such as `curl URL`.
-        let is_one = |url: &Url| matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace);
+        let is_one = |url: &Url| {
+            matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace)
+        };
         let url = Url::parse(text).ok().filter(is_one).map(Self);
         url.ok_or("this is not one URL with http:// or https://; copy the ping or push URL of your service")
     }

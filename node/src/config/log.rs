@@ -27,7 +27,10 @@ pub enum LogFormat {
 
 impl Default for Log {
     fn default() -> Self {
-        Self { format: LogFormat::Text, level: Ok(default_level()) }
+        Self {
+            format: LogFormat::Text,
+            level: Ok(default_level()),
+        }
     }
 }
 

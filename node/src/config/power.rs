@@ -44,7 +44,9 @@ impl<'de> Deserialize<'de> for PowerSource {
                 match text {
                     "system" => Ok(PowerSource::System),
                     path if path.starts_with('/') => Ok(PowerSource::File(path.into())),
-                    ups if ups.contains('@') => Ups::deserialize(ups.into_deserializer()).map(PowerSource::Ups),
+                    ups if ups.contains('@') => {
+                        Ups::deserialize(ups.into_deserializer()).map(PowerSource::Ups)
+                    }
                     other => Err(E::custom(format!(
                         "{other:?} is no power supply; write \"system\", {{ ups = \"ups@localhost\" }} or {{ file = \
                          \"/run/power\" }}"
@@ -89,17 +91,23 @@ impl<'de> Deserialize<'de> for Ups {
                     false => format!("{host}:{PORT}"),
                 };
                 let name = name.to_owned();
-                match address.parse().is_ok_and(|address: Address| address.is_specific()) {
+                match address
+                    .parse()
+                    .is_ok_and(|address: Address| address.is_specific())
+                {
                     true => Ok(Self { name, address }),
                     false => {
-                        let right = with_brackets(host, &PORT.to_string()).unwrap_or_else(|| "HOST:PORT".to_owned());
-                        Err(D::Error::custom(format!("{address:?} is not host:port; write \"{name}@{right}\"")))
+                        let right = with_brackets(host, &PORT.to_string())
+                            .unwrap_or_else(|| "HOST:PORT".to_owned());
+                        Err(D::Error::custom(format!(
+                            "{address:?} is not host:port; write \"{name}@{right}\""
+                        )))
                     }
                 }
             }
-            _ => {
-                Err(D::Error::custom(format!("{text:?} is not the name of a UPS; write one such as \"ups@localhost\"")))
-            }
+            _ => Err(D::Error::custom(format!(
+                "{text:?} is not the name of a UPS; write one such as \"ups@localhost\""
+            ))),
         }
     }
 }

@@ -134,8 +134,9 @@ impl SignerApi {
 fn base_path<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let text = String::deserialize(from)?;
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '~');
-    let segments_fit =
-        |segment: &str| !segment.is_empty() && segment != "." && segment != ".." && segment.chars().all(plain);
+    let segments_fit = |segment: &str| {
+        !segment.is_empty() && segment != "." && segment != ".." && segment.chars().all(plain)
+    };
     match text.trim_matches('/') {
         "" => Ok(String::new()),
         some if some.split('/').all(segments_fit) => Ok(format!("/{some}")),

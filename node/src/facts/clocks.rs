@@ -14,7 +14,9 @@ const TOLERANCE: Duration = Duration::from_secs(5);
 /// Returns the time of the leader's clock, which sets the times in the replicated state.
 pub(crate) fn leader_clock(view: &View) -> Duration {
     let now = system_clock()();
-    let leader = view.leader.and_then(|leader| clocks(view, now).remove(&leader));
+    let leader = view
+        .leader
+        .and_then(|leader| clocks(view, now).remove(&leader));
     leader.unwrap_or(now)
 }
 
@@ -82,7 +84,12 @@ mod tests {
         let mut peer = PeerState::default();
         peer.hello = Some(hello);
         peer.hello_at = Some(Instant::now());
-        let mut view = View { me: Some(1), leader: Some(2), peers: [(2, peer)].into(), ..View::default() };
+        let mut view = View {
+            me: Some(1),
+            leader: Some(2),
+            peers: [(2, peer)].into(),
+            ..View::default()
+        };
         let now = system_clock()().as_secs();
         let offset = |view: &View| leader_clock(view).as_secs().saturating_sub(now);
         assert!((1500..1560).contains(&offset(&view)));

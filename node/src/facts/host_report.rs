@@ -20,7 +20,12 @@ pub struct HostReport {
 
 impl Observer {
     pub(crate) fn host_report(&self, caller: Option<IpAddr>) -> HostReport {
-        let signed_s = caller.map(|host| self.metrics.recent.lock().deliveries_to(host)).unwrap_or_default();
-        HostReport { problems: self.status().problems(), signed_s }
+        let signed_s = caller
+            .map(|host| self.metrics.recent.lock().deliveries_to(host))
+            .unwrap_or_default();
+        HostReport {
+            problems: self.status().problems(),
+            signed_s,
+        }
     }
 }

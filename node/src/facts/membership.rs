@@ -33,17 +33,32 @@ pub struct SignedMembership {
 impl SignedMembership {
     fn new(membership: &Membership, nonce: &[u8; 32], key: &NodeKey) -> Option<Self> {
         let membership = serde_json::to_string(membership).ok()?;
-        let signature = Ed25519KeyPair::from_pkcs8(key.pkcs8()).ok()?.sign(&message(nonce, &membership));
-        Some(Self { membership, public_key: hex::encode(key.spki()), signature: hex::encode(signature) })
+        let signature = Ed25519KeyPair::from_pkcs8(key.pkcs8())
+            .ok()?
+            .sign(&message(nonce, &membership));
+        Some(Self {
+            membership,
+            public_key: hex::encode(key.spki()),
+            signature: hex::encode(signature),
+        })
     }
 
     /// Returns the signer and what it signed, if the signature is valid. The caller decides whether to trust the signer.
     pub fn verify(&self, nonce: &[u8; 32]) -> Option<(Fingerprint, Membership)> {
         let spki = hex::decode(&self.public_key).ok()?;
-        let public_key = UnparsedPublicKey::new(&ED25519, spki.last_chunk::<ED25519_PUBLIC_KEY_LEN>()?);
-        public_key.verify(&message(nonce, &self.membership), &hex::decode(&self.signature).ok()?).ok()?;
+        let public_key =
+            UnparsedPublicKey::new(&ED25519, spki.last_chunk::<ED25519_PUBLIC_KEY_LEN>()?);
+        public_key
+            .verify(
+                &message(nonce, &self.membership),
+                &hex::decode(&self.signature).ok()?,
+            )
+            .ok()?;
 
-        Some((fingerprint_of(&spki), foreign(self.membership.as_bytes()).ok()?))
+        Some((
+            fingerprint_of(&spki),
+            foreign(self.membership.as_bytes()).ok()?,
+        ))
     }
 }
 
@@ -51,7 +66,10 @@ impl Observer {
     /// Returns `None` while this node isn't in a cluster.
     pub(crate) fn signed_membership(&self, nonce: &[u8; 32]) -> Option<SignedMembership> {
         let roster = self.roster();
-        let membership = Membership { cluster_id: roster.cluster_id?, nodes: roster.nodes };
+        let membership = Membership {
+            cluster_id: roster.cluster_id?,
+            nodes: roster.nodes,
+        };
         SignedMembership::new(&membership, nonce, self.cluster.data_dir().identity().key())
     }
 }
@@ -67,15 +85,28 @@ mod tests {
     #[test]
     fn a_signature_covers_the_nonce_the_list_and_the_signer() {
         let key = NodeKey::from_seed(&[1; 32]).unwrap();
-        let membership = Membership { cluster_id: "aa".to_owned(), nodes: Vec::new() };
+        let membership = Membership {
+            cluster_id: "aa".to_owned(),
+            nodes: Vec::new(),
+        };
         let signed = SignedMembership::new(&membership, &[7; 32], &key).unwrap();
         assert_eq!(signed.verify(&[7; 32]).unwrap().0, key.fingerprint());
         assert!(signed.verify(&[8; 32]).is_none());
 
-        let edited = SignedMembership { membership: signed.membership.replace("aa", "bb"), ..signed.clone() };
+        let edited = SignedMembership {
+            membership: signed.membership.replace("aa", "bb"),
+            ..signed.clone()
+        };
         assert!(edited.verify(&[7; 32]).is_none());
 
         let public_key = hex::encode(NodeKey::from_seed(&[2; 32]).unwrap().spki());
-        assert!(SignedMembership { public_key, ..signed }.verify(&[7; 32]).is_none());
+        assert!(
+            SignedMembership {
+                public_key,
+                ..signed
+            }
+            .verify(&[7; 32])
+            .is_none()
+        );
     }
 }

@@ -51,10 +51,26 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    pub(crate) fn new(config: &Config, cluster: Cluster, keyring: Arc<Keyring>, metrics: Arc<Metrics>) -> Arc<Self> {
-        let notes = Mutex::new(notes::Notes::load(&config.data_dir, cluster.data_dir().fingerprint()));
+    pub(crate) fn new(
+        config: &Config,
+        cluster: Cluster,
+        keyring: Arc<Keyring>,
+        metrics: Arc<Metrics>,
+    ) -> Arc<Self> {
+        let notes = Mutex::new(notes::Notes::load(
+            &config.data_dir,
+            cluster.data_dir().fingerprint(),
+        ));
         let (faults, witness) = (Faults::default(), Witness::default());
-        Arc::new(Self { config: config.clone(), cluster, keyring, metrics, faults, witness, notes })
+        Arc::new(Self {
+            config: config.clone(),
+            cluster,
+            keyring,
+            metrics,
+            faults,
+            witness,
+            notes,
+        })
     }
 
     /// Exchanges notes and records with the other nodes, in the hellos. Runs until it is aborted.
@@ -65,7 +81,10 @@ impl Observer {
             self.follow_shared_keys(&view);
             self.share_note(&view);
             self.share_records(&view, &mut findings, turn);
-            self.cluster.ticker().next(self.config.times.hello_interval).await;
+            self.cluster
+                .ticker()
+                .next(self.config.times.hello_interval)
+                .await;
         }
     }
 
@@ -80,22 +99,44 @@ impl Observer {
         let identity = self.cluster.data_dir().identity();
         let joining = matches!(identity.cluster(), ClusterState::Joining(_));
         let mut members = view.members.clone();
-        let new = view.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Joining);
+        let new = view
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.status == NodeStatus::Joining);
         members.extend(new.map(|(id, node)| (*id, node.member.clone())));
         let enrolled = self.enrolled(leader_clock(&view).as_secs());
-        let enabled = || enrolled.values().filter(|key| key.enabled).map(|key| key.hash);
+        let enabled = || {
+            enrolled
+                .values()
+                .filter(|key| key.enabled)
+                .map(|key| key.hash)
+        };
         let mut own = self.cluster.capabilities();
         // Not all have reported yet whether they can sign with a key that was just enabled.
-        let is_reporting =
-            view.responding(&own, times).values().any(|it| enabled().any(|key| !it.can_sign.contains_key(&key)));
+        let is_reporting = view
+            .responding(&own, times)
+            .values()
+            .any(|it| enabled().any(|key| !it.can_sign.contains_key(&key)));
         let is_connecting = self.is_connecting(&view);
-        own.can_sign = enabled().map(|key| (key, own.can_sign.get(&key) == Some(&true))).collect();
-        let backup = self.cluster.replica().and_then(|replica| replica.state().backup);
+        own.can_sign = enabled()
+            .map(|key| (key, own.can_sign.get(&key) == Some(&true)))
+            .collect();
+        let backup = self
+            .cluster
+            .replica()
+            .and_then(|replica| replica.state().backup);
         let shared_keys = self.shared_keys(&view);
-        let nodes = Vec::from_iter(members.iter().map(|(id, member)| self.node(&view, *id, member)));
-        let signs_no_order =
-            |key| shared_keys.contains(&key) || nodes.iter().any(|node| node.device_keys.contains(&key));
-        let old_nodes = self.old_nodes(enrolled.keys().copied().any(signs_no_order) && enabled().all(signs_no_order));
+        let nodes = Vec::from_iter(
+            members
+                .iter()
+                .map(|(id, member)| self.node(&view, *id, member)),
+        );
+        let signs_no_order = |key| {
+            shared_keys.contains(&key) || nodes.iter().any(|node| node.device_keys.contains(&key))
+        };
+        let old_nodes = self.old_nodes(
+            enrolled.keys().copied().any(signs_no_order) && enabled().all(signs_no_order),
+        );
         let as_joined = view.me.and_then(|me| view.members.get(&me));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -108,12 +149,18 @@ impl Observer {
             fsync_us: microseconds(view.last_fsync),
             nodes,
             may_fail: view.may_fail(&own, times),
-            backup_age_s: backup.map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
+            backup_age_s: backup
+                .map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
             old_nodes,
             // Its members call a joining node before it knows them.
-            rivals: if joining { Vec::new() } else { self.cluster.rivals() },
+            rivals: if joining {
+                Vec::new()
+            } else {
+                self.cluster.rivals()
+            },
             removal: self.cluster.removal_report(),
-            address_changed: as_joined.is_some_and(|member| member.address != self.config.peers_address),
+            address_changed: as_joined
+                .is_some_and(|member| member.address != self.config.peers_address),
             settling: is_connecting || is_reporting,
             bootstrap_on: self.bootstrap_on(&view),
             not_watched: self.not_watched(&view),
@@ -131,8 +178,10 @@ impl Observer {
     fn node(&self, view: &View, id: u64, member: &Member) -> NodeReport {
         let (own, peer) = (view.me == Some(id), view.peers.get(&id));
         let hello = peer.and_then(|peer| peer.hello.as_ref());
-        let is_heard =
-            own || peer.is_some_and(|peer| peer.liveness(&self.config.times).is_responsive() && !peer.has_ended());
+        let is_heard = own
+            || peer.is_some_and(|peer| {
+                peer.liveness(&self.config.times).is_responsive() && !peer.has_ended()
+            });
         let capabilities = match own {
             true => self.cluster.capabilities(),
             false => peer.and_then(Capabilities::of).unwrap_or_default(),
@@ -140,11 +189,20 @@ impl Observer {
         let call_error = peer.and_then(|peer| peer.call_error.clone());
         let facts = NodeFacts {
             note: self.note_of(view, id).unwrap_or_default(),
-            distrusts_us: peer.and_then(PeerState::distrusts_us_because).map(str::to_owned),
+            distrusts_us: peer
+                .and_then(PeerState::distrusts_us_because)
+                .map(str::to_owned),
             stuck: view.stuck.get(&id).copied(),
-            unreachable: view.members.keys().copied().filter(|to| !view.reaches(id, *to)).collect(),
+            unreachable: view
+                .members
+                .keys()
+                .copied()
+                .filter(|to| !view.reaches(id, *to))
+                .collect(),
             disk: capabilities.disk,
-            clock_off_s: clocks::off(view, &self.config.times).get(&id).map(Duration::as_secs),
+            clock_off_s: clocks::off(view, &self.config.times)
+                .get(&id)
+                .map(Duration::as_secs),
         };
         NodeReport {
             id,
@@ -159,11 +217,26 @@ impl Observer {
                 false => Role::Unknown,
             },
             // Before the first membership, every member is joining.
-            status: view.nodes.get(&id).map_or(NodeStatus::Joining, |node| node.status),
+            status: view
+                .nodes
+                .get(&id)
+                .map_or(NodeStatus::Joining, |node| node.status),
             votes: view.voters.contains(&id),
-            version: if own { Some(Version::own()) } else { hello.map(|it| it.version.clone()) },
-            applied: if own { view.applied } else { hello.and_then(|hello| hello.applied) },
-            boot: if own { Some(self.cluster.data_dir().boot().counter) } else { hello.map(|it| it.boot.counter) },
+            version: if own {
+                Some(Version::own())
+            } else {
+                hello.map(|it| it.version.clone())
+            },
+            applied: if own {
+                view.applied
+            } else {
+                hello.and_then(|hello| hello.applied)
+            },
+            boot: if own {
+                Some(self.cluster.data_dir().boot().counter)
+            } else {
+                hello.map(|it| it.boot.counter)
+            },
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
             silence: call_error.as_deref().and_then(silence),
@@ -171,7 +244,11 @@ impl Observer {
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
             votes_only: capabilities.votes_only,
-            drill_age_s: facts.note.drill.passed_at_s.map(|at_s| system_clock()().as_secs().saturating_sub(at_s)),
+            drill_age_s: facts
+                .note
+                .drill
+                .passed_at_s
+                .map(|at_s| system_clock()().as_secs().saturating_sub(at_s)),
             drill_failed: facts.note.drill.failed,
             draining: capabilities.draining,
             power: capabilities.power,
@@ -184,15 +261,21 @@ impl Observer {
     }
 
     fn address_of(&self, id: u64, member: &Member) -> Address {
-        self.cluster.data_dir().peer_records().present(id, member).address
+        self.cluster
+            .data_dir()
+            .peer_records()
+            .present(id, member)
+            .address
     }
 
     /// Returns whether this node has just started, and not all others have accepted it yet.
     fn is_connecting(&self, view: &View) -> bool {
         let times = &self.config.times;
-        let knows_all = view.leader.is_some() && view.responding_voters(times).count() == view.voters.len();
-        let is_accepted =
-            |id: &u64| view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters;
+        let knows_all =
+            view.leader.is_some() && view.responding_voters(times).count() == view.voters.len();
+        let is_accepted = |id: &u64| {
+            view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters
+        };
         // Waiting does not bring back a process that has ended.
         let is_new = self.metrics.uptime() < times.hello_interval.saturating_mul(20)
             && !view.peers.values().any(PeerState::has_ended);
@@ -205,8 +288,14 @@ impl Observer {
             return Vec::new();
         };
         let is_new = view.leader.is_none() && view.applied.is_none();
-        let is_missing =
-            |id: &u64| *id != binding.me && view.peers.get(id).and_then(PeerState::trusted_hello).is_none();
+        let is_missing = |id: &u64| {
+            *id != binding.me
+                && view
+                    .peers
+                    .get(id)
+                    .and_then(PeerState::trusted_hello)
+                    .is_none()
+        };
         binding
             .members
             .iter()
@@ -228,7 +317,8 @@ fn microseconds(time: Duration) -> Option<u64> {
 /// Reads a file that decides nothing about signatures. The node works without it.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let read = crate::input::foreign(&std::fs::read(path).ok()?);
-    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file")).ok()
+    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file"))
+        .ok()
 }
 
 pub(crate) fn store(path: &Path, value: &impl Serialize) -> std::io::Result<()> {

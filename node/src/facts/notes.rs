@@ -50,14 +50,20 @@ impl Notes {
         let drill = load(&dir.join(DRILL))
             .and_then(|(node, drill): (Fingerprint, _)| (own == node).then_some(drill))
             .unwrap_or_default();
-        Self { names: load(&dir.join(FILE)).unwrap_or_default(), checks: BTreeMap::new(), scraped_at: None, drill }
+        Self {
+            names: load(&dir.join(FILE)).unwrap_or_default(),
+            checks: BTreeMap::new(),
+            scraped_at: None,
+            drill,
+        }
     }
 
     /// Counts a health check.
     pub(crate) fn checked_by(&mut self, client: IpAddr) {
         let before = self.checks.remove(&client).map_or(0, |(count, _)| count);
         if self.checks.len() < CLIENTS_MAX {
-            self.checks.insert(client, (before.saturating_add(1), Instant::now()));
+            self.checks
+                .insert(client, (before.saturating_add(1), Instant::now()));
         }
     }
 }
@@ -65,28 +71,57 @@ impl Notes {
 impl Observer {
     /// Notes the result of a drill that has just ended.
     pub(crate) fn note_drill(&self, failed: bool) -> std::io::Result<()> {
-        let passed_at_s = if failed { self.notes.lock().drill.passed_at_s } else { Some(system_clock()().as_secs()) };
-        let drill = Drill { passed_at_s, failed };
-        store(&self.config.data_dir.join(DRILL), &(self.cluster.data_dir().fingerprint(), drill))?;
+        let passed_at_s = if failed {
+            self.notes.lock().drill.passed_at_s
+        } else {
+            Some(system_clock()().as_secs())
+        };
+        let drill = Drill {
+            passed_at_s,
+            failed,
+        };
+        store(
+            &self.config.data_dir.join(DRILL),
+            &(self.cluster.data_dir().fingerprint(), drill),
+        )?;
         self.notes.lock().drill = drill;
         Ok(())
     }
 
     pub(super) fn own_faults(&self) -> Vec<Fault> {
-        let keystores = self.keyring.errors().into_iter().take(ERRORS_MAX).map(|error| Fault::Keystore { error });
+        let keystores = self
+            .keyring
+            .errors()
+            .into_iter()
+            .take(ERRORS_MAX)
+            .map(|error| Fault::Keystore { error });
         self.faults.all().into_iter().chain(keystores).collect()
     }
 
     fn own_note(&self, view: &View) -> Note {
         let (faults, extra_bakers) = (self.own_faults(), self.extra_bakers());
-        let whole = (!self.shared_keys(view).is_empty()).then(|| self.keyring.whole_keys().take(KEYS_MAX));
-        let shared = self.keyring.records().0.into_iter().map(|(key, record)| (key, record.splits.newest));
+        let whole =
+            (!self.shared_keys(view).is_empty()).then(|| self.keyring.whole_keys().take(KEYS_MAX));
+        let shared = self
+            .keyring
+            .records()
+            .0
+            .into_iter()
+            .map(|(key, record)| (key, record.splits.newest));
         let (mut notes, recent) = (self.notes.lock(), self.metrics.recent.lock());
         notes.checks.retain(|_, (_, at)| at.elapsed() < SILENCE);
-        let peers = || view.peers.iter().filter(|(_, peer)| peer.last_trip().is_some());
+        let peers = || {
+            view.peers
+                .iter()
+                .filter(|(_, peer)| peer.last_trip().is_some())
+        };
         Note {
             name: self.config.name.clone(),
-            checks: notes.checks.iter().map(|(client, (count, _))| (*client, *count)).collect(),
+            checks: notes
+                .checks
+                .iter()
+                .map(|(client, (count, _))| (*client, *count))
+                .collect(),
             settings: self.config.common_settings(),
             is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SCRAPED),
             ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
@@ -99,8 +134,13 @@ impl Observer {
             unsigned: recent.unsigned(),
             speed: recent.speed(),
             fsync_us: microseconds(view.last_fsync),
-            trips_ms: peers().map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt()))).collect(),
-            far: peers().filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX)).map(|(id, _)| *id).collect(),
+            trips_ms: peers()
+                .map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt())))
+                .collect(),
+            far: peers()
+                .filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX))
+                .map(|(id, _)| *id)
+                .collect(),
         }
     }
 
@@ -129,16 +169,28 @@ impl Observer {
     pub(super) fn share_note(&self, view: &View) {
         let is_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
             .is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);
-        self.faults.set("address", is_gone.then_some(Fault::AddressGone));
+        self.faults
+            .set("address", is_gone.then_some(Fault::AddressGone));
         let note = self.own_note(view);
-        self.cluster.publish(|extensions| extensions.note = Some(note));
+        self.cluster
+            .publish(|extensions| extensions.note = Some(note));
         let names = view.members.iter().filter_map(|(id, member)| {
-            Some((member.fingerprint, self.name_of(&self.note_of(view, *id).unwrap_or_default(), member.fingerprint)?))
+            Some((
+                member.fingerprint,
+                self.name_of(
+                    &self.note_of(view, *id).unwrap_or_default(),
+                    member.fingerprint,
+                )?,
+            ))
         });
         let names: BTreeMap<_, _> = names.collect();
-        if !view.members.is_empty() && std::mem::replace(&mut self.notes.lock().names, names.clone()) != names {
+        if !view.members.is_empty()
+            && std::mem::replace(&mut self.notes.lock().names, names.clone()) != names
+        {
             let stored = store(&self.config.data_dir.join(FILE), &names);
-            stored.unwrap_or_else(|error| tracing::warn!(%error, "cannot store the names of the nodes"));
+            stored.unwrap_or_else(
+                |error| tracing::warn!(%error, "cannot store the names of the nodes"),
+            );
         }
     }
 }

@@ -21,7 +21,11 @@ impl Observer {
             Some(_) => self.witness.blind(),
             None => Some("the leader has no `octez_node` in node.toml".to_owned()),
         };
-        Some(WitnessReport { records: Records::default(), blind, has_heartbeat: self.config.heartbeat_url.is_some() })
+        Some(WitnessReport {
+            records: Records::default(),
+            blind,
+            has_heartbeat: self.config.heartbeat_url.is_some(),
+        })
     }
 
     /// Returns why the leader would not see another signer.
@@ -34,20 +38,38 @@ impl Observer {
     }
 
     /// Exchanges the records with the other nodes. `stored` are the findings on disk.
-    pub(super) fn share_records(&self, view: &View, stored: &mut BTreeMap<PublicKeyHash, Finding>, turn: usize) {
-        let Some((replica, me)) = self.cluster.replica().zip(view.me) else { return };
-        let on_disk = Records { findings: stored.clone(), ..Records::default() };
+    pub(super) fn share_records(
+        &self,
+        view: &View,
+        stored: &mut BTreeMap<PublicKeyHash, Finding>,
+        turn: usize,
+    ) {
+        let Some((replica, me)) = self.cluster.replica().zip(view.me) else {
+            return;
+        };
+        let on_disk = Records {
+            findings: stored.clone(),
+            ..Records::default()
+        };
         let reports = view.peers.keys().filter_map(|id| self.report_of(view, *id));
         for records in reports.map(|report| report.records).chain([on_disk]) {
             self.witness.merge(records, &replica.state());
         }
         let Records { findings, tallies } = self.witness.records();
         let records = Records {
-            findings: rotating_batch(findings.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
-            tallies: rotating_batch(tallies.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
+            findings: rotating_batch(findings.iter(), turn)
+                .map(|(key, one)| (*key, one.clone()))
+                .collect(),
+            tallies: rotating_batch(tallies.iter(), turn)
+                .map(|(key, one)| (*key, one.clone()))
+                .collect(),
         };
-        let report = WitnessReport { records, ..self.report_of(view, me).unwrap_or_default() };
-        self.cluster.publish(|extensions| extensions.witness = Some(report));
+        let report = WitnessReport {
+            records,
+            ..self.report_of(view, me).unwrap_or_default()
+        };
+        self.cluster
+            .publish(|extensions| extensions.witness = Some(report));
         if findings != *stored {
             if let Err(error) = store(&self.config.data_dir.join(FILE), &findings) {
                 tracing::warn!(%error, "cannot store why keys were disabled");

@@ -92,7 +92,13 @@ impl RosterKey {
 
     /// Returns whether a baker with this last level bakes now. The slower of two may lack the newest one.
     pub fn is_current(&self, level: Level) -> bool {
-        self.is_baking() && self.attested.iter().take(2).min().is_none_or(|last| level >= *last)
+        self.is_baking()
+            && self
+                .attested
+                .iter()
+                .take(2)
+                .min()
+                .is_none_or(|last| level >= *last)
     }
 
     /// Returns whether a baker has used it in the last minute.
@@ -106,8 +112,14 @@ impl Observer {
         let (facts, config) = (self.facts(), &self.config);
         let server = |(node, (name, host)): (&NodeReport, (String, &str))| {
             // A node that is off, or has version 0.6.0, probably has the ports of this one.
-            let usual =
-                || Some((format!("{host}:{}", config.signer.listen.port()).parse().ok()?, config.ops_listen.port()));
+            let usual = || {
+                Some((
+                    format!("{host}:{}", config.signer.listen.port())
+                        .parse()
+                        .ok()?,
+                    config.ops_listen.port(),
+                ))
+            };
             let (signer, ops_port) = node.facts.note.ports.clone().or_else(usual)?;
             Some((
                 facts.me != Some(node.id),
@@ -120,14 +132,23 @@ impl Observer {
                 },
             ))
         };
-        let mut nodes =
-            Vec::from_iter(facts.nodes.iter().filter(|node| node.votes).zip(facts.hosts()).filter_map(server));
+        let mut nodes = Vec::from_iter(
+            facts
+                .nodes
+                .iter()
+                .filter(|node| node.votes)
+                .zip(facts.hosts())
+                .filter_map(server),
+        );
         nodes.sort_by_key(|(is_other, _)| *is_other);
         let key = |key: &KeyFacts| {
             let mut attested = key.attested.clone();
             attested.sort_by(|a, b| b.cmp(a));
             attested.truncate(LEVELS_MAX);
-            let only = key.policy.only_client().zip(key.signed.get(&Kind::Attestation).map(|(level, _)| *level));
+            let only = key
+                .policy
+                .only_client()
+                .zip(key.signed.get(&Kind::Attestation).map(|(level, _)| *level));
             RosterKey {
                 key: key.hash,
                 role: key.policy.role,
@@ -147,8 +168,12 @@ impl Observer {
             }
         };
 
-        let active_log_format = self.cluster.replica().map_or(0, |replica| replica.state().format);
-        let on_demand = (active_log_format..=BAKERS_FORMAT).rfind(|format| self.cluster.supports_format(*format));
+        let active_log_format = self
+            .cluster
+            .replica()
+            .map_or(0, |replica| replica.state().format);
+        let on_demand = (active_log_format..=BAKERS_FORMAT)
+            .rfind(|format| self.cluster.supports_format(*format));
         Roster {
             cluster_id: facts.cluster_id.clone(),
             nodes: nodes.into_iter().map(|(_, node)| node).collect(),
@@ -156,7 +181,12 @@ impl Observer {
             deadline_ms: milliseconds(config.times.deadline),
             log_format: on_demand.unwrap_or(active_log_format),
             active_log_format: Some(active_log_format),
-            keys: facts.enrolled.values().filter(|key| key.enabled).map(key).collect(),
+            keys: facts
+                .enrolled
+                .values()
+                .filter(|key| key.enabled)
+                .map(key)
+                .collect(),
         }
     }
 }

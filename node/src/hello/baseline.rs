@@ -41,13 +41,25 @@ pub(crate) enum ExpandError {
 impl Baseline {
     pub(crate) fn new(request: Vec<u8>, reply: Vec<u8>) -> Self {
         let digest = Digest::of([Digest::of(&request).0, Digest::of(&reply).0].as_flattened());
-        Self { digest, request, reply }
+        Self {
+            digest,
+            request,
+            reply,
+        }
     }
 
     /// Compresses a request, and pads the result to at least `min_length` bytes.
-    pub(crate) fn compress_request(&self, request: &[u8], min_length: usize) -> Result<Vec<u8>, CodecError> {
+    pub(crate) fn compress_request(
+        &self,
+        request: &[u8],
+        min_length: usize,
+    ) -> Result<Vec<u8>, CodecError> {
         let delta = Delta::between(&self.request, request);
-        let mut compressed = CompressedRequest { baseline: self.digest, delta, padding: Vec::new() };
+        let mut compressed = CompressedRequest {
+            baseline: self.digest,
+            delta,
+            padding: Vec::new(),
+        };
         compressed.padding = vec![0; min_length.saturating_sub(codec::encode(&compressed)?.len())];
         codec::encode(&compressed)
     }

@@ -74,7 +74,12 @@ impl Card {
     pub(crate) fn is_valid(&self) -> bool {
         let members = self.members.values().map(|member| &member.address);
         let mut addresses = members.chain([&self.address]);
-        let counts = [self.members.len(), self.majority.len(), self.stopped.len(), self.orders.len()];
+        let counts = [
+            self.members.len(),
+            self.majority.len(),
+            self.stopped.len(),
+            self.orders.len(),
+        ];
         addresses.all(|address| address.is_specific() && *address != Address::default())
             && counts.iter().all(|count| *count <= NODES_MAX)
             && self.claims.len() <= CLAIMS_MAX
@@ -116,14 +121,19 @@ impl Claim {
     }
 
     /// Returns the claim for a chain, if the key may sign there.
-    pub(crate) fn of(hash: PublicKeyHash, key: &EnrolledKey, chain: Option<ChainId>) -> Option<Self> {
+    pub(crate) fn of(
+        hash: PublicKeyHash,
+        key: &EnrolledKey,
+        chain: Option<ChainId>,
+    ) -> Option<Self> {
         let first = match (&key.policy.chains, chain) {
             (Chains::Any { first_level }, None) => *first_level,
             (chains, chain) => chains.first_level(chain?)?,
         };
         let kinds = Kind::ALL.iter();
         let mut watermarks = kinds.filter_map(|kind| key.watermarks.get(&(chain?, *kind)));
-        let has_signed = watermarks.any(|it| it.granted().0.is_some() && it.level_round.level >= first);
+        let has_signed =
+            watermarks.any(|it| it.granted().0.is_some() && it.level_round.level >= first);
         Some(Self {
             key: hash,
             chain,

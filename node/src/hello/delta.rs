@@ -53,13 +53,19 @@ impl Delta {
                 continue;
             };
 
-            steps.push(Step { literal: std::mem::take(&mut literal), copy });
+            steps.push(Step {
+                literal: std::mem::take(&mut literal),
+                copy,
+            });
             copied_to = copy.start.saturating_add(copy.length);
             rest = rest.get(copy.length..).unwrap_or_default();
         }
 
         if !literal.is_empty() {
-            steps.push(Step { literal, copy: Span::default() });
+            steps.push(Step {
+                literal,
+                copy: Span::default(),
+            });
         }
         Self(steps)
     }
@@ -67,7 +73,9 @@ impl Delta {
     pub(crate) fn apply(&self, base: &[u8]) -> Result<Vec<u8>, DeltaError> {
         let mut target = Vec::with_capacity(base.len());
         for Step { literal, copy } in &self.0 {
-            let copied = base.get(copy.start..copy.start.saturating_add(copy.length)).ok_or(DeltaError::OutOfBounds)?;
+            let copied = base
+                .get(copy.start..copy.start.saturating_add(copy.length))
+                .ok_or(DeltaError::OutOfBounds)?;
             target.extend_from_slice(literal);
             target.extend_from_slice(copied);
             if target.len() > MAX_FRAME {
@@ -98,14 +106,28 @@ impl<'a> Index<'a> {
     fn longest_match(&self, wanted: &[u8], expected: usize) -> Option<Span> {
         let block = u64::from_le_bytes(*wanted.first_chunk()?);
         let first = self.blocks.partition_point(|(content, _)| *content < block);
-        let candidates = self.blocks.iter().skip(first).take_while(|(content, _)| *content == block);
-        let starts = candidates.take(CANDIDATES_MAX).map(|(_, offset)| *offset).chain([expected]);
+        let candidates = self
+            .blocks
+            .iter()
+            .skip(first)
+            .take_while(|(content, _)| *content == block);
+        let starts = candidates
+            .take(CANDIDATES_MAX)
+            .map(|(_, offset)| *offset)
+            .chain([expected]);
 
         let spans = starts.map(|start| {
             let available = self.base.get(start..).unwrap_or_default();
-            Span { start, length: zip(available, wanted).take_while(|(old, new)| old == new).count() }
+            Span {
+                start,
+                length: zip(available, wanted)
+                    .take_while(|(old, new)| old == new)
+                    .count(),
+            }
         });
-        spans.max_by_key(|span| span.length).filter(|span| span.length >= BLOCK)
+        spans
+            .max_by_key(|span| span.length)
+            .filter(|span| span.length >= BLOCK)
     }
 }
 
@@ -138,18 +160,29 @@ mod tests {
     fn moved_data_is_not_sent_again() {
         let base = noise();
         let target = [&base[5001..], b"new", &base[3..4000]].concat();
-        let size = codec::encode(&Delta::between(&base, &target)).unwrap().len();
+        let size = codec::encode(&Delta::between(&base, &target))
+            .unwrap()
+            .len();
         assert!(size < 40, "{size} bytes");
     }
 
     #[test]
     fn a_malformed_delta_is_rejected() {
-        let copy = |start, length| Step { literal: Vec::new(), copy: Span { start, length } };
+        let copy = |start, length| Step {
+            literal: Vec::new(),
+            copy: Span { start, length },
+        };
         for step in [copy(0, 11), copy(11, 0), copy(1, usize::MAX)] {
-            assert_eq!(Delta(vec![step]).apply(&[0; 10]), Err(DeltaError::OutOfBounds));
+            assert_eq!(
+                Delta(vec![step]).apply(&[0; 10]),
+                Err(DeltaError::OutOfBounds)
+            );
         }
 
         let oversized = Delta(vec![copy(0, MAX_FRAME), copy(0, 1)]);
-        assert_eq!(oversized.apply(&vec![0; MAX_FRAME]).err(), Some(DeltaError::TooLarge));
+        assert_eq!(
+            oversized.apply(&vec![0; MAX_FRAME]).err(),
+            Some(DeltaError::TooLarge)
+        );
     }
 }

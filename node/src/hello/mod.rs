@@ -92,7 +92,9 @@ impl Extensions {
     /// Returns the value for `Hello::more`. An extension that can't be encoded is left out, so the hello is still sent.
     pub(crate) fn encode(&self) -> BTreeMap<u8, Vec<u8>> {
         let mut encoded = BTreeMap::new();
-        let mut put = |tag: Tag, bytes: Option<Vec<u8>>| encoded.extend(bytes.map(|bytes| (tag.into(), bytes)));
+        let mut put = |tag: Tag, bytes: Option<Vec<u8>>| {
+            encoded.extend(bytes.map(|bytes| (tag.into(), bytes)))
+        };
 
         if let Some(note) = &self.note {
             put(Tag::Note, serde_json::to_vec(note).ok());
@@ -110,7 +112,8 @@ impl Extensions {
             put(Tag::Stuck, Some(Vec::new()));
         }
         if !self.announcements.is_empty() {
-            let announcements: Vec<&VerifiedAnnouncement> = self.announcements.iter().map(Arc::as_ref).collect();
+            let announcements: Vec<&VerifiedAnnouncement> =
+                self.announcements.iter().map(Arc::as_ref).collect();
             put(Tag::Announcements, codec::encode(&announcements).ok());
         }
         if let Some(history) = &self.signing_history {
@@ -129,7 +132,10 @@ impl Extensions {
             put(Tag::TrialKeys, codec::encode(&self.trial_keys).ok());
         }
         if !self.deterministic_keys.is_empty() {
-            put(Tag::DeterministicKeys, codec::encode(&self.deterministic_keys).ok());
+            put(
+                Tag::DeterministicKeys,
+                codec::encode(&self.deterministic_keys).ok(),
+            );
         }
 
         encoded
@@ -137,20 +143,31 @@ impl Extensions {
 
     /// Decodes `Hello::more`. A malformed extension counts as absent and doesn't affect the others.
     pub(crate) fn decode(encoded: &BTreeMap<u8, Vec<u8>>) -> (Self, DecodeErrors) {
-        let mut reader = Reader { encoded, errors: DecodeErrors::new() };
+        let mut reader = Reader {
+            encoded,
+            errors: DecodeErrors::new(),
+        };
         let extensions = Self {
             note: reader.read(Tag::Note, foreign),
             witness: reader.read(Tag::Witness, foreign),
             trusted_boots: reader.read(Tag::TrustedBoots, codec::decode),
             shares: reader.read(Tag::Shares, codec::decode).unwrap_or_default(),
             stuck: reader.contains(Tag::Stuck),
-            announcements: reader.read(Tag::Announcements, decode_announcements).unwrap_or_default(),
+            announcements: reader
+                .read(Tag::Announcements, decode_announcements)
+                .unwrap_or_default(),
             signing_history: reader.read(Tag::SigningHistory, codec::decode),
-            device_keys: reader.read(Tag::DeviceKeys, codec::decode).unwrap_or_default(),
+            device_keys: reader
+                .read(Tag::DeviceKeys, codec::decode)
+                .unwrap_or_default(),
             votes_only: reader.contains(Tag::VotesOnly),
             latency: reader.read(Tag::Latency, codec::decode),
-            trial_keys: reader.read(Tag::TrialKeys, codec::decode).unwrap_or_default(),
-            deterministic_keys: reader.read(Tag::DeterministicKeys, codec::decode).unwrap_or_default(),
+            trial_keys: reader
+                .read(Tag::TrialKeys, codec::decode)
+                .unwrap_or_default(),
+            deterministic_keys: reader
+                .read(Tag::DeterministicKeys, codec::decode)
+                .unwrap_or_default(),
         };
         (extensions, reader.errors)
     }
@@ -172,7 +189,11 @@ pub(crate) fn accepts_deltas(hello: &Hello) -> bool {
 
 fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, codec::CodecError> {
     let announcements: Vec<VerifiedAnnouncement> = codec::decode(bytes)?;
-    Ok(announcements.into_iter().filter(|announcement| announcement.card.is_valid()).map(Arc::new).collect())
+    Ok(announcements
+        .into_iter()
+        .filter(|announcement| announcement.card.is_valid())
+        .map(Arc::new)
+        .collect())
 }
 
 struct Reader<'a> {

@@ -179,10 +179,20 @@ impl Tally {
         let signed = attested.abs_diff(before.attested);
         self.missing = match new {
             // A small baker has few turns, so a minute without a miss says little.
-            0 if signed < 5 && before.minutes < 5 => Missing { minutes: before.minutes.saturating_add(1), ..before },
+            0 if signed < 5 && before.minutes < 5 => Missing {
+                minutes: before.minutes.saturating_add(1),
+                ..before
+            },
             // All is well, or the baker is off, which is another problem.
-            _ if new == 0 || new >= 3 && signed == 0 => Missing { attested, ..Missing::default() },
-            _ => Missing { count: before.count.saturating_add(new), attested, minutes: 0 },
+            _ if new == 0 || new >= 3 && signed == 0 => Missing {
+                attested,
+                ..Missing::default()
+            },
+            _ => Missing {
+                count: before.count.saturating_add(new),
+                attested,
+                minutes: 0,
+            },
         };
     }
 }
@@ -235,11 +245,23 @@ mod tests {
     #[test]
     fn misses_add_up_while_the_key_signs() {
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        let minutes = [(10, 10, 10), (10, 8, 18), (10, 0, 0), (1, 1, 1), (1, 0, 1), (0, 1, 2), (0, 10, 0), (4, 6, 6)];
+        let minutes = [
+            (10, 10, 10),
+            (10, 8, 18),
+            (10, 0, 0),
+            (1, 1, 1),
+            (1, 0, 1),
+            (0, 1, 2),
+            (0, 10, 0),
+            (4, 6, 6),
+        ];
         for (signed, missed, missing) in minutes {
             tally.attestations.count += signed;
             tally.add_missing(missed);
-            assert_eq!(tally.missing.count, missing, "{signed} signed, {missed} missed");
+            assert_eq!(
+                tally.missing.count, missing,
+                "{signed} signed, {missed} missed"
+            );
         }
     }
 

@@ -19,7 +19,8 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         r#""speed":{"signed":0,"total_us":0,"slowest_us":0},"fsync_us":null,"trips_ms":{"2":40},"far":[],"#,
         r#""shared":{},"whole_keys":[],"retired":[],"extra_bakers":[]}"#,
     );
-    let witness = r#"{"records":{"findings":{},"tallies":{}},"blind":"offline","has_heartbeat":true}"#;
+    let witness =
+        r#"{"records":{"findings":{},"tallies":{}},"blind":"offline","has_heartbeat":true}"#;
     let binary = [
         (2, "017319f3d301020304040404040404040404040404040404"),
         (
@@ -49,8 +50,14 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         ),
         (9, ""),
         (10, "019adadb16010001020001030400"),
-        (11, "01b8bacab10115000000000000000000000000000000000000000000"),
-        (12, "01b8bacab10115000000000000000000000000000000000000000000"),
+        (
+            11,
+            "01b8bacab10115000000000000000000000000000000000000000000",
+        ),
+        (
+            12,
+            "01b8bacab10115000000000000000000000000000000000000000000",
+        ),
     ];
 
     let mut encoded = BTreeMap::from([(0, note.into()), (1, witness.into())]);
@@ -61,10 +68,21 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
 fn golden_values() -> Extensions {
     let key = PublicKeyHash::from_bytes(&[0; 21]).unwrap();
     let digest = Digest([5; 32]);
-    let share = ShareReport { id: digest, threshold: 2, holders: [1, 2, 3].into(), holder: 3 };
-    let last =
-        LastSigned { key, bytes: vec![1, 2], signature: Signature::from_raw(Curve::Bls12_381, &[8; 96]).unwrap() };
-    let member = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([6; 32]) };
+    let share = ShareReport {
+        id: digest,
+        threshold: 2,
+        holders: [1, 2, 3].into(),
+        holder: 3,
+    };
+    let last = LastSigned {
+        key,
+        bytes: vec![1, 2],
+        signature: Signature::from_raw(Curve::Bls12_381, &[8; 96]).unwrap(),
+    };
+    let member = Member {
+        address: "n1:7101".parse().unwrap(),
+        fingerprint: Fingerprint([6; 32]),
+    };
     let claim = Claim {
         key,
         chain: None,
@@ -84,21 +102,52 @@ fn golden_values() -> Extensions {
     };
 
     Extensions {
-        note: Some(Note { name: Some("paris".parse().unwrap()), trips_ms: [(2, 40)].into(), ..Note::default() }),
+        note: Some(Note {
+            name: Some("paris".parse().unwrap()),
+            trips_ms: [(2, 40)].into(),
+            ..Note::default()
+        }),
         witness: Some(WitnessReport {
             records: Records::default(),
             blind: Some("offline".to_owned()),
             has_heartbeat: true,
         }),
-        trusted_boots: Some([(2, Boot { counter: 3, nonce: [4; 16] })].into()),
-        shares: [(key, Holding { shares: vec![share], has_whole_key: false })].into(),
+        trusted_boots: Some(
+            [(
+                2,
+                Boot {
+                    counter: 3,
+                    nonce: [4; 16],
+                },
+            )]
+            .into(),
+        ),
+        shares: [(
+            key,
+            Holding {
+                shares: vec![share],
+                has_whole_key: false,
+            },
+        )]
+        .into(),
         stuck: true,
-        announcements: vec![Arc::new(VerifiedAnnouncement { sender: member.fingerprint, card })],
+        announcements: vec![Arc::new(VerifiedAnnouncement {
+            sender: member.fingerprint,
+            card,
+        })],
         signing_history: Some(SigningHistory {
             signed: vec![SignatureRecord { last, era: 4 }],
             called_minutes: vec![(member, 30)],
         }),
-        device_keys: [(key, Some(Attempt { entry: 9, message: digest, answer: Answer::Pending }))].into(),
+        device_keys: [(
+            key,
+            Some(Attempt {
+                entry: 9,
+                message: digest,
+                answer: Answer::Pending,
+            }),
+        )]
+        .into(),
         votes_only: true,
         latency: Some(Latency {
             disk: Duration::from_secs(1),
@@ -140,10 +189,15 @@ fn compressed_hellos_keep_their_wire_format() {
 
 #[test]
 fn a_compressed_request_needs_the_same_baseline_in_both_directions() {
-    let compressed = Baseline::new("request".into(), "reply".into()).compress_request(b"next", 0).unwrap();
+    let compressed = Baseline::new("request".into(), "reply".into())
+        .compress_request(b"next", 0)
+        .unwrap();
     for (request, reply) in [("other", "reply"), ("request", "other")] {
         let expanded = Baseline::new(request.into(), reply.into()).expand_request(&compressed);
-        assert!(matches!(expanded, Err(ExpandError::UnknownBaseline)), "{expanded:?}");
+        assert!(
+            matches!(expanded, Err(ExpandError::UnknownBaseline)),
+            "{expanded:?}"
+        );
     }
 }
 

@@ -33,13 +33,18 @@ pub(super) struct Chunks<S> {
 impl<S> Chunks<S> {
     pub(super) fn new(stream: S) -> (Self, Announced) {
         let (announced, receiver) = watch::channel(0);
-        let chunks = Self { stream, position: Position::default(), announced };
+        let chunks = Self {
+            stream,
+            position: Position::default(),
+            announced,
+        };
         (chunks, Announced(receiver))
     }
 
     /// Wakes the request only after a change, because it is in the same task as this reader.
     fn announce(&self, bytes: usize) {
-        self.announced.send_if_modified(|old| std::mem::replace(old, bytes) != bytes);
+        self.announced
+            .send_if_modified(|old| std::mem::replace(old, bytes) != bytes);
     }
 }
 

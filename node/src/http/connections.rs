@@ -47,7 +47,10 @@ impl Connections {
 
     /// Returns a place, and a receiver that resolves when another connection takes it. Returns `None` if
     /// no connection that could be replaced is idle.
-    pub(super) fn open(self: &Arc<Self>, address: IpAddr) -> Option<(Place, oneshot::Receiver<()>)> {
+    pub(super) fn open(
+        self: &Arc<Self>,
+        address: IpAddr,
+    ) -> Option<(Place, oneshot::Receiver<()>)> {
         let mut open = self.open.lock();
         let of_one = open.values().filter(|it| it.address == address).count();
         let one_is_full = of_one >= self.max_for_one;
@@ -61,7 +64,11 @@ impl Connections {
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, replaced) = oneshot::channel();
-        let entry = Open { address, idle_since: Some(Instant::now()), _replaced: sender };
+        let entry = Open {
+            address,
+            idle_since: Some(Instant::now()),
+            _replaced: sender,
+        };
         open.insert(id, entry);
         let connections = Arc::clone(self);
         Some((Place { id, connections }, replaced))

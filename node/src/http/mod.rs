@@ -37,7 +37,10 @@ use crate::config::Limits;
 /// Handles the requests on one port. It always returns a response.
 pub trait Handler: Send + Sync + 'static {
     /// Handles one request.
-    fn handle(self: Arc<Self>, request: Request<Incoming>) -> impl Future<Output = Response<Full<Bytes>>> + Send;
+    fn handle(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 }
 
 /// Serves `listener` until `stop` is true, then waits until the requests in progress are finished. The
@@ -64,7 +67,11 @@ pub async fn serve<H: Handler>(
                     warn!(%peer, "connection closed: too many requests are in progress");
                     continue;
                 };
-                let connection = Connection { limits: limits.clone(), stop: stop.clone(), place };
+                let connection = Connection {
+                    limits: limits.clone(),
+                    stop: stop.clone(),
+                    place,
+                };
                 let run = connection.run(stream, peer, tls.clone(), Arc::clone(&handler));
                 connections.spawn(async move {
                     tokio::select! {
@@ -102,7 +109,13 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run<H: Handler>(self, stream: TcpStream, peer: SocketAddr, tls: Option<TlsAcceptor>, handler: Arc<H>) {
+    async fn run<H: Handler>(
+        self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        tls: Option<TlsAcceptor>,
+        handler: Arc<H>,
+    ) {
         // A response is one small write, so waiting for more data would only delay it.
         if let Err(error) = stream.set_nodelay(true) {
             debug!(%peer, %error, "cannot set TCP_NODELAY");

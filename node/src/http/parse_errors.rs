@@ -22,7 +22,10 @@ pub(super) struct ParseErrors<S> {
 
 impl<S> ParseErrors<S> {
     pub(super) const fn new(stream: S) -> Self {
-        Self { stream, error: Bytes::new() }
+        Self {
+            stream,
+            error: Bytes::new(),
+        }
     }
 }
 
@@ -30,7 +33,9 @@ impl<S> ParseErrors<S> {
 /// statuses without a body.
 fn with_body(written: &[u8]) -> Option<Bytes> {
     let message = match written.get(9..12)? {
-        b"400" => "the request is not valid HTTP/1.1; check the client, and any proxy before this node",
+        b"400" => {
+            "the request is not valid HTTP/1.1; check the client, and any proxy before this node"
+        }
         b"414" => "the URL is too long; check the address of this signer in the client",
         b"431" => "the request has too many or too long headers; send fewer",
         _ => return None,
@@ -39,12 +44,18 @@ fn with_body(written: &[u8]) -> Option<Bytes> {
     let (before, after) = head.split_once("content-length: 0\r\n")?;
     let body = format!("{}\n", trace_body(message));
     let length = body.len();
-    let answer = format!("{before}content-type: application/json\r\ncontent-length: {length}\r\n{after}{body}");
+    let answer = format!(
+        "{before}content-type: application/json\r\ncontent-length: {length}\r\n{after}{body}"
+    );
     Some(answer.into())
 }
 
 impl<S: Write + Unpin> Write for ParseErrors<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if let Some(error) = with_body(bytes) {
             self.error = error;
             return Poll::Ready(Ok(bytes.len()));

@@ -49,14 +49,17 @@ impl Certificate {
     /// # Errors
     /// Returns an error if the files cannot be used. Its text never contains the key.
     pub fn open(files: &TlsFiles) -> Result<Self, ExitError> {
-        Ok(Self { files: files.clone(), current: RwLock::new(Arc::new(read(files)?)) })
+        Ok(Self {
+            files: files.clone(),
+            current: RwLock::new(Arc::new(read(files)?)),
+        })
     }
 
     /// Creates a TLS acceptor that always uses the current certificate. There are no client
     /// certificates, because requests are authenticated themselves.
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor, ExitError> {
-        let config =
-            ServerConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions();
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions();
         let config = config.map_err(|error| ExitError::failed(format!("no TLS: {error}")))?;
         let certificate = Arc::clone(self);
         let mut config = config.with_no_client_auth().with_cert_resolver(certificate);
@@ -88,7 +91,9 @@ impl Certificate {
             }
             let rejected = renewed.err().map(|error| Fault::Setting {
                 name: "signer.tls".to_owned(),
-                error: format!("the old HTTPS certificate stays in use, because the new one is wrong: {error}"),
+                error: format!(
+                    "the old HTTPS certificate stays in use, because the new one is wrong: {error}"
+                ),
             });
             report(&faults, "signer.tls", rejected);
         }
@@ -112,9 +117,14 @@ impl Certificate {
         let (now, end) = (UnixTime::now().as_secs(), end(&self.current.read()));
         let left = end.saturating_sub(now);
         // In whole hours, because each new text is logged.
-        let fault =
-            Fault::Certificate { path: self.files.certificate.display().to_string(), hours: left.div_ceil(3600) };
-        (end.checked_signed_diff(now).unwrap_or(i64::MAX), (left < WARNING_SECONDS).then_some(fault))
+        let fault = Fault::Certificate {
+            path: self.files.certificate.display().to_string(),
+            hours: left.div_ceil(3600),
+        };
+        (
+            end.checked_signed_diff(now).unwrap_or(i64::MAX),
+            (left < WARNING_SECONDS).then_some(fault),
+        )
     }
 }
 
@@ -169,9 +179,9 @@ fn verify(certificate: &CertifiedKey, time: UnixTime) -> Result<(), Error> {
     let algorithms = default_provider().signature_verification_algorithms.all;
     let nobody = RootCertStore::empty();
     match verify_server_cert_signed_by_trust_anchor(&own, &nobody, &[], time, algorithms) {
-        Err(Error::InvalidCertificate(error @ (ExpiredContext { .. } | NotValidYetContext { .. }))) => {
-            Err(error.into())
-        }
+        Err(Error::InvalidCertificate(
+            error @ (ExpiredContext { .. } | NotValidYetContext { .. }),
+        )) => Err(error.into()),
         Ok(()) | Err(_) => Ok(()),
     }
 }
@@ -181,7 +191,9 @@ fn end(certificate: &CertifiedKey) -> u64 {
     // rustls only says when a certificate has ended, and at this time each has.
     let time = UnixTime::since_unix_epoch(Duration::MAX);
     match verify(certificate, time) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => not_after.as_secs(),
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            not_after.as_secs()
+        }
         // Its dates are invalid, so no client accepts it.
         Ok(()) | Err(_) => 0,
     }
@@ -199,10 +211,15 @@ fn pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
     })?;
     let mut lines = Zeroizing::new(String::with_capacity(text.len().saturating_mul(2)));
     for part in text.split("-----") {
-        let is_label = ["BEGIN ", "END "].iter().any(|start| part.starts_with(start));
+        let is_label = ["BEGIN ", "END "]
+            .iter()
+            .any(|start| part.starts_with(start));
         match is_label {
             true => lines.extend(["\n-----", part, "-----\n"]),
-            false => lines.extend(part.split("\\n").flat_map(|line| [line.trim_end_matches("\\r"), "\n"])),
+            false => lines.extend(
+                part.split("\\n")
+                    .flat_map(|line| [line.trim_end_matches("\\r"), "\n"]),
+            ),
         }
     }
     Ok(lines)
@@ -214,7 +231,9 @@ fn damaged(file: &Path, error: &pem::Error) -> ExitError {
         pem::Error::MissingSectionEnd { .. } => "its last line `-----END ...` is missing",
         pem::Error::IllegalSectionStart { .. } => "a line `-----BEGIN ...` is wrong",
         pem::Error::Base64Decode(_) => "a part of it is missing or was changed",
-        pem::Error::Io(_) | pem::Error::NoItemsFound | pem::Error::SectionTooLarge | _ => "it is not in PEM format",
+        pem::Error::Io(_) | pem::Error::NoItemsFound | pem::Error::SectionTooLarge | _ => {
+            "it is not in PEM format"
+        }
     };
     let file = file.display();
     invalid(format!("{file} is damaged: {what}; write it again"))
@@ -222,5 +241,7 @@ fn damaged(file: &Path, error: &pem::Error) -> ExitError {
 
 fn unusable(files: &TlsFiles, error: &dyn Display) -> ExitError {
     let (certificate, key) = (files.certificate.display(), files.key.display());
-    invalid(format!("the certificate {certificate} and the key {key} cannot be used: {error}; write both again"))
+    invalid(format!(
+        "the certificate {certificate} and the key {key} cannot be used: {error}; write both again"
+    ))
 }

@@ -43,7 +43,9 @@ const SECRET_KEY: &str = "(a secret key)";
 /// Checks that a typed value has no secret key. As the name of a host, it would go to a DNS server.
 pub fn check_not_secret(typed: &str) -> Result<(), String> {
     match without_secrets(typed).contains(SECRET_KEY) {
-        true => Err("this is a secret key, which does not belong here; it was sent nowhere".to_owned()),
+        true => {
+            Err("this is a secret key, which does not belong here; it was sent nowhere".to_owned())
+        }
         false => Ok(()),
     }
 }
@@ -57,7 +59,10 @@ pub fn without_secrets(error: &str) -> String {
         cut(&line, "invalid type: integer", ", expected ")
     });
     let error: String = lines.collect();
-    let error: String = error.split_inclusive(char::is_whitespace).map(|word| cut(word, "://", "@")).collect();
+    let error: String = error
+        .split_inclusive(char::is_whitespace)
+        .map(|word| cut(word, "://", "@"))
+        .collect();
     let is_end = |c: char| !c.is_ascii_alphanumeric();
     // A hidden character in a key, or its code, does not end the key.
     let joins = |c: char| is_hidden(c) && !c.is_ascii() || "\\{}".contains(c);
@@ -80,6 +85,11 @@ pub fn without_secrets(error: &str) -> String {
 
 /// Leaves out everything between the first `start` and the last `end`.
 fn cut(text: &str, start: &str, end: &str) -> String {
-    let parts = text.split_once(start).and_then(|(before, rest)| Some((before, rest.rsplit_once(end)?.1)));
-    parts.map_or_else(|| text.to_owned(), |(before, after)| [before, start, end, after].concat())
+    let parts = text
+        .split_once(start)
+        .and_then(|(before, rest)| Some((before, rest.rsplit_once(end)?.1)));
+    parts.map_or_else(
+        || text.to_owned(),
+        |(before, after)| [before, start, end, after].concat(),
+    )
 }

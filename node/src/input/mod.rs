@@ -16,7 +16,9 @@ use tezos::printed::line;
 use tezos::typed::trim;
 use zeroize::Zeroizing;
 
-pub use errors::{check_not_secret, odd_character, starts_secret_key, with_advice, without_secrets};
+pub use errors::{
+    check_not_secret, odd_character, starts_secret_key, with_advice, without_secrets,
+};
 
 /// The maximum size of a configuration file, a certificate and other files that people write.
 pub const WRITTEN_BYTES_MAX: usize = 1024 * 1024;
@@ -47,9 +49,12 @@ pub fn bytes(from: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, St
     let limit = bytes_max.saturating_add(1);
     let mut bytes = Zeroizing::new(Vec::with_capacity(limit));
     let mut from = from.take(u64::try_from(limit).unwrap_or(u64::MAX));
-    from.read_to_end(&mut bytes).map_err(|error| format!("cannot be read: {error}"))?;
+    from.read_to_end(&mut bytes)
+        .map_err(|error| format!("cannot be read: {error}"))?;
     if bytes.len() > bytes_max {
-        return Err(format!("is larger than {bytes_max} bytes, so it is another file"));
+        return Err(format!(
+            "is larger than {bytes_max} bytes, so it is another file"
+        ));
     }
     Ok(bytes)
 }
@@ -57,12 +62,14 @@ pub fn bytes(from: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, St
 /// Returns the content of a file as text.
 pub fn text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
     let bytes = decode(bytes)?;
-    std::str::from_utf8(&bytes).map(|text| Zeroizing::new(text.to_owned())).map_err(|error| {
-        let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        let lines = before.iter().filter(|byte| **byte == b'\n').count();
-        let line = lines.saturating_add(1);
-        format!("line {line} is not UTF-8 text; save the file as UTF-8")
-    })
+    std::str::from_utf8(&bytes)
+        .map(|text| Zeroizing::new(text.to_owned()))
+        .map_err(|error| {
+            let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
+            let lines = before.iter().filter(|byte| **byte == b'\n').count();
+            let line = lines.saturating_add(1);
+            format!("line {line} is not UTF-8 text; save the file as UTF-8")
+        })
 }
 
 /// Converts UTF-16 into UTF-8, and leaves out a byte order mark. Other bytes stay: a password need not be UTF-8.
@@ -99,7 +106,9 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
 pub fn json(text: &str) -> Result<&str, String> {
     // A line of JSON that was cut has at least one of these, and must stay.
     let is_prompt = |line: &str| line.starts_with('[') && line.contains('@');
-    let is_message = |line: &str| !line.contains(['{', '}', '"']) && (!line.contains(['[', ']']) || is_prompt(line));
+    let is_message = |line: &str| {
+        !line.contains(['{', '}', '"']) && (!line.contains(['[', ']']) || is_prompt(line))
+    };
     let mut json = text.trim();
     while let Some((line, rest)) = json.split_once('\n')
         && is_message(line)
@@ -128,7 +137,10 @@ pub fn foreign<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
         match value {
             Value::String(text) => line(&text).into(),
             Value::Array(items) => items.into_iter().map(clean).collect(),
-            Value::Object(fields) => fields.into_iter().map(|(name, value)| (line(&name), clean(value))).collect(),
+            Value::Object(fields) => fields
+                .into_iter()
+                .map(|(name, value)| (line(&name), clean(value)))
+                .collect(),
             Value::Null | Value::Bool(_) | Value::Number(_) => value,
         }
     }
@@ -139,7 +151,9 @@ pub fn foreign<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
 pub fn path(typed: &str) -> Result<PathBuf, String> {
     let text = trim(typed);
     if let Some(name) = variable(text) {
-        return Err(format!("{name} has a meaning only in a shell, which did not replace it; write its value"));
+        return Err(format!(
+            "{name} has a meaning only in a shell, which did not replace it; write its value"
+        ));
     }
     let Some(rest) = text.strip_prefix('~') else {
         return Ok(text.into());
@@ -156,7 +170,9 @@ fn home(user: &str) -> Option<PathBuf> {
         return env::home_dir();
     }
     let users = std::fs::read_to_string("/etc/passwd").ok()?;
-    let entry = users.lines().find(|line| line.split(':').next() == Some(user))?;
+    let entry = users
+        .lines()
+        .find(|line| line.split(':').next() == Some(user))?;
     entry.split(':').nth(5).map(PathBuf::from)
 }
 
@@ -174,7 +190,10 @@ fn variable(text: &str) -> Option<String> {
     let is_start = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '{');
     let is_other = |c: char| !is_start(c) && !c.is_ascii_digit() && c != '}';
     let mut after = text.split('$').skip(1);
-    let name = after.find(|after| after.starts_with(is_start))?.split(is_other).next()?;
+    let name = after
+        .find(|after| after.starts_with(is_start))?
+        .split(is_other)
+        .next()?;
     // Anything else may be a part of a password in the wrong place.
     match name.contains(char::is_lowercase) {
         true => Some("a name after `$`".to_owned()),

@@ -1,7 +1,10 @@
 use super::*;
 
 fn utf16(text: &str, mark: bool, little: bool) -> Vec<u8> {
-    let units = mark.then_some(0xfeff).into_iter().chain(text.encode_utf16());
+    let units = mark
+        .then_some(0xfeff)
+        .into_iter()
+        .chain(text.encode_utf16());
     let bytes = units.flat_map(|unit| match little {
         true => unit.to_le_bytes(),
         false => unit.to_be_bytes(),
@@ -57,12 +60,20 @@ fn a_pipe_is_read_like_a_file() {
 #[test]
 fn json_is_found_between_the_messages_of_a_terminal() {
     let own = "{\n  \"a\": 1\n}";
-    for around in ["", "warning: tz1 is enabled\r\n", "Last login: today\n\n", "[root@n1 ~]# cat keys\n"] {
+    for around in [
+        "",
+        "warning: tz1 is enabled\r\n",
+        "Last login: today\n\n",
+        "[root@n1 ~]# cat keys\n",
+    ] {
         let text = format!("{around}{own}\r\nConnection to n1 closed.\r\n");
         assert_eq!(json(&text), Ok(own));
     }
     // A row that was cut is never taken for a message.
-    for cut in ["{\"Item\":1}\n{\"Item\":{\"S\":\"Bak", "\"S\":2}}\n{\"Item\":1}"] {
+    for cut in [
+        "{\"Item\":1}\n{\"Item\":{\"S\":\"Bak",
+        "\"S\":2}}\n{\"Item\":1}",
+    ] {
         assert!(json(cut).is_ok_and(|json| json == cut) || json(cut).is_err());
     }
     for (text, expected) in [
@@ -88,9 +99,12 @@ fn a_path_is_read_as_a_shell_reads_it() {
     ] {
         assert_eq!(path(typed), Ok(expected.into()));
     }
-    for (typed, name) in
-        [("$HOME/a", "$HOME"), ("/a/${X}/b", "${X}"), ("$HOST:7101", "$HOST"), ("hun$ter2", "a name after `$`")]
-    {
+    for (typed, name) in [
+        ("$HOME/a", "$HOME"),
+        ("/a/${X}/b", "${X}"),
+        ("$HOST:7101", "$HOST"),
+        ("hun$ter2", "a name after `$`"),
+    ] {
         let error = path(typed).unwrap_err();
         assert!(error.starts_with(name), "{error}");
     }

@@ -13,7 +13,11 @@ use crate::config::{KeystoreConfig, PasswordSource};
 use crate::input;
 
 /// Where systemd looks for units. A later directory counts more.
-const UNIT_DIRS: [&str; 3] = ["/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system"];
+const UNIT_DIRS: [&str; 3] = [
+    "/usr/lib/systemd/system",
+    "/run/systemd/system",
+    "/etc/systemd/system",
+];
 
 /// More than a password or PIN has.
 const BYTES_MAX: usize = 64 * 1024;
@@ -68,7 +72,11 @@ fn read(name: &str) -> Content {
 fn decrypt(name: &str, path: &Path) -> Content {
     let failed = |error| format!("systemd-creds: {error}");
     let mut command = Command::new("systemd-creds");
-    command.arg("decrypt").arg(format!("--name={name}")).arg(path).arg("-");
+    command
+        .arg("decrypt")
+        .arg(format!("--name={name}"))
+        .arg(path)
+        .arg("-");
     let output = command.stdin(Stdio::null()).output().map_err(failed)?;
     let content = Zeroizing::new(output.stdout);
     match output.status.success() {
@@ -80,11 +88,21 @@ fn decrypt(name: &str, path: &Path) -> Content {
 /// Finds the file of a credential in `quorate.service` and its drop-ins.
 pub(super) fn original(name: &str) -> Original {
     let units = UNIT_DIRS.map(|dir| Path::new(dir).join("quorate.service"));
-    let drop_ins = units.iter().flat_map(|unit| fs::read_dir(unit.with_extension("service.d")));
-    let mut drop_ins: Vec<_> = drop_ins.flatten().flatten().map(|entry| entry.path()).collect();
+    let drop_ins = units
+        .iter()
+        .flat_map(|unit| fs::read_dir(unit.with_extension("service.d")));
+    let mut drop_ins: Vec<_> = drop_ins
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
     drop_ins.retain(|path| path.extension().is_some_and(|ending| ending == "conf"));
     drop_ins.sort_by(|one, other| one.file_name().cmp(&other.file_name()));
-    let texts: Vec<_> = units.iter().chain(&drop_ins).flat_map(fs::read_to_string).collect();
+    let texts: Vec<_> = units
+        .iter()
+        .chain(&drop_ins)
+        .flat_map(fs::read_to_string)
+        .collect();
     find(name, &texts.join("\n"))
 }
 
@@ -97,7 +115,11 @@ fn find(name: &str, unit: &str) -> Original {
         (id.trim() == name).then(|| (encrypted, path.trim()))
     });
     let (encrypted, path) = found.unwrap_or((true, name));
-    let store = if encrypted { "/etc/credstore.encrypted" } else { "/etc/credstore" };
+    let store = if encrypted {
+        "/etc/credstore.encrypted"
+    } else {
+        "/etc/credstore"
+    };
     let path = Path::new(store).join(path);
     Original { path, encrypted }
 }
@@ -111,7 +133,11 @@ mod tests {
         for (unit, path, encrypted) in [
             ("#LoadCredential=a:/b", "/etc/credstore.encrypted/a", true),
             ("LoadCredential = a", "/etc/credstore/a", false),
-            ("LoadCredential=a:/b\nLoadCredentialEncrypted=a:/c\nLoadCredential=ab:/d", "/c", true),
+            (
+                "LoadCredential=a:/b\nLoadCredentialEncrypted=a:/c\nLoadCredential=ab:/d",
+                "/c",
+                true,
+            ),
         ] {
             let path = path.into();
             assert_eq!(find("a", unit), Original { path, encrypted });

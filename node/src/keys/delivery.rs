@@ -66,11 +66,16 @@ impl Source {
         for source in tokens(config) {
             let token = open(config, source).await?;
             let mut keys = token.keys().await?.into_iter();
-            if let Some(found) = keys.find(|found| found.key.as_ref().is_ok_and(|found| found.hash() == key)) {
+            if let Some(found) =
+                keys.find(|found| found.key.as_ref().is_ok_and(|found| found.hash() == key))
+            {
                 return Ok(Self::Hsm(Box::new(token), found.name));
             }
         }
-        Err("it is sealed here, or missing; run `quorate key seal` or `quorate key import` there".into())
+        Err(
+            "it is sealed here, or missing; run `quorate key seal` or `quorate key import` there"
+                .into(),
+        )
     }
 
     pub(crate) const fn offer(&self) -> Delivery {
@@ -118,9 +123,12 @@ impl Inbox {
         key: PublicKeyHash,
         step: Delivery,
     ) -> Result<Receipt> {
-        let files =
-            key_files(config).next().ok_or("it has no key files; run `quorate key import` or `quorate key seal` there");
-        let token = tokens(config).next().ok_or("it has no HSM; add one as hsm.md says, then run `quorate key send`");
+        let files = key_files(config)
+            .next()
+            .ok_or("it has no key files; run `quorate key import` or `quorate key seal` there");
+        let token = tokens(config)
+            .next()
+            .ok_or("it has no HSM; add one as hsm.md says, then run `quorate key send`");
         let other_key = "it got another key than the offered one";
         match step {
             Delivery::OfferFile => {
@@ -130,13 +138,20 @@ impl Inbox {
                 return Ok(Receipt::ReadyForFile(public));
             }
             Delivery::OfferHsm => {
-                return Ok(Receipt::ReadyForHsm(open(config, token?).await?.request().await?));
+                return Ok(Receipt::ReadyForHsm(
+                    open(config, token?).await?.request().await?,
+                ));
             }
             Delivery::File(other, encrypted) => {
-                let own = self.0.remove(&(from, key)).ok_or("it got no offer; run `quorate key send`")?;
-                let (dir, password) = files.map(|(dir, password)| (dir.to_owned(), password.clone()))?;
+                let own = self
+                    .0
+                    .remove(&(from, key))
+                    .ok_or("it got no offer; run `quorate key send`")?;
+                let (dir, password) =
+                    files.map(|(dir, password)| (dir.to_owned(), password.clone()))?;
                 let store = move || -> Result<PathBuf> {
-                    let secret = shared(own, &other)?.open(&encrypted.parse::<EncryptedSecretKey>()?)?;
+                    let secret =
+                        shared(own, &other)?.open(&encrypted.parse::<EncryptedSecretKey>()?)?;
                     if secret.public_key().hash() != key {
                         return Err(other_key.into());
                     }
@@ -170,18 +185,28 @@ fn shared(own: EphemeralPrivateKey, other: &[u8]) -> Result<Password> {
 }
 
 fn key_files(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> {
-    config.keystores.iter().filter_map(|keystore| match keystore {
-        KeystoreConfig::File { dir, password } => Some((dir.as_path(), password)),
-        KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => None,
-    })
+    config
+        .keystores
+        .iter()
+        .filter_map(|keystore| match keystore {
+            KeystoreConfig::File { dir, password } => Some((dir.as_path(), password)),
+            KeystoreConfig::Pkcs11(_)
+            | KeystoreConfig::Sealed { .. }
+            | KeystoreConfig::Signer(_) => None,
+        })
 }
 
 /// Returns the HSMs that sign.
 pub fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
-    config.keystores.iter().filter_map(|keystore| match keystore {
-        KeystoreConfig::Pkcs11(token) => Some(token),
-        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => None,
-    })
+    config
+        .keystores
+        .iter()
+        .filter_map(|keystore| match keystore {
+            KeystoreConfig::Pkcs11(token) => Some(token),
+            KeystoreConfig::File { .. }
+            | KeystoreConfig::Sealed { .. }
+            | KeystoreConfig::Signer(_) => None,
+        })
 }
 
 async fn open(config: &Config, source: &TokenSource) -> Result<Ceremony> {
@@ -207,19 +232,42 @@ mod tests {
             );
             Config::parse(&text, &dir.path().join("node.toml")).unwrap()
         });
-        let [secret, other] = [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
-        file::write(&dir.path().join("a/keys"), secret.public_key(), &secret.encrypt(b"a").unwrap()).unwrap();
+        let [secret, other] =
+            [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
+        file::write(
+            &dir.path().join("a/keys"),
+            secret.public_key(),
+            &secret.encrypt(b"a").unwrap(),
+        )
+        .unwrap();
         let (key, mut inbox) = (secret.public_key().hash(), Inbox::default());
-        for (offered, from, is_stored) in [(other.public_key().hash(), 1, false), (key, 2, false), (key, 1, true)] {
+        for (offered, from, is_stored) in [
+            (other.public_key().hash(), 1, false),
+            (key, 2, false),
+            (key, 1, true),
+        ] {
             let source = Source::find(&sender, key).await.unwrap();
-            let ready = inbox.receive(&receiver, 1, offered, source.offer()).await.unwrap();
-            let Ok(Delivery::File(public, text)) = source.encrypt(ready).await else { panic!("no file") };
-            text.parse::<EncryptedSecretKey>().unwrap().decrypt(b"a").unwrap_err();
+            let ready = inbox
+                .receive(&receiver, 1, offered, source.offer())
+                .await
+                .unwrap();
+            let Ok(Delivery::File(public, text)) = source.encrypt(ready).await else {
+                panic!("no file")
+            };
+            text.parse::<EncryptedSecretKey>()
+                .unwrap()
+                .decrypt(b"a")
+                .unwrap_err();
             for expected in [is_stored, false] {
                 let step = Delivery::File(public.clone(), text.clone());
-                assert_eq!(inbox.receive(&receiver, from, offered, step).await.is_ok(), expected);
+                assert_eq!(
+                    inbox.receive(&receiver, from, offered, step).await.is_ok(),
+                    expected
+                );
             }
-            let keys = super::super::Keyring::load(&receiver.keystores).unwrap().public_keys();
+            let keys = super::super::Keyring::load(&receiver.keystores)
+                .unwrap()
+                .public_keys();
             assert_eq!(keys.contains(secret.public_key()), is_stored);
         }
     }

@@ -20,7 +20,10 @@ impl SignError {
     /// Creates an error of a keystore that is not restarting.
     pub fn new(what: impl Into<String>) -> Self {
         let what = what.into();
-        Self { what, restarting: false }
+        Self {
+            what,
+            restarting: false,
+        }
     }
 
     /// Creates the error for a signature that does not match the enrolled key.
@@ -54,6 +57,9 @@ pub(super) fn check_name(path: &Path, key: &PublicKeyHash) -> Result<(), ExitErr
         return Ok(());
     }
     let extension = path.extension().unwrap_or_default().display();
-    let what = format!("{} has the key {key}; rename it to {name}.{extension}", path.display());
+    let what = format!(
+        "{} has the key {key}; rename it to {name}.{extension}",
+        path.display()
+    );
     Err(ExitError::new(Exit::Damaged, what))
 }

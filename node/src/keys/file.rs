@@ -56,8 +56,9 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
     let unreadable = |error: io::Error| {
         let dir = dir.display();
         if error.kind() == io::ErrorKind::NotFound {
-            let what =
-                format!("the key directory {dir} does not exist; mount its disk, or create it with `quorate init`");
+            let what = format!(
+                "the key directory {dir} does not exist; mount its disk, or create it with `quorate init`"
+            );
             return ExitError::new(Exit::Config, what);
         }
         ExitError::new(Exit::Io, format!("cannot read {dir}: {error}"))
@@ -66,8 +67,9 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
     // Whoever can write to the directory can replace the files in it.
     check_access(dir, metadata.permissions().mode(), 0o022)?;
     let entries = std::fs::read_dir(dir).map_err(unreadable)?;
-    let mut files =
-        entries.map(|entry| entry.map(|entry| entry.path()).map_err(unreadable)).collect::<Result<Vec<_>, _>>()?;
+    let mut files = entries
+        .map(|entry| entry.map(|entry| entry.path()).map_err(unreadable))
+        .collect::<Result<Vec<_>, _>>()?;
     files.retain(|path| path.extension().is_some_and(|found| found == extension));
     files.sort();
     Ok(files)
@@ -91,21 +93,27 @@ pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     let line = trim(&text);
     if line.starts_with("unencrypted:") {
         let path = shell(path);
-        let what =
-            format!("{path} has an unencrypted secret key; run `quorate key import < {path}` and destroy the file");
+        let what = format!(
+            "{path} has an unencrypted secret key; run `quorate key import < {path}` and destroy the file"
+        );
         return Err(ExitError::new(Exit::Config, what));
     }
     if !line.starts_with("encrypted:") {
         return Err(damaged(path, "it does not start with `encrypted:`"));
     }
-    line.parse().map_err(|_parse| damaged(path, "it is not an encrypted secret key in base58check"))
+    line.parse()
+        .map_err(|_parse| damaged(path, "it is not an encrypted secret key in base58check"))
 }
 
 /// Writes a key file durably. Replaces the file of the same key, so that its password can change.
 ///
 /// # Errors
 /// Returns an error if the file cannot be written. A failed fsync ends the process.
-pub fn write(dir: &Path, public_key: &PublicKey, encrypted: &EncryptedSecretKey) -> io::Result<PathBuf> {
+pub fn write(
+    dir: &Path,
+    public_key: &PublicKey,
+    encrypted: &EncryptedSecretKey,
+) -> io::Result<PathBuf> {
     let path = path(dir, &public_key.hash());
     let line = Zeroizing::new(format!("{encrypted}\n"));
     disk::write_atomically(&path, &[line.as_bytes()])?;

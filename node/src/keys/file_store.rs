@@ -39,7 +39,13 @@ impl FileKeystore {
     pub(super) fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
         let mut opened = Opened::default();
         let (secrets, result) = opened.open(config);
-        (Self { secrets: RwLock::new(secrets), opened: Mutex::new(opened) }, result)
+        (
+            Self {
+                secrets: RwLock::new(secrets),
+                opened: Mutex::new(opened),
+            },
+            result,
+        )
     }
 
     /// Reads the files again. The keys change only if every file opens and `before_swap` succeeds.
@@ -69,7 +75,12 @@ impl FileKeystore {
 
 impl Keystore for FileKeystore {
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
-        self.secrets.read().signers.get(key).cloned().ok_or_else(KeystoreProblems::default)
+        self.secrets
+            .read()
+            .signers
+            .get(key)
+            .cloned()
+            .ok_or_else(KeystoreProblems::default)
     }
 
     fn is_deterministic(&self) -> bool {
@@ -77,13 +88,22 @@ impl Keystore for FileKeystore {
     }
 
     fn shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
-        self.secrets.read().shares.get(key).cloned().unwrap_or_default()
+        self.secrets
+            .read()
+            .shares
+            .get(key)
+            .cloned()
+            .unwrap_or_default()
     }
 
     fn public_keys(&self) -> Vec<PublicKey> {
         let secrets = self.secrets.read();
         let full_keys = secrets.signers.values().map(|signer| signer.public_key());
-        let threshold_keys = secrets.shares.values().flatten().map(|share| share.sharing().public_key());
+        let threshold_keys = secrets
+            .shares
+            .values()
+            .flatten()
+            .map(|share| share.sharing().public_key());
         full_keys.chain(threshold_keys).cloned().collect()
     }
 
@@ -150,20 +170,32 @@ impl Opened {
             }
             Ok(())
         };
-        let errors = files.iter().zip(opened).filter_map(|(path, key)| key.and_then(|key| add(path, key)).err());
+        let errors = files
+            .iter()
+            .zip(opened)
+            .filter_map(|(path, key)| key.and_then(|key| add(path, key)).err());
         join(&Vec::from_iter(errors))
     }
 
     /// Decrypts a key file, unless it is already open.
-    fn open_key(&self, path: &Path, password: &Password) -> Result<(Digest, Arc<dyn Signer>), ExitError> {
+    fn open_key(
+        &self,
+        path: &Path,
+        password: &Password,
+    ) -> Result<(Digest, Arc<dyn Signer>), ExitError> {
         let encrypted = file::read(path)?;
         let mark = mark(&encrypted, password);
         if let Some(signer) = self.signers.get(&mark) {
             return Ok((mark, Arc::clone(signer)));
         }
 
-        let signer = MemorySigner::new(file::decrypt(path, &encrypted, password)?)
-            .map_err(|error| ExitError::new(Exit::Failed, format!("cannot open {}: {error}", path.display())))?;
+        let signer =
+            MemorySigner::new(file::decrypt(path, &encrypted, password)?).map_err(|error| {
+                ExitError::new(
+                    Exit::Failed,
+                    format!("cannot open {}: {error}", path.display()),
+                )
+            })?;
         Ok((mark, Arc::new(signer)))
     }
 
@@ -195,19 +227,28 @@ fn map_in_parallel<T: Sync, U: Send>(items: &[T], map: impl Fn(&T) -> U + Sync) 
 
     thread::scope(|scope| {
         let chunks = items.chunks(items.len().div_ceil(cores).max(1));
-        let workers = Vec::from_iter(
-            chunks.map(|chunk| (chunk, thread::Builder::new().spawn_scoped(scope, move || map_chunk(chunk)))),
-        );
-        let results = workers.into_iter().flat_map(|(chunk, worker)| match worker {
-            Ok(worker) => worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            Err(_thread_limit) => map_chunk(chunk),
-        });
+        let workers = Vec::from_iter(chunks.map(|chunk| {
+            (
+                chunk,
+                thread::Builder::new().spawn_scoped(scope, move || map_chunk(chunk)),
+            )
+        }));
+        let results = workers
+            .into_iter()
+            .flat_map(|(chunk, worker)| match worker {
+                Ok(worker) => worker
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                Err(_thread_limit) => map_chunk(chunk),
+            });
         results.collect()
     })
 }
 
 fn mark(content: &impl std::fmt::Debug, password: &Password) -> Digest {
-    Digest::of(&Zeroizing::new([format!("{content:?}").as_bytes(), password.as_bytes()].concat()))
+    Digest::of(&Zeroizing::new(
+        [format!("{content:?}").as_bytes(), password.as_bytes()].concat(),
+    ))
 }
 
 /// Checks what no later attempt can repair: the path of the module, and the source of the PIN.

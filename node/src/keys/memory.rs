@@ -35,17 +35,26 @@ impl MemorySigner {
 
         let signature = secret.sign(SELF_TEST_MESSAGE);
         if signature != copy.sign(SELF_TEST_MESSAGE)
-            || secret.public_key().verify(SELF_TEST_MESSAGE, &signature).is_err()
+            || secret
+                .public_key()
+                .verify(SELF_TEST_MESSAGE, &signature)
+                .is_err()
         {
             return Err(failed());
         }
-        Ok(Self { secret: Arc::new(secret), copy: Arc::new(copy) })
+        Ok(Self {
+            secret: Arc::new(secret),
+            copy: Arc::new(copy),
+        })
     }
 
     /// Simulates memory corruption after the self-test.
     #[cfg(test)]
     pub(crate) fn with_copy(self, copy: SecretKey) -> Self {
-        Self { copy: Arc::new(copy), ..self }
+        Self {
+            copy: Arc::new(copy),
+            ..self
+        }
     }
 }
 
@@ -72,8 +81,11 @@ impl Signer for MemorySigner {
 
         async move {
             let signatures = try_join(first, second).await?;
-            let grant = Arc::into_inner(grant).ok_or_else(|| SignError::new("a signing thread is still running"))?;
-            grant.into_compared(&public_key, signatures.into()).map_err(|_mismatch| SignError::wrong_signature())
+            let grant = Arc::into_inner(grant)
+                .ok_or_else(|| SignError::new("a signing thread is still running"))?;
+            grant
+                .into_compared(&public_key, signatures.into())
+                .map_err(|_mismatch| SignError::wrong_signature())
         }
         .boxed()
     }
@@ -82,10 +94,14 @@ impl Signer for MemorySigner {
         let secret = Arc::clone(&self.secret);
         compute(self.public_key().curve(), move || {
             let signature = match permit.is_possession() {
-                true => secret.prove_possession(permit.message()).ok_or_else(no_possession)?,
+                true => secret
+                    .prove_possession(permit.message())
+                    .ok_or_else(no_possession)?,
                 false => secret.sign(permit.message()),
             };
-            permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
+            permit
+                .into_released(signature)
+                .map_err(|_wrong| SignError::wrong_signature())
         })
         .boxed()
     }
@@ -103,8 +119,8 @@ async fn compute<T: Send + 'static>(
 ) -> Result<T, SignError> {
     match curve {
         Curve::Ed25519 => sign(),
-        Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => {
-            spawn_blocking(sign).await.map_err(|_panic| SignError::new("the signing thread ended"))?
-        }
+        Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => spawn_blocking(sign)
+            .await
+            .map_err(|_panic| SignError::new("the signing thread ended"))?,
     }
 }

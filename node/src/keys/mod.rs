@@ -151,13 +151,32 @@ impl KeystoreProblems {
 }
 
 /// Returns the files of all keystores that have a key or a share, also those of an interrupted import.
-pub fn secret_files(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PublicKeyHash, PathBuf)> {
-    let files = keystores.iter().filter_map(KeystoreConfig::dir).flat_map(std::fs::read_dir).flatten().flatten();
-    files.filter_map(|file| Some((file.path().file_prefix()?.to_str()?.parse().ok()?, file.path())))
+pub fn secret_files(
+    keystores: &[KeystoreConfig],
+) -> impl Iterator<Item = (PublicKeyHash, PathBuf)> {
+    let files = keystores
+        .iter()
+        .filter_map(KeystoreConfig::dir)
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .flatten();
+    files.filter_map(|file| {
+        Some((
+            file.path().file_prefix()?.to_str()?.parse().ok()?,
+            file.path(),
+        ))
+    })
 }
 
 /// Returns those that are no shares.
-pub fn whole_key_files(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PublicKeyHash, PathBuf)> {
-    secret_files(keystores)
-        .filter(|(_, path)| !path.file_name().unwrap_or_default().to_string_lossy().contains(".share"))
+pub fn whole_key_files(
+    keystores: &[KeystoreConfig],
+) -> impl Iterator<Item = (PublicKeyHash, PathBuf)> {
+    secret_files(keystores).filter(|(_, path)| {
+        !path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .contains(".share")
+    })
 }

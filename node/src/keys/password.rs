@@ -38,7 +38,10 @@ impl Password {
         let earlier = lines(bytes).next().filter(|earlier| *earlier != line);
         match line.is_empty() {
             true => Err(no_password(format!("{source} is empty"))),
-            false => Ok(Self { earlier: earlier.map(|earlier| Zeroizing::new(earlier.to_vec())), ..Self::new(line) }),
+            false => Ok(Self {
+                earlier: earlier.map(|earlier| Zeroizing::new(earlier.to_vec())),
+                ..Self::new(line)
+            }),
         }
     }
 
@@ -56,7 +59,10 @@ impl Password {
 
     /// Creates a password.
     pub fn new(bytes: &[u8]) -> Self {
-        Self { bytes: Zeroizing::new(bytes.to_vec()), earlier: None }
+        Self {
+            bytes: Zeroizing::new(bytes.to_vec()),
+            earlier: None,
+        }
     }
 
     /// Returns the bytes.
@@ -152,10 +158,16 @@ impl PasswordSource {
 /// Reads a small secret file, after checking its permissions. `forbidden` are permission bits.
 ///
 /// It checks the open file, so the file cannot be replaced between the check and the reading.
-pub(super) fn read_private(path: &Path, forbidden: u32, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, ExitError> {
+pub(super) fn read_private(
+    path: &Path,
+    forbidden: u32,
+    bytes_max: usize,
+) -> Result<Zeroizing<Vec<u8>>, ExitError> {
     let unreadable = |error| {
         let path = path.display();
-        ExitError::io(format!("cannot read {path}: {error}; check that its disk is mounted, and who may read it"))
+        ExitError::io(format!(
+            "cannot read {path}: {error}; check that its disk is mounted, and who may read it"
+        ))
     };
     // Non-blocking, because opening a pipe would wait for a writer.
     let file = OpenOptions::new()
@@ -189,6 +201,7 @@ pub(super) fn check_access(path: &Path, mode: u32, forbidden: u32) -> Result<(),
         return Ok(());
     }
     let (path, mode) = (shell(path), mode & 0o7777);
-    let what = format!("other users can access {path} (mode {mode:04o}); run `chmod go-rwx {path}`");
+    let what =
+        format!("other users can access {path} (mode {mode:04o}); run `chmod go-rwx {path}`");
     Err(ExitError::new(Exit::Config, what))
 }

@@ -46,16 +46,23 @@ pub struct Sealed {
 
 impl Sealed {
     /// Encrypts a secret key in a token.
-    pub async fn seal(token: &Ceremony, sealing_key: &str, secret: &SecretKey) -> Result<Self, HsmError> {
+    pub async fn seal(
+        token: &Ceremony,
+        sealing_key: &str,
+        secret: &SecretKey,
+    ) -> Result<Self, HsmError> {
         let public_key = secret.public_key().clone();
         let (format, mechanism, iv_bytes) = match token.sealing_mechanism(sealing_key).await? {
             Some(SealingMechanism::AesGcm) | None => (FORMAT_AES, None, IV_BYTES),
             rsa @ Some(SealingMechanism::RsaOaep) => (FORMAT, rsa, 0),
         };
         let bound_to = bound_to(format, &public_key.hash());
-        let sealed = token.seal(sealing_key, &bound_to, secret.reveal().as_bytes()).await?;
-        let (iv, ciphertext) =
-            sealed.split_at_checked(iv_bytes).ok_or_else(|| HsmError::unusable("the token returned too few bytes"))?;
+        let sealed = token
+            .seal(sealing_key, &bound_to, secret.reveal().as_bytes())
+            .await?;
+        let (iv, ciphertext) = sealed
+            .split_at_checked(iv_bytes)
+            .ok_or_else(|| HsmError::unusable("the token returned too few bytes"))?;
         Ok(Self {
             format,
             mechanism,
@@ -89,7 +96,8 @@ impl Sealed {
     /// Reads a sealed file without decrypting the key.
     pub fn read(path: &Path) -> Result<Self, ExitError> {
         let bytes = read_private(path, 0o077, FILE_BYTES_MAX)?;
-        let sealed: Self = serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
+        let sealed: Self =
+            serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
         let expected = sealed.mechanism.map_or(FORMAT_AES, |_named| FORMAT);
         if sealed.format != expected {
             let what = format!("it has format {}, not {expected}", sealed.format);
@@ -168,7 +176,9 @@ mod tests {
         let path = sealed.write(dir.path()).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
         let other = sealed.public_key.hash().to_string();
-        let other = path.with_file_name(other.replace("tz4", "tz1")).with_extension(EXTENSION);
+        let other = path
+            .with_file_name(other.replace("tz4", "tz1"))
+            .with_extension(EXTENSION);
         for (path, text) in [
             (&path, text.replace("\"format\": 1", "\"format\": 2")),
             (&path, text.replacen('{', "{\"secret\": 1,", 1)),

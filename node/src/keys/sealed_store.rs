@@ -59,17 +59,34 @@ struct Opener {
 
 impl SealedKeys {
     /// Starts to open the files. Notifies `changes` when the open keys change.
-    pub(super) fn start(dir: &Path, config: TokenConfig, pins: SharedPinStore, changes: watch::Sender<()>) -> Self {
+    pub(super) fn start(
+        dir: &Path,
+        config: TokenConfig,
+        pins: SharedPinStore,
+        changes: watch::Sender<()>,
+    ) -> Self {
         let pins = Arc::new(CachedPinStore::new(pins));
         let (refresh, requests) = mpsc::unbounded_channel();
         let mut start = Opened::default();
         start.problems.errors = vec!["the sealed files are being opened".to_owned()];
         let (sender, opened) = watch::channel(start);
-        let opener =
-            Opener { dir: dir.to_owned(), config, pins: Arc::clone(&pins), opened: sender, changes, refresh: requests };
+        let opener = Opener {
+            dir: dir.to_owned(),
+            config,
+            pins: Arc::clone(&pins),
+            opened: sender,
+            changes,
+            refresh: requests,
+        };
         let mut task = JoinSet::new();
         task.spawn(opener.run());
-        Self { dir: dir.to_owned(), pins, opened, refresh, _task: task }
+        Self {
+            dir: dir.to_owned(),
+            pins,
+            opened,
+            refresh,
+            _task: task,
+        }
     }
 }
 
@@ -162,7 +179,8 @@ impl Opener {
 
     /// Opens all files. An error of one file concerns its key only (R41).
     async fn open(&self) -> Result<(), HsmError> {
-        let files = run_blocking(|| sealed::list(&self.dir)).map_err(|error| HsmError::unusable(error.to_string()))?;
+        let files = run_blocking(|| sealed::list(&self.dir))
+            .map_err(|error| HsmError::unusable(error.to_string()))?;
         let mut new = Opened::default();
         let shares = run_blocking(|| share_file::read_all(&self.dir)).unwrap_or_else(|error| {
             new.problems.errors.push(error.what);
@@ -182,7 +200,10 @@ impl Opener {
                 };
                 match opened {
                     Ok(opened) => share::add(&mut new.shares, opened),
-                    Err(what) => new.problems.errors.push(format!("cannot open {}: {what}", path.display())),
+                    Err(what) => new
+                        .problems
+                        .errors
+                        .push(format!("cannot open {}: {what}", path.display())),
                 }
             }
             for path in files {
@@ -247,7 +268,10 @@ impl Opener {
 }
 
 /// Opens one file. The outer error is that of the token, the inner one that of the file.
-async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<MemorySigner, String>, HsmError> {
+async fn open_file(
+    token: &Ceremony,
+    path: &Path,
+) -> Result<Result<MemorySigner, String>, HsmError> {
     let sealed = match run_blocking(|| Sealed::read(path)) {
         Ok(sealed) => sealed,
         Err(error) => return Ok(Err(error.to_string())),
@@ -268,7 +292,9 @@ async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<MemorySigner,
 /// Opens one share, likewise.
 async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, String>, HsmError> {
     let Locked::Sealed(sealed) = &file.secret else {
-        return Ok(Err("it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned()));
+        return Ok(Err(
+            "it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned(),
+        ));
     };
     match sealed.unseal(token).await {
         Ok(secret) => Ok(file.open(secret).map_err(str::to_owned)),

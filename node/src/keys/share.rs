@@ -50,10 +50,20 @@ pub struct ShareReport {
 
 impl Share {
     /// Creates a share, and locks its memory.
-    pub fn new(sharing: Sharing, holder: u64, possession: Signature, secret: SecretKey) -> Result<Self, &'static str> {
+    pub fn new(
+        sharing: Sharing,
+        holder: u64,
+        possession: Signature,
+        secret: SecretKey,
+    ) -> Result<Self, &'static str> {
         check(&sharing, holder, &possession, &secret)?;
         lock_memory(&secret);
-        Ok(Self { sharing, holder, possession, secret })
+        Ok(Self {
+            sharing,
+            holder,
+            possession,
+            secret,
+        })
     }
 
     /// Makes this node's part of a signature. This takes half a millisecond.
@@ -94,7 +104,9 @@ pub(super) fn check(
     }
     let key = sharing.public_key();
     let proven = key.verify_possession(key.as_raw(), possession);
-    proven.map(drop).map_err(|_mismatch| "its proof of possession is not valid")
+    proven
+        .map(drop)
+        .map_err(|_mismatch| "its proof of possession is not valid")
 }
 
 pub(super) fn add(shares: &mut Shares, share: Arc<Share>) {
@@ -121,7 +133,12 @@ impl Holding {
 impl ShareReport {
     /// Describes the share of a holder.
     pub fn new(sharing: &Sharing, holder: u64) -> Self {
-        Self { id: sharing.id(), threshold: sharing.threshold(), holders: sharing.holders().clone(), holder }
+        Self {
+            id: sharing.id(),
+            threshold: sharing.threshold(),
+            holders: sharing.holders().clone(),
+            holder,
+        }
     }
 
     /// Returns how many of the holders that take part may fail, or `None` if they are too few to sign.
@@ -150,5 +167,8 @@ impl fmt::Debug for Share {
 /// Returns the command that splits a key again, for these nodes.
 pub fn split_again(nodes: impl IntoIterator<Item = u64>) -> String {
     let nodes: Vec<_> = nodes.into_iter().map(|id| id.to_string()).collect();
-    format!("quorate key split --key whole.key --nodes {}", nodes.join(","))
+    format!(
+        "quorate key split --key whole.key --nodes {}",
+        nodes.join(",")
+    )
 }

@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use raft_store::disk;
 use serde::{Deserialize, Serialize};
 use tezos::typed::is_hidden;
-use tezos::{Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Sharing, Signature, SplitNumber};
+use tezos::{
+    Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Sharing, Signature,
+    SplitNumber,
+};
 
 use super::error::damaged;
 use super::file;
@@ -71,8 +74,13 @@ impl ShareFile {
     /// Returns whether a text is a share file, or a piece of one. Its secret looks like a whole key.
     #[must_use]
     pub fn is_in(text: &str) -> bool {
-        let has = |field| ['"', '”', '“'].iter().any(|end| text.contains(&format!("{field}{end}:")));
-        let is_last_line = has("secret") && text.contains("BLesk") && !has("value") && !has("public_key");
+        let has = |field| {
+            ['"', '”', '“']
+                .iter()
+                .any(|end| text.contains(&format!("{field}{end}:")))
+        };
+        let is_last_line =
+            has("secret") && text.contains("BLesk") && !has("value") && !has("public_key");
         has("coefficients") || has("possession") || is_last_line
     }
 
@@ -83,7 +91,9 @@ impl ShareFile {
     pub fn parse(text: &str) -> Result<Self, String> {
         // Mail and word processors break lines, and change quotes and spaces. Every field is checked anyway.
         let mended = || {
-            let json = text.get(text.find('{')?..=text.rfind('}')?)?.replace(['“', '”', '„'], "\"");
+            let json = text
+                .get(text.find('{')?..=text.rfind('}')?)?
+                .replace(['“', '”', '„'], "\"");
             Self::parse_json(&json.replace(|c: char| c == ' ' || is_hidden(c), "")).ok()
         };
         Self::parse_json(text).or_else(|error| mended().ok_or(error))
@@ -96,21 +106,35 @@ impl ShareFile {
         }
         let wrong = |error: serde_json::Error| match error.is_eof() {
             true => "its end is missing".to_owned(),
-            false => format!("it is wrong at line {} column {}", error.line(), error.column()),
+            false => format!(
+                "it is wrong at line {} column {}",
+                error.line(),
+                error.column()
+            ),
         };
         let text = input::json(text).map_err(|_other| "it is not JSON")?;
         let Head { format } = serde_json::from_str(text).map_err(wrong)?;
         if !(1..=FORMAT).contains(&format) {
-            return Err(format!("it has format {format}, and this version reads up to {FORMAT}"));
+            return Err(format!(
+                "it has format {format}, and this version reads up to {FORMAT}"
+            ));
         }
         let json: Json = serde_json::from_str(text).map_err(wrong)?;
         let sharing = Sharing::new(&json.coefficients, json.holders).ok();
         let sharing = sharing.filter(|sharing| sharing.id() == json.id);
         let sharing = sharing.ok_or("its `id` does not match its coefficients and holders")?;
-        if !json.split.as_ref().map_or(format == 1, |split| split.id == json.id && split.is_of(sharing.public_key())) {
+        if !json.split.as_ref().map_or(format == 1, |split| {
+            split.id == json.id && split.is_of(sharing.public_key())
+        }) {
             return Err("its key has not signed its `split`".to_owned());
         }
-        Ok(Self { sharing, split: json.split, holder: json.holder, possession: json.possession, secret: json.secret })
+        Ok(Self {
+            sharing,
+            split: json.split,
+            holder: json.holder,
+            possession: json.possession,
+            secret: json.secret,
+        })
     }
 
     /// Returns the key that is split.
@@ -166,19 +190,30 @@ impl ShareFile {
         let is_same = |other: &Self| other.sharing == self.sharing;
         let source = source.and_then(|path| path.canonicalize().ok());
         let is_source = |path: &Path| source.is_some() && path.canonicalize().ok() == source;
-        if let Some((path, _)) = stored.iter().find(|(path, it)| is_same(it) && is_source(path)) {
+        if let Some((path, _)) = stored
+            .iter()
+            .find(|(path, it)| is_same(it) && is_source(path))
+        {
             return self.write(path).map(|()| path.clone());
         }
         let newest = dir.join(format!("{}.{EXTENSION}", self.key()));
-        if stored.iter().any(|(path, other)| *path == newest && !is_same(other)) {
-            let numbers = stored.iter().filter_map(|(path, _)| number(path, self.key()));
+        if stored
+            .iter()
+            .any(|(path, other)| *path == newest && !is_same(other))
+        {
+            let numbers = stored
+                .iter()
+                .filter_map(|(path, _)| number(path, self.key()));
             let last = numbers.filter(|number| *number != NEWEST).max();
             let next = last.unwrap_or_default().saturating_add(1);
             let old = dir.join(format!("{}.old-{next}.{EXTENSION}", self.key()));
             disk::rename(&newest, &old).map_err(ExitError::io)?;
         }
         self.write(&newest)?;
-        for (path, _) in stored.iter().filter(|(path, it)| *path != newest && is_same(it)) {
+        for (path, _) in stored
+            .iter()
+            .filter(|(path, it)| *path != newest && is_same(it))
+        {
             remove(path)?;
         }
         Ok(newest)
@@ -216,19 +251,30 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
         }
         files.push((path, file));
     }
-    files.sort_by_key(|(path, file)| (file.split.as_ref().map(|split| split.number), number(path, file.key())));
+    files.sort_by_key(|(path, file)| {
+        (
+            file.split.as_ref().map(|split| split.number),
+            number(path, file.key()),
+        )
+    });
     Ok(files)
 }
 
 /// Returns the shares in all keystores that can be read.
 pub fn stored(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PathBuf, ShareFile)> {
-    keystores.iter().filter_map(KeystoreConfig::dir).flat_map(read_all).flatten()
+    keystores
+        .iter()
+        .filter_map(KeystoreConfig::dir)
+        .flat_map(read_all)
+        .flatten()
 }
 
 /// Deletes the shares of these splits.
 pub(super) fn delete(dir: &Path, ids: &BTreeSet<Digest>) -> Result<(), ExitError> {
     let files = read_all(dir)?;
-    let mut old = files.iter().filter(|(_, file)| ids.contains(&file.sharing.id()));
+    let mut old = files
+        .iter()
+        .filter(|(_, file)| ids.contains(&file.sharing.id()));
     old.try_for_each(|(path, _)| remove(path))
 }
 

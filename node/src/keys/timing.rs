@@ -21,7 +21,10 @@ pub(crate) struct Sample {
 
 impl KeystoreTiming {
     pub(super) fn record_signature(&mut self, started: Instant) {
-        self.last_signature = Some(Sample { finished: Instant::now(), duration: started.elapsed() });
+        self.last_signature = Some(Sample {
+            finished: Instant::now(),
+            duration: started.elapsed(),
+        });
     }
 
     /// Keeps the most recent measurements of two keystores.

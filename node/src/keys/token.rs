@@ -37,7 +37,11 @@ pub(super) struct TokenKeys {
 
 impl TokenKeys {
     /// Starts the module of a token. Notifies `changes` when its status changes.
-    pub(super) fn start(config: TokenConfig, pins: SharedPinStore, changes: watch::Sender<()>) -> Self {
+    pub(super) fn start(
+        config: TokenConfig,
+        pins: SharedPinStore,
+        changes: watch::Sender<()>,
+    ) -> Self {
         let module = Arc::new(Module::start(config, pins));
         let mut status = module.status();
         let mut notifier = JoinSet::new();
@@ -46,7 +50,11 @@ impl TokenKeys {
                 changes.send_replace(());
             }
         });
-        Self { module, timing: Arc::default(), _notifier: notifier }
+        Self {
+            module,
+            timing: Arc::default(),
+            _notifier: notifier,
+        }
     }
 
     fn describe(&self, status: &ModuleStatus) -> KeystoreProblems {
@@ -156,7 +164,10 @@ impl Signer for TokenSigner {
 async fn sign(module: &Module, key: PublicKeyHash, message: &[u8]) -> Result<Signature, SignError> {
     let digest = *Digest::of(message).as_bytes();
     let signature = module.sign(key, digest).await;
-    signature.map_err(|error| SignError { what: error.what, restarting: module.status().borrow().may_be_restarting() })
+    signature.map_err(|error| SignError {
+        what: error.what,
+        restarting: module.status().borrow().may_be_restarting(),
+    })
 }
 
 fn wrong_signature(module: &Module, key: PublicKeyHash) -> SignError {
@@ -167,10 +178,18 @@ fn wrong_signature(module: &Module, key: PublicKeyHash) -> SignError {
 /// Returns how to open a token. Its module process gets none of the variables with secrets of
 /// `keystores`.
 #[must_use]
-pub fn token_config(token: &TokenSource, keystores: &[KeystoreConfig], sign_timeout: Duration) -> TokenConfig {
+pub fn token_config(
+    token: &TokenSource,
+    keystores: &[KeystoreConfig],
+    sign_timeout: Duration,
+) -> TokenConfig {
     // These are for the node only: credentials and sockets of systemd, and the parent in `quorate
     // dev`.
-    let own = ["CREDENTIALS_DIRECTORY", "NOTIFY_SOCKET", "QUORATE_PARENT_PID"];
+    let own = [
+        "CREDENTIALS_DIRECTORY",
+        "NOTIFY_SOCKET",
+        "QUORATE_PARENT_PID",
+    ];
     let secrets = keystores.iter().filter_map(KeystoreConfig::secret_variable);
     TokenConfig {
         module: token.module.clone(),
@@ -184,6 +203,9 @@ pub fn token_config(token: &TokenSource, keystores: &[KeystoreConfig], sign_time
             set: token.environment.clone(),
             remove: own.into_iter().chain(secrets).map(str::to_owned).collect(),
         },
-        timeouts: Timeouts { sign: sign_timeout, connect: CONNECT_TIMEOUT },
+        timeouts: Timeouts {
+            sign: sign_timeout,
+            connect: CONNECT_TIMEOUT,
+        },
     }
 }

@@ -34,7 +34,8 @@ impl Collector for ConflictsByKey {
         for key in self.replica.state().keys.keys() {
             drop(family.get_or_create(&label(key)));
         }
-        let help = "Requests refused because the key has signed another message for that level and round";
+        let help =
+            "Requests refused because the key has signed another message for that level and round";
         let metric = encoder.encode_descriptor("conflicts", help, None, MetricType::Counter)?;
         family.encode(metric)
     }

@@ -22,7 +22,10 @@ impl Faults {
     /// The same for the source of a setting that the operator has configured. Logs when it starts to fail, also if
     /// it has never worked.
     pub fn set_source(&self, setting: &'static str, error: Option<String>) {
-        let fault = error.map(|error| Fault::Setting { name: setting.to_owned(), error });
+        let fault = error.map(|error| Fault::Setting {
+            name: setting.to_owned(),
+            error,
+        });
         if let (None, Some(fault)) = (self.set(setting, fault.clone()), fault) {
             tracing::warn!("{fault}");
         }

@@ -95,10 +95,26 @@ impl Default for Metrics {
 impl Metrics {
     fn register(&self) {
         let mut registry = self.registry.lock();
-        registry.register("requests", "Signing requests by kind, result and path", self.requests.clone());
-        registry.register("refusals", "Requests refused, by reason", self.refusals.clone());
-        registry.register("failures", "Requests neither signed nor refused, by reason", self.failures.clone());
-        registry.register("http_responses", "Responses of the signer API, by status", self.responses.clone());
+        registry.register(
+            "requests",
+            "Signing requests by kind, result and path",
+            self.requests.clone(),
+        );
+        registry.register(
+            "refusals",
+            "Requests refused, by reason",
+            self.refusals.clone(),
+        );
+        registry.register(
+            "failures",
+            "Requests neither signed nor refused, by reason",
+            self.failures.clone(),
+        );
+        registry.register(
+            "http_responses",
+            "Responses of the signer API, by status",
+            self.responses.clone(),
+        );
         registry.register_with_unit(
             "request_duration",
             "Time from request to response on this node",
@@ -134,7 +150,9 @@ impl Metrics {
         };
         let (kind, result, path) = (("kind", kind), ("result", reply.outcome()), ("path", path));
         self.requests.get_or_create(&[kind, result, path]).inc();
-        self.requests_seconds.get_or_create(&[kind, path]).observe(took.as_secs_f64());
+        self.requests_seconds
+            .get_or_create(&[kind, path])
+            .observe(took.as_secs_f64());
         let Some(reason) = reply.reason() else {
             return;
         };
@@ -178,7 +196,9 @@ impl Metrics {
         };
         let started = Instant::now();
         let result = work.await;
-        self.stages_seconds.get_or_create(&[("stage", stage)]).observe(started.elapsed().as_secs_f64());
+        self.stages_seconds
+            .get_or_create(&[("stage", stage)])
+            .observe(started.elapsed().as_secs_f64());
         result
     }
 

@@ -49,16 +49,25 @@ pub(crate) struct Recent {
 
 impl Recent {
     pub(crate) fn signed(&mut self, key: PublicKeyHash, kind: &'static str, took: Duration) {
-        if self.minutes.back().is_none_or(|(since, _)| since.elapsed() >= MINUTE) {
+        if self
+            .minutes
+            .back()
+            .is_none_or(|(since, _)| since.elapsed() >= MINUTE)
+        {
             self.minutes.retain(|(since, _)| since.elapsed() < HOUR);
             self.minutes.push_back((Instant::now(), Speed::default()));
         }
         if let Some((_, minute)) = self.minutes.back_mut() {
             let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-            *minute = minute.and(Speed { signed: 1, total_us: us, slowest_us: us });
+            *minute = minute.and(Speed {
+                signed: 1,
+                total_us: us,
+                slowest_us: us,
+            });
         }
-        for (_, (_, before)) in
-            self.unsigned.range_mut((Some(key), kind, Reason::AboveHead)..=(Some(key), kind, Reason::Other))
+        for (_, (_, before)) in self
+            .unsigned
+            .range_mut((Some(key), kind, Reason::AboveHead)..=(Some(key), kind, Reason::Other))
         {
             before.in_a_row = 0;
         }
@@ -74,8 +83,13 @@ impl Recent {
 
     /// Returns the age in seconds of each key's last consensus signature for a host.
     pub(crate) fn deliveries_to(&self, host: IpAddr) -> BTreeMap<PublicKeyHash, u64> {
-        let deliveries = self.deliveries.iter().filter(|((recipient, _), _)| *recipient == host);
-        deliveries.map(|((_, key), at)| (*key, at.elapsed().as_secs())).collect()
+        let deliveries = self
+            .deliveries
+            .iter()
+            .filter(|((recipient, _), _)| *recipient == host);
+        deliveries
+            .map(|((_, key), at)| (*key, at.elapsed().as_secs()))
+            .collect()
     }
 
     pub(crate) fn not_signed(&mut self, kind: &'static str, mut new: Unsigned) {
@@ -83,30 +97,51 @@ impl Recent {
         if let Some((at, before)) = self.unsigned.remove(&place) {
             new.last.count = before.last.count.saturating_add(1);
             // No signature ends a row of unknown keys or kinds, and one of another node ends no row of failures.
-            if at.elapsed() < NEWS || new.last.key.is_some() && new.kind.is_some() && !new.last.reason.is_failure() {
+            if at.elapsed() < NEWS
+                || new.last.key.is_some() && new.kind.is_some() && !new.last.reason.is_failure()
+            {
                 new.in_a_row = before.in_a_row.saturating_add(1);
             }
-            new.levels.extend(before.levels.into_iter().rev().take(LEVELS_MAX).filter(|_| at.elapsed() < NEWS));
+            new.levels.extend(
+                before
+                    .levels
+                    .into_iter()
+                    .rev()
+                    .take(LEVELS_MAX)
+                    .filter(|_| at.elapsed() < NEWS),
+            );
         }
         self.unsigned.insert(place, (Instant::now(), new));
     }
 
     pub(crate) fn speed(&self) -> Speed {
-        let minutes = self.minutes.iter().filter(|(since, _)| since.elapsed() < HOUR);
-        minutes.map(|(_, speed)| *speed).fold(Speed::default(), Speed::and)
+        let minutes = self
+            .minutes
+            .iter()
+            .filter(|(since, _)| since.elapsed() < HOUR);
+        minutes
+            .map(|(_, speed)| *speed)
+            .fold(Speed::default(), Speed::and)
     }
 
     /// Returns the newest requests without a signature.
     pub(crate) fn unsigned(&self) -> Vec<Unsigned> {
-        let mut all: Vec<_> = self.unsigned.values().filter(|(at, _)| at.elapsed() < DAY).collect();
+        let mut all: Vec<_> = self
+            .unsigned
+            .values()
+            .filter(|(at, _)| at.elapsed() < DAY)
+            .collect();
         all.sort_by_key(|(at, _)| Reverse(*at));
         let new = all.iter().filter(|(at, _)| at.elapsed() < NEWS).count();
-        let aged = all.into_iter().take(new.clamp(OLD_MAX, NEW_MAX)).map(|(at, unsigned)| {
-            let mut unsigned = unsigned.clone();
-            unsigned.last.age_s = at.elapsed().as_secs();
-            unsigned.levels.retain(|_| at.elapsed() < NEWS);
-            unsigned
-        });
+        let aged = all
+            .into_iter()
+            .take(new.clamp(OLD_MAX, NEW_MAX))
+            .map(|(at, unsigned)| {
+                let mut unsigned = unsigned.clone();
+                unsigned.last.age_s = at.elapsed().as_secs();
+                unsigned.levels.retain(|_| at.elapsed() < NEWS);
+                unsigned
+            });
         aged.collect()
     }
 }
@@ -117,11 +152,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_speed_is_that_of_the_last_hour() {
-        let (mut recent, key) = (Recent::default(), "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap());
+        let (mut recent, key) = (
+            Recent::default(),
+            "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap(),
+        );
         for (ms, minutes) in [(9, 3), (2, 0), (4, 58)] {
             recent.signed(key, "block", Duration::from_millis(ms));
             tokio::time::advance(MINUTE * minutes).await;
         }
-        assert_eq!(recent.speed(), Speed { signed: 2, total_us: 6000, slowest_us: 4000 });
+        assert_eq!(
+            recent.speed(),
+            Speed {
+                signed: 2,
+                total_us: 6000,
+                slowest_us: 4000
+            }
+        );
     }
 }

@@ -19,7 +19,9 @@ const RESULTS: [&str; 3] = ["refused", "overloaded", "failed"];
 const PATHS: [&str; 3] = ["local", "for_peer", "forwarded"];
 const STAGES: [&str; 3] = ["commit", "sign", "release"];
 
-const STATUSES: [u16; 15] = [200, 400, 401, 403, 404, 405, 406, 408, 409, 413, 415, 500, 501, 502, 503];
+const STATUSES: [u16; 15] = [
+    200, 400, 401, 403, 404, 405, 406, 408, 409, 413, 415, 500, 501, 502, 503,
+];
 
 pub(super) fn create(metrics: &Metrics) {
     for (kind, results) in KINDS {
@@ -36,8 +38,15 @@ pub(super) fn create(metrics: &Metrics) {
         drop(metrics.stages_seconds.get_or_create(&[("stage", stage)]));
     }
     // No request of a baker is a command.
-    for reason in Reason::ALL.iter().filter(|reason| **reason != Reason::CommandRefused) {
-        let family = if reason.is_failure() { &metrics.failures } else { &metrics.refusals };
+    for reason in Reason::ALL
+        .iter()
+        .filter(|reason| **reason != Reason::CommandRefused)
+    {
+        let family = if reason.is_failure() {
+            &metrics.failures
+        } else {
+            &metrics.refusals
+        };
         drop(family.get_or_create(&[("reason", reason.name())]));
     }
     for status in STATUSES {

@@ -29,17 +29,30 @@ impl OctezNode {
     /// Returns the consensus keys of a baker, the active one first, then its companion keys.
     pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, OctezError> {
         let mut keys: Vec<BakerKey> = Vec::new();
-        for (name, role) in [("consensus_key", KeyRole::Consensus), ("companion_key", KeyRole::Companion)] {
+        for (name, role) in [
+            ("consensus_key", KeyRole::Consensus),
+            ("companion_key", KeyRole::Companion),
+        ] {
             // Only a tz4 key needs a companion.
-            if role == KeyRole::Companion && keys.iter().all(|key| key.hash.curve() != Curve::Bls12_381) {
+            if role == KeyRole::Companion
+                && keys.iter().all(|key| key.hash.curve() != Curve::Bls12_381)
+            {
                 break;
             }
             let path = format!("/chains/main/blocks/head/context/delegates/{baker}/{name}");
             let found: Keys = self.ask(&path).await?;
             for key in found.active.into_iter().chain(found.pendings) {
-                let role = if key.pkh == baker { KeyRole::Baker } else { role };
+                let role = if key.pkh == baker {
+                    KeyRole::Baker
+                } else {
+                    role
+                };
                 if keys.iter().all(|known| known.hash != key.pkh) {
-                    keys.push(BakerKey { hash: key.pkh, role, pending: key.cycle });
+                    keys.push(BakerKey {
+                        hash: key.pkh,
+                        role,
+                        pending: key.cycle,
+                    });
                 }
             }
         }
@@ -51,7 +64,9 @@ impl OctezNode {
         let (_, head) = self.head().await?;
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
         for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {
-            let operations = self.ask(&format!("/chains/main/blocks/{block}/operations/0")).await?;
+            let operations = self
+                .ask(&format!("/chains/main/blocks/{block}/operations/0"))
+                .await?;
             if signed_by(&operations, &keys).is_some() {
                 // A block has the attestations of the one before.
                 return Ok(Level::new(block.saturating_sub(1)));
@@ -64,11 +79,16 @@ impl OctezNode {
 /// Returns the object that names one of these keys: the metadata of a single attestation, or a member of the
 /// committee of an aggregated one.
 pub(super) fn signed_by<'a>(value: &'a Value, keys: &[Value]) -> Option<&'a Value> {
-    let mut signers = ["consensus_key", "consensus_pkh"].into_iter().filter_map(|name| value.get(name));
+    let mut signers = ["consensus_key", "consensus_pkh"]
+        .into_iter()
+        .filter_map(|name| value.get(name));
     if signers.any(|signer| keys.contains(signer)) {
         return Some(value);
     }
-    let fields = value.as_object().into_iter().flat_map(|object| object.values());
+    let fields = value
+        .as_object()
+        .into_iter()
+        .flat_map(|object| object.values());
     let mut parts = fields.chain(value.as_array().into_iter().flatten());
     parts.find_map(|part| signed_by(part, keys))
 }

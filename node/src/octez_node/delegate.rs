@@ -52,19 +52,25 @@ struct PeriodKind {
 
 impl OctezNode {
     /// Returns the protocol that the chain is adopting, and its first level.
-    pub(crate) async fn adoption(&self, head: Level) -> Result<Option<(String, Level)>, OctezError> {
+    pub(crate) async fn adoption(
+        &self,
+        head: Level,
+    ) -> Result<Option<(String, Level)>, OctezError> {
         let period: Period = self.ask(&format!("{HEAD}/votes/current_period")).await?;
         if period.voting_period.kind != "adoption" {
             return Ok(None);
         }
         let hash: Option<String> = self.ask(&format!("{HEAD}/votes/current_proposal")).await?;
-        let hash = hash.filter(|hash| hash.len() <= 51 && hash.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+        let hash = hash.filter(|hash| {
+            hash.len() <= 51 && hash.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        });
         Ok(hash.zip(Level::new(head.get().saturating_add(period.remaining)).and_then(Level::next)))
     }
 
     /// Returns whether a delegate has lost its rights, because it was off for too long.
     pub(crate) async fn is_deactivated(&self, delegate: PublicKeyHash) -> Result<bool, OctezError> {
-        self.ask(&format!("{HEAD}/context/delegates/{delegate}/deactivated")).await
+        self.ask(&format!("{HEAD}/context/delegates/{delegate}/deactivated"))
+            .await
     }
 
     /// Returns the position of the head.
@@ -86,7 +92,11 @@ impl OctezNode {
     }
 
     /// Returns the levels of a cycle at which a key is the first to make the block.
-    pub(crate) async fn baking_rights(&self, key: PublicKeyHash, cycle: u32) -> Result<BTreeSet<Level>, OctezError> {
+    pub(crate) async fn baking_rights(
+        &self,
+        key: PublicKeyHash,
+        cycle: u32,
+    ) -> Result<BTreeSet<Level>, OctezError> {
         let query = format!("consensus_key={key}&cycle={cycle}&max_round=0");
         let path = format!("{HEAD}/helpers/baking_rights?{query}");
         let rights: Vec<Right> = self.ask(&path).await?;

@@ -29,7 +29,12 @@ struct Operation {
 #[derive(Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 enum Content {
-    Preattestation { slot: u16, level: Level, round: Round, block_payload_hash: String },
+    Preattestation {
+        slot: u16,
+        level: Level,
+        round: Round,
+        block_payload_hash: String,
+    },
 }
 
 /// Only consensus operations, and not the lists in which old ones stay for long.
@@ -47,7 +52,14 @@ impl OctezNode {
 fn read(lists: &BTreeMap<String, Vec<Value>>, curve: Curve, chain: ChainId) -> Vec<Pending> {
     let operations = lists.values().flatten().filter_map(|operation| {
         let operation = Operation::deserialize(operation).ok()?;
-        let [Content::Preattestation { slot, level, round, block_payload_hash }] = &operation.contents;
+        let [
+            Content::Preattestation {
+                slot,
+                level,
+                round,
+                block_payload_hash,
+            },
+        ] = &operation.contents;
         let fields = Preattestation {
             branch: &operation.branch,
             slot: *slot,

@@ -69,12 +69,20 @@ pub struct OctezError {
 
 impl OctezError {
     fn new(what: String, next: impl Into<String>) -> Self {
-        Self { what: tezos::printed::line(&what), status: None, next: next.into(), by_hand: None }
+        Self {
+            what: tezos::printed::line(&what),
+            status: None,
+            next: next.into(),
+            by_hand: None,
+        }
     }
 
     /// Returns the error for a command that takes a level with this option.
     pub fn with_option(self, option: &str) -> ExitError {
-        let instead = self.by_hand.map(|chain| format!(", or use `{option} {chain}=LEVEL`")).unwrap_or_default();
+        let instead = self
+            .by_hand
+            .map(|chain| format!(", or use `{option} {chain}=LEVEL`"))
+            .unwrap_or_default();
         ExitError::failed(format!("{self}{instead}"))
     }
 }
@@ -117,11 +125,16 @@ impl FromStr for OctezNode {
             true => node.parse().ok(),
             false => format!("http://{node}").parse().ok(),
         };
-        let node = node.map(|node| Self { chain, node, http: Arc::default() });
+        let node = node.map(|node| Self {
+            chain,
+            node,
+            http: Arc::default(),
+        });
         // The text may have a password, so it is not repeated.
         let node = node.filter(|node| Address::typed(&node.name(), PORT).is_ok());
         node.ok_or_else(|| {
-            "this is not the address of an octez-node; write one such as http://127.0.0.1:8732".to_owned()
+            "this is not the address of an octez-node; write one such as http://127.0.0.1:8732"
+                .to_owned()
         })
     }
 }
@@ -157,15 +170,27 @@ impl OctezNode {
         let head: Header = self.ask("/chains/main/blocks/head/header").await?;
         if head.chain_id != *chain {
             let other = head.chain_id;
-            let next = format!("use a node on {chain}, or `--head {other}=URL` if the key signs on {other}");
-            return Err(OctezError::new(format!("the octez-node at {node} is on chain {other}, not on {chain}"), next));
+            let next = format!(
+                "use a node on {chain}, or `--head {other}=URL` if the key signs on {other}"
+            );
+            return Err(OctezError::new(
+                format!("the octez-node at {node} is on chain {other}, not on {chain}"),
+                next,
+            ));
         }
         let status: SyncStatus = self.ask("/chains/main/is_bootstrapped").await?;
         if !status.bootstrapped || status.sync_state != "synced" {
-            let SyncStatus { bootstrapped, sync_state } = status;
-            let what =
-                format!("the octez-node at {node} is not synced (bootstrapped: {bootstrapped}, state: {sync_state})");
-            return Err(OctezError::new(what, "wait until it is, or use another one"));
+            let SyncStatus {
+                bootstrapped,
+                sync_state,
+            } = status;
+            let what = format!(
+                "the octez-node at {node} is not synced (bootstrapped: {bootstrapped}, state: {sync_state})"
+            );
+            return Err(OctezError::new(
+                what,
+                "wait until it is, or use another one",
+            ));
         }
         let made = SystemTime::from(head.timestamp);
         let age = now().duration_since(made);
@@ -175,7 +200,10 @@ impl OctezNode {
                 head.timestamp,
                 AGE_MAX.as_secs()
             );
-            return Err(OctezError { by_hand: Some(*chain), ..OctezError::new(what, "fix the clock or the node") });
+            return Err(OctezError {
+                by_hand: Some(*chain),
+                ..OctezError::new(what, "fix the clock or the node")
+            });
         }
         Ok((head.level, age.unwrap_or_default()))
     }
@@ -185,10 +213,16 @@ impl OctezNode {
         let text = trim(text);
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // Only a URL can have a chain, a password or a path.
-        let usual = Address::typed(text, PORT).ok().filter(|_| !text.contains(['=', '@']) && scheme != Some("https"));
+        let usual = Address::typed(text, PORT)
+            .ok()
+            .filter(|_| !text.contains(['=', '@']) && scheme != Some("https"));
         let usual = usual.and_then(|address| format!("http://{address}").parse().ok());
         // `http://host` means port 80, but people mostly mean the usual one.
-        let mut all = Vec::from_iter(text.parse().ok().filter(|_| scheme.is_some() || usual.is_none()));
+        let mut all = Vec::from_iter(
+            text.parse()
+                .ok()
+                .filter(|_| scheme.is_some() || usual.is_none()),
+        );
         all.extend(usual);
         all.dedup();
         let mut error = text.parse::<Self>().err().unwrap_or_default();
@@ -197,8 +231,15 @@ impl OctezNode {
                 return Ok(node);
             }
             error = match node.ask::<Header>("/chains/main/blocks/head/header").await {
-                Ok(head) => return Ok(Self { chain: head.chain_id, ..node }),
-                Err(error) if error.by_hand.is_none() || node.name().starts_with("https") => error.to_string(),
+                Ok(head) => {
+                    return Ok(Self {
+                        chain: head.chain_id,
+                        ..node
+                    });
+                }
+                Err(error) if error.by_hand.is_none() || node.name().starts_with("https") => {
+                    error.to_string()
+                }
                 Err(_silent) => node.silent().await,
             };
         }
@@ -208,10 +249,17 @@ impl OctezNode {
     /// Says what to do if nothing answers at a typed address. octez chooses its access list by the address that it listens
     /// on, so with `0.0.0.0` it would refuse its own baker.
     async fn silent(&self) -> String {
-        let found = lookup_host(Address::typed(&self.name(), 80).unwrap_or_default().to_string()).await;
+        let found = lookup_host(
+            Address::typed(&self.name(), 80)
+                .unwrap_or_default()
+                .to_string(),
+        )
+        .await;
         let next = match found.ok().and_then(|mut all| all.next()) {
             None => "There is no such host.".to_owned(),
-            Some(at) if at.ip() == Ipv4Addr::LOCALHOST || at.ip() == Ipv6Addr::LOCALHOST => "Start it.".to_owned(),
+            Some(at) if at.ip() == Ipv4Addr::LOCALHOST || at.ip() == Ipv6Addr::LOCALHOST => {
+                "Start it.".to_owned()
+            }
             Some(at) => format!(
                 "If it runs there, keep its address, and add this one if it is private:\n  \
                  --rpc-addr 127.0.0.1:{PORT} --rpc-addr {at}\nIts firewall must let your three machines in."
@@ -223,7 +271,9 @@ impl OctezNode {
     /// Says what to do if nothing answers.
     fn advice(&self) -> &'static str {
         match Address::typed(&self.name(), 80).map(|address| address.port()) {
-            _ if self.name().starts_with("https") => "start it, or write http:// if that port has no TLS",
+            _ if self.name().starts_with("https") => {
+                "start it, or write http:// if that port has no TLS"
+            }
             Ok(80) => "start it, or add its port, usually :8732",
             Ok(_) | Err(_) => "start it, and let this machine through its firewall",
         }
@@ -245,14 +295,23 @@ impl OctezNode {
     /// Returns the address for messages. The rest of the URL may have a password or the key of an account.
     pub fn name(&self) -> String {
         let url = reqwest::Url::parse(&self.node.to_string());
-        url.map_or_else(|_wrong| String::new(), |url| url.origin().ascii_serialization())
+        url.map_or_else(
+            |_wrong| String::new(),
+            |url| url.origin().ascii_serialization(),
+        )
     }
 
     async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T, OctezError> {
         let node = self.name();
         let unreachable = |error: reqwest::Error| {
-            let what = format!("no octez-node answers at {node}: {}", describe(&error.without_url()));
-            OctezError { by_hand: Some(self.chain), ..OctezError::new(what, self.advice()) }
+            let what = format!(
+                "no octez-node answers at {node}: {}",
+                describe(&error.without_url())
+            );
+            OctezError {
+                by_hand: Some(self.chain),
+                ..OctezError::new(what, self.advice())
+            }
         };
         let http = match self.http.get() {
             Some(http) => http,
@@ -261,14 +320,24 @@ impl OctezNode {
                 self.http.get_or_init(|| http)
             }
         };
-        let answer = http.get(format!("{}{path}", self.node)).send().await.map_err(unreachable)?;
+        let answer = http
+            .get(format!("{}{path}", self.node))
+            .send()
+            .await
+            .map_err(unreachable)?;
         let status = answer.status();
         if status.is_redirection() {
             let location = answer.headers().get(LOCATION);
-            let location = location.and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
-            let other = location
-                .map_or_else(|| "the address that it names".to_owned(), |url| url.origin().ascii_serialization());
-            return Err(OctezError::new(format!("{node} only redirects to another address"), format!("use {other}")));
+            let location =
+                location.and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
+            let other = location.map_or_else(
+                || "the address that it names".to_owned(),
+                |url| url.origin().ascii_serialization(),
+            );
+            return Err(OctezError::new(
+                format!("{node} only redirects to another address"),
+                format!("use {other}"),
+            ));
         }
         let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
         let understood = match body.collect().await {
@@ -282,12 +351,18 @@ impl OctezNode {
             let path = path.split('?').next().unwrap_or_default();
             let next = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
             let what = format!("{node} does not answer {path} as an octez-node does: {what}");
-            OctezError { status: Some(status.as_u16()), ..OctezError::new(what, next) }
+            OctezError {
+                status: Some(status.as_u16()),
+                ..OctezError::new(what, next)
+            }
         })
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "it may refuse an old head, and allows nothing")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it may refuse an old head, and allows nothing"
+)]
 fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -33,7 +33,9 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
         }
         if was_well && sent.is_none_or(|at| at.elapsed() >= times.minute()) {
             sent = Some(Instant::now());
-            observer.faults.set_source("heartbeat_url", request(&url).await.err());
+            observer
+                .faults
+                .set_source("heartbeat_url", request(&url).await.err());
         }
     }
 }
@@ -41,17 +43,29 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
 /// Sends one heartbeat.
 pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
     url.check()?;
-    let failed = |error: reqwest::Error| format!("{url} does not answer: {}", describe(&error.without_url()));
+    let failed = |error: reqwest::Error| {
+        format!("{url} does not answer: {}", describe(&error.without_url()))
+    };
     let http = http_client::for_url(url.secret().as_str(), PATIENCE).map_err(failed)?;
-    let mut answer = http.get(url.secret().clone()).send().await.map_err(failed)?;
+    let mut answer = http
+        .get(url.secret().clone())
+        .send()
+        .await
+        .map_err(failed)?;
     if !answer.status().is_success() {
         return Err(format!("{url} answers {}", answer.status()));
     }
     // Healthchecks.io says with 200 that it has thrown a heartbeat away.
-    match answer.chunk().await.map_err(failed)?.as_deref().and_then(|body| body.strip_prefix(b"OK (")) {
-        Some(why) if why.starts_with(b"not found") => {
-            Err(format!("{url} answers \"OK (not found)\", so it has no check with this URL"))
-        }
+    match answer
+        .chunk()
+        .await
+        .map_err(failed)?
+        .as_deref()
+        .and_then(|body| body.strip_prefix(b"OK ("))
+    {
+        Some(why) if why.starts_with(b"not found") => Err(format!(
+            "{url} answers \"OK (not found)\", so it has no check with this URL"
+        )),
         Some(_) => Err(format!("{url} answers that it has ignored the heartbeat")),
         None => Ok(()),
     }

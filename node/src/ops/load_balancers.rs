@@ -20,8 +20,14 @@ pub fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
 /// Returns a new configuration of HAProxy, with this first line.
 pub fn haproxy(title: &str, roster: &Roster) -> String {
     let limit = |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
-    let file = HAPROXY.replace(&limit(milliseconds(Times::default().deadline)), &limit(roster.deadline_ms));
-    with_servers(&format!("# {title}\n{}", file.split_once('\n').unwrap_or_default().1), &roster.nodes)
+    let file = HAPROXY.replace(
+        &limit(milliseconds(Times::default().deadline)),
+        &limit(roster.deadline_ms),
+    );
+    with_servers(
+        &format!("# {title}\n{}", file.split_once('\n').unwrap_or_default().1),
+        &roster.nodes,
+    )
 }
 
 /// Returns a configuration of HAProxy with these nodes instead of the earlier ones. All other lines stay.
@@ -38,7 +44,12 @@ pub fn with_servers(file: &str, servers: &[Server]) -> String {
             end = Some(lines.len());
         }
     }
-    let new = servers.iter().map(|it| format!("    server {} {} check port {}\n", it.name, it.signer, it.ops_port));
+    let new = servers.iter().map(|it| {
+        format!(
+            "    server {} {} check port {}\n",
+            it.name, it.signer, it.ops_port
+        )
+    });
     lines.insert(end.unwrap_or(lines.len()), new.collect());
     lines.concat()
 }
@@ -62,7 +73,10 @@ fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> V
     };
     let targets = hosts.iter().map(|(_, host)| format!("\"{host}:{ops}\""));
     let targets: Vec<String> = targets.collect();
-    let prometheus = format!("      static_configs: [{{ targets: [{}] }}]", targets.join(", "));
+    let prometheus = format!(
+        "      static_configs: [{{ targets: [{}] }}]",
+        targets.join(", ")
+    );
     let title = |text: &str| vec![text.to_owned()];
     [
         title("now write the new nodes into your load balancer and Prometheus, instead of the old ones"),
@@ -86,8 +100,11 @@ mod tests {
 
     #[test]
     fn only_the_servers_of_quorate_are_replaced() {
-        let file =
-            |line| format!("backend quorate\n    retries 9\n{line}backend mine\n    server a b:1 check port 2\n");
+        let file = |line| {
+            format!(
+                "backend quorate\n    retries 9\n{line}backend mine\n    server a b:1 check port 2\n"
+            )
+        };
         let server = Server {
             name: "n4".parse().unwrap(),
             signer: "n4:1".parse().unwrap(),
@@ -102,12 +119,14 @@ mod tests {
     #[test]
     fn the_lines_are_like_those_of_the_examples() {
         let port = |port| SocketAddr::from(([0, 0, 0, 0], port));
-        let hosts =
-            [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")].map(|(name, host)| (name.to_owned(), host));
+        let hosts = [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")]
+            .map(|(name, host)| (name.to_owned(), host));
         let lines = new_lines(&hosts, port(6732), port(7201));
         let examples = [HAPROXY, NGINX].concat();
         let examples: Vec<&str> = examples.lines().collect();
-        let found = lines.iter().filter(|line| examples.contains(&line.as_str()));
+        let found = lines
+            .iter()
+            .filter(|line| examples.contains(&line.as_str()));
         let titles_and_prometheus = 7;
         assert_eq!(found.count() + titles_and_prometheus, lines.len());
         assert_eq!(lines.len(), 15 + titles_and_prometheus, "{lines:#?}");

@@ -40,8 +40,16 @@ pub(crate) struct Ops {
 }
 
 impl Ops {
-    pub(crate) fn new(monitor: Monitor, metrics: Arc<Metrics>, observer: Option<Arc<Observer>>) -> Arc<Self> {
-        Arc::new(Self { monitor, metrics, observer })
+    pub(crate) fn new(
+        monitor: Monitor,
+        metrics: Arc<Metrics>,
+        observer: Option<Arc<Observer>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            monitor,
+            metrics,
+            observer,
+        })
     }
 
     fn metrics(&self) -> Response<Full<Bytes>> {
@@ -57,13 +65,18 @@ impl Ops {
 impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let health = self.monitor.health();
-        let caller = request.extensions().get::<SocketAddr>().map(|address| address.ip().to_canonical());
+        let caller = request
+            .extensions()
+            .get::<SocketAddr>()
+            .map(|address| address.ip().to_canonical());
         let response = match (request.uri().path(), &self.observer) {
             ("/", Some(observer)) => html(status::page(&observer.status())),
             ("/haproxy.cfg", Some(observer)) => haproxy(observer),
             ("/nodes", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.roster())),
             ("/membership", Some(observer)) => membership(observer, request.uri().query()),
-            ("/baker-host", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.host_report(caller))),
+            ("/baker-host", Some(observer)) => {
+                reply::json(StatusCode::OK, &json!(observer.host_report(caller)))
+            }
             ("/baking", Some(observer)) => match observer.status().not_baking {
                 None => reply::json(StatusCode::OK, &json!({ "status": "ok" })),
                 Some(reason) => {
@@ -81,7 +94,9 @@ impl Handler for Ops {
             ("/leader", _) => health_response(health.leads, &health, &[]),
             ("/metrics", observer) => {
                 if let Some(observer) = observer
-                    && request.headers().contains_key("x-prometheus-scrape-timeout-seconds")
+                    && request
+                        .headers()
+                        .contains_key("x-prometheus-scrape-timeout-seconds")
                 {
                     observer.notes.lock().scraped_at = Some(Instant::now());
                 }
@@ -90,7 +105,9 @@ impl Handler for Ops {
             ("/status", _) => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
             (path, _) => {
                 let name = path.strip_prefix("/readyz/");
-                let check = Check::ALL.into_iter().find(|check| Some(check.name()) == name);
+                let check = Check::ALL
+                    .into_iter()
+                    .find(|check| Some(check.name()) == name);
                 match check {
                     Some(check) => health_response(!health.failed.contains(&check), &health, &[]),
                     None => return reply::empty(StatusCode::NOT_FOUND),
@@ -108,10 +125,15 @@ impl Handler for Ops {
 }
 
 fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>> {
-    let digits = query.and_then(|query| query.strip_prefix("nonce=")).unwrap_or_default();
+    let digits = query
+        .and_then(|query| query.strip_prefix("nonce="))
+        .unwrap_or_default();
     let mut nonce = [0; 32];
     if hex::decode_to_slice(digits, &mut nonce).is_err() {
-        return reply::json(StatusCode::BAD_REQUEST, &json!({ "error": "expected ?nonce= and 64 hexadecimal digits" }));
+        return reply::json(
+            StatusCode::BAD_REQUEST,
+            &json!({ "error": "expected ?nonce= and 64 hexadecimal digits" }),
+        );
     }
 
     match observer.signed_membership(&nonce) {
@@ -121,12 +143,18 @@ fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>>
 }
 
 fn haproxy(observer: &Observer) -> Response<Full<Bytes>> {
-    let (roster, title) =
-        (observer.roster(), "HAProxy in front of your Quorate nodes. Fetch this file again when they change.");
+    let (roster, title) = (
+        observer.roster(),
+        "HAProxy in front of your Quorate nodes. Fetch this file again when they change.",
+    );
     // That for HTTPS would need certificates.
     match roster.nodes.is_empty() || roster.https {
         true => reply::empty(StatusCode::NOT_FOUND),
-        false => reply::text(StatusCode::OK, "text/plain; charset=utf-8", load_balancers::haproxy(title, &roster)),
+        false => reply::text(
+            StatusCode::OK,
+            "text/plain; charset=utf-8",
+            load_balancers::haproxy(title, &roster),
+        ),
     }
 }
 
@@ -143,7 +171,11 @@ fn html(page: String) -> Response<Full<Bytes>> {
 fn health_response(passes: bool, health: &Health, failed: &[Check]) -> Response<Full<Bytes>> {
     let role = health.role.name();
     let failed: Vec<&str> = failed.iter().map(|check| check.name()).collect();
-    let (status, text) = if passes { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, "unavailable") };
+    let (status, text) = if passes {
+        (StatusCode::OK, "ok")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
+    };
     let body = if failed.is_empty() {
         json!({ "status": text, "role": role })
     } else {
@@ -186,6 +218,9 @@ fn status(facts: &Facts, health: &Health) -> Value {
 
 /// Serves the routes on `listener` until `stop` is true.
 pub(crate) async fn serve_ops(listener: TcpListener, ops: Arc<Ops>, stop: watch::Receiver<bool>) {
-    let limits = Limits { connections_max: CONNECTIONS_MAX, ..Limits::default() };
+    let limits = Limits {
+        connections_max: CONNECTIONS_MAX,
+        ..Limits::default()
+    };
     serve(listener, None, limits, ops, stop).await;
 }

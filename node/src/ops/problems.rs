@@ -16,16 +16,24 @@ pub(crate) struct ProblemMetric(pub(crate) Weak<Observer>);
 
 impl Collector for ProblemMetric {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let status = self.0.upgrade().map(|observer| observer.status()).unwrap_or_default();
+        let status = self
+            .0
+            .upgrade()
+            .map(|observer| observer.status())
+            .unwrap_or_default();
         // The alert says to start a baker, and a shared key must have only one.
-        let levels =
-            status.enrolled.values().filter(|key| key.enabled && !status.shared_keys.contains(&key.hash)).flat_map(
-                |key| {
-                    key.bakers.iter().map(|(baker, level)| {
-                        (vec![("key", key.hash.to_string()), ("baker", baker.to_string())], level.get())
-                    })
-                },
-            );
+        let levels = status
+            .enrolled
+            .values()
+            .filter(|key| key.enabled && !status.shared_keys.contains(&key.hash))
+            .flat_map(|key| {
+                key.bakers.iter().map(|(baker, level)| {
+                    (
+                        vec![("key", key.hash.to_string()), ("baker", baker.to_string())],
+                        level.get(),
+                    )
+                })
+            });
         family(
             &mut encoder,
             "baker_level",
@@ -34,7 +42,14 @@ impl Collector for ProblemMetric {
         )?;
         let problems = status.problems();
         let has = |code: &Code| i64::from(problems.iter().any(|problem| problem.code == *code));
-        let samples = Code::ALL.iter().map(|code| (vec![("code", code.name().to_owned())], has(code)));
-        family(&mut encoder, "problem", "1 while `quorate cluster status` lists a problem with this code", samples)
+        let samples = Code::ALL
+            .iter()
+            .map(|code| (vec![("code", code.name().to_owned())], has(code)));
+        family(
+            &mut encoder,
+            "problem",
+            "1 while `quorate cluster status` lists a problem with this code",
+            samples,
+        )
     }
 }

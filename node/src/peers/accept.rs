@@ -25,7 +25,8 @@ use super::drill;
 use super::guests::{self, Host, SharedHost};
 use super::pins::PinSet;
 use super::tls::{
-    DRILL, GUESTS, OwnKey, STRANGERS, drill_server_config, guests_server_config, server_config, strangers_server_config,
+    DRILL, GUESTS, OwnKey, STRANGERS, drill_server_config, guests_server_config, server_config,
+    strangers_server_config,
 };
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::admission::{Admission, Admitted};
@@ -89,7 +90,13 @@ pub async fn serve(
     members: Addresses,
     service: Arc<dyn PeerService>,
 ) {
-    let acceptor = Acceptor { tls, pins, service, members, connections: Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX) };
+    let acceptor = Acceptor {
+        tls,
+        pins,
+        service,
+        members,
+        connections: Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX),
+    };
     let of_members = Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX);
     let of_strangers = Admission::new(STRANGERS_MAX, STRANGERS_MAX / 4);
     let (crowded, failed) = (Lines::default(), Arc::<Lines>::default());
@@ -166,7 +173,11 @@ impl PeerService for ForStranger {
         }
     }
 
-    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+    fn handle(
+        &self,
+        peer: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let mut allowed = self.check(peer, request.kind, request.message.boot);
         if self.has_asked.swap(true, Ordering::Relaxed) {
             let text = "a node of another cluster may send one request";
@@ -205,7 +216,9 @@ impl Acceptor {
         };
         let (config, client) = match self.tls.host.get().and_then(|host| host.upgrade()) {
             _ if wants(STRANGERS) => (&self.tls.strangers, Client::Stranger),
-            Some(host) if wants(GUESTS) && host.code().is_some() => (&self.tls.guests, Client::Guest(host)),
+            Some(host) if wants(GUESTS) && host.code().is_some() => {
+                (&self.tls.guests, Client::Guest(host))
+            }
             Some(host) if wants(DRILL) => (&self.tls.drill, Client::Drill(host)),
             _ => (&self.tls.peers, Client::Peer),
         };
@@ -213,17 +226,30 @@ impl Acceptor {
     }
 
     /// Serves one connection. Drops `handshake` once the peer is known.
-    async fn serve(&self, tcp: TcpStream, from: IpAddr, handshake: Admitted<IpAddr>) -> Result<(), BoxError> {
+    async fn serve(
+        &self,
+        tcp: TcpStream,
+        from: IpAddr,
+        handshake: Admitted<IpAddr>,
+    ) -> Result<(), BoxError> {
         set_options(&tcp)?;
         let accepted = timeout(HANDSHAKE_TIMEOUT, self.accept(tcp)).await;
         let (stream, client) = accepted.map_err(|_elapsed| "the TLS handshake took too long")??;
-        let spki = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let spki = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(|chain| chain.first());
         let key = fingerprint_of(spki.ok_or("no client key")?);
         if let Client::Guest(host) = client {
             return Ok(guests::serve(stream, host).await?);
         }
         if let Client::Stranger = client {
-            let service = ForStranger { service: Arc::clone(&self.service), from, has_asked: AtomicBool::new(false) };
+            let service = ForStranger {
+                service: Arc::clone(&self.service),
+                from,
+                has_asked: AtomicBool::new(false),
+            };
             let served = connection::serve(stream, Peer { id: 0, key }, &service);
             // It keeps its place among the handshakes. How it hangs up is not worth a line in the log.
             drop(timeout(HANDSHAKE_TIMEOUT, served).await);
@@ -237,12 +263,15 @@ impl Acceptor {
         let id = id.ok_or_else(|| format!("closed: {key} is no longer pinned"))?;
         self.members.add(from);
         let place = self.connections.admit(id);
-        let _place = place.map_err(|_full| format!("closed: node {id} has too many connections"))?;
+        let _place =
+            place.map_err(|_full| format!("closed: node {id} has too many connections"))?;
 
         let served = async {
             match client {
                 Client::Drill(host) => {
-                    drill::serve(stream, host.answers().ok_or("another drill runs")?).await.map_err(BoxError::from)
+                    drill::serve(stream, host.answers().ok_or("another drill runs")?)
+                        .await
+                        .map_err(BoxError::from)
                 }
                 Client::Peer | Client::Stranger | Client::Guest(_) => {
                     Ok(connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?)

@@ -72,7 +72,11 @@ impl CandidateFilter {
     /// has caught up with them. It never goes back a step.
     pub fn update(&self, others: BTreeSet<u64>, own: Option<LogId>) {
         let peers = self.peers.all();
-        let heard = |id| peers.get(id).is_some_and(|peer| peer.trusted_hello().is_some());
+        let heard = |id| {
+            peers
+                .get(id)
+                .is_some_and(|peer| peer.trusted_hello().is_some())
+        };
         if others.iter().all(heard) || self.started.elapsed() >= self.timeout {
             self.has_listened.store(true, Ordering::Relaxed);
         }
@@ -94,7 +98,9 @@ impl CandidateFilter {
             required = required.max(self.durable(&peers));
         }
         match required {
-            Some(required) if last < Some(required) => Err(CandidateRejected::Behind { last, required }),
+            Some(required) if last < Some(required) => {
+                Err(CandidateRejected::Behind { last, required })
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -103,8 +109,12 @@ impl CandidateFilter {
     fn durable(&self, peers: &BTreeMap<u64, PeerState>) -> Option<LogId> {
         let others = self.others.lock();
         let voters = others.iter().filter_map(|id| peers.get(id));
-        let alive = voters.filter(|peer| peer.hello_at.is_some_and(|at| at.elapsed() < self.timeout));
-        alive.filter_map(PeerState::trusted_hello).filter_map(|hello: &Hello| hello.durable).max()
+        let alive =
+            voters.filter(|peer| peer.hello_at.is_some_and(|at| at.elapsed() < self.timeout));
+        alive
+            .filter_map(PeerState::trusted_hello)
+            .filter_map(|hello: &Hello| hello.durable)
+            .max()
     }
 }
 
@@ -123,7 +133,10 @@ pub(crate) mod tests {
     const TIMEOUT: Duration = Duration::from_secs(3600);
 
     pub(crate) fn id(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId { leader_id: term.into(), index })
+        Some(LogId {
+            leader_id: term.into(),
+            index,
+        })
     }
 
     /// Returns a hello of the first boot of a peer.
@@ -131,7 +144,10 @@ pub(crate) mod tests {
         Hello {
             cluster: [0; 16],
             fingerprint: Fingerprint([u8::try_from(peer).unwrap(); 32]),
-            boot: Boot { counter: 1, nonce: [0; 16] },
+            boot: Boot {
+                counter: 1,
+                nonce: [0; 16],
+            },
             committed,
             durable,
             applied: None,
@@ -168,7 +184,11 @@ pub(crate) mod tests {
             DataDir::create(&path).unwrap();
             let data_dir = DataDir::open(&path, None).unwrap();
             let peers = PeerTable::new(data_dir.peer_records().clone(), TIMEOUT);
-            Self { filter: CandidateFilter::new(peers, timeout), _data_dir: data_dir, _root: root }
+            Self {
+                filter: CandidateFilter::new(peers, timeout),
+                _data_dir: data_dir,
+                _root: root,
+            }
         }
 
         fn hears(&self, peer: u64, committed: Option<LogId>, durable: Option<LogId>) {
@@ -176,7 +196,10 @@ pub(crate) mod tests {
             let key = hello.fingerprint;
             let hello = NumberedHello { sequence: 1, hello };
             let peer = Peer { id: peer, key };
-            let trust = self.filter.peers.receive_hello(peer, [0; 16], &hello.decode(), None);
+            let trust = self
+                .filter
+                .peers
+                .receive_hello(peer, [0; 16], &hello.decode(), None);
             assert_eq!(trust, PeerTrust::Trusted);
         }
 
@@ -189,10 +212,16 @@ pub(crate) mod tests {
     fn a_new_node_votes_for_nobody_until_it_heard_every_voter() {
         let node = Node::new(TIMEOUT);
         node.updates(id(1, 5));
-        assert_eq!(node.filter.check(id(9, 9)), Err(CandidateRejected::Listening));
+        assert_eq!(
+            node.filter.check(id(9, 9)),
+            Err(CandidateRejected::Listening)
+        );
         node.hears(2, id(1, 5), id(1, 5));
         node.updates(id(1, 5));
-        assert_eq!(node.filter.check(id(9, 9)), Err(CandidateRejected::Listening));
+        assert_eq!(
+            node.filter.check(id(9, 9)),
+            Err(CandidateRejected::Listening)
+        );
         node.hears(3, id(1, 5), id(1, 5));
         node.updates(id(1, 5));
         assert_eq!(node.filter.check(id(1, 5)), Ok(()));
@@ -214,7 +243,10 @@ pub(crate) mod tests {
         node.hears(3, id(1, 5), id(1, 5));
         node.updates(id(1, 5));
         let (last, required) = (id(1, 5), id(1, 6).unwrap());
-        assert_eq!(node.filter.check(last), Err(CandidateRejected::Behind { last, required }));
+        assert_eq!(
+            node.filter.check(last),
+            Err(CandidateRejected::Behind { last, required })
+        );
         assert_eq!(node.filter.check(id(1, 6)), Ok(()), "node 2 may win");
     }
 
@@ -237,6 +269,9 @@ pub(crate) mod tests {
         node.updates(id(1, 7));
         assert_eq!(node.filter.check(id(1, 5)), Ok(()));
         let (last, required) = (id(1, 4), id(1, 5).unwrap());
-        assert_eq!(node.filter.check(last), Err(CandidateRejected::Behind { last, required }));
+        assert_eq!(
+            node.filter.check(last),
+            Err(CandidateRejected::Behind { last, required })
+        );
     }
 }

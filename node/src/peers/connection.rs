@@ -12,7 +12,9 @@ use raft_store::codec::MAX_FRAME;
 use raft_store::runtime::within;
 use rustix::net::sockopt;
 use socket2::SockRef;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, split};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, split,
+};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -80,7 +82,11 @@ impl Connection {
         let sent = Arc::<Sent>::default();
         let mut task = JoinSet::new();
         task.spawn(within(run_client(stream, calls, Arc::clone(&sent))));
-        Self { calls: sender, sent, _task: Arc::new(task) }
+        Self {
+            calls: sender,
+            sent,
+            _task: Arc::new(task),
+        }
     }
 
     /// Returns whether the next request may use this connection.
@@ -106,7 +112,11 @@ impl Connection {
     }
 }
 
-async fn run_client(stream: impl AsyncRead + AsyncWrite, mut calls: mpsc::UnboundedReceiver<Call>, sent: Arc<Sent>) {
+async fn run_client(
+    stream: impl AsyncRead + AsyncWrite,
+    mut calls: mpsc::UnboundedReceiver<Call>,
+    sent: Arc<Sent>,
+) {
     let (reader, writer) = split(stream);
     let ended = tokio::select! {
         // In this order, because a response frees memory.
@@ -114,7 +124,10 @@ async fn run_client(stream: impl AsyncRead + AsyncWrite, mut calls: mpsc::Unboun
         ended = receive(reader, &sent) => ended,
         ended = send(writer, &mut calls, &sent) => ended,
     };
-    let reason = ended.map_or_else(|error| super::tls_transport::describe(&error), |()| CLOSED.to_owned());
+    let reason = ended.map_or_else(
+        |error| super::tls_transport::describe(&error),
+        |()| CLOSED.to_owned(),
+    );
     calls.close();
     while let Ok(call) = calls.try_recv() {
         let not_sent = CallError::NotHandled(reason.clone());
@@ -136,7 +149,9 @@ async fn send(
     while let Some(Call { request, response }) = calls.recv().await {
         // Unless the caller has given up.
         if !response.is_closed() {
-            let id = ids.next().ok_or_else(|| io::Error::other("no id is left"))?;
+            let id = ids
+                .next()
+                .ok_or_else(|| io::Error::other("no id is left"))?;
             sent.calls.lock().insert(id, response);
             sent.waits_since.lock().get_or_insert_with(Instant::now);
             write_request(&mut writer, id, request.kind, &request.message).await?;
@@ -189,7 +204,9 @@ async fn read_requests(
     while !reader.fill_buf().await?.is_empty() {
         let head = Head::read(&mut reader).await?;
         let checked = match head.request_kind() {
-            Ok(kind) if head.length > MAX_FRAME || peer.id == 0 => service.check(peer, kind, head.boot).map(|()| kind),
+            Ok(kind) if head.length > MAX_FRAME || peer.id == 0 => {
+                service.check(peer, kind, head.boot).map(|()| kind)
+            }
             kind => kind.map_err(CallError::NotHandled),
         };
         let request = match checked {
@@ -256,7 +273,10 @@ mod tests {
         let connection = Connection::open(client);
         let limit = Duration::from_secs(20);
         let call = |body| {
-            let boot = Boot { counter: 1, nonce: [0; 16] };
+            let boot = Boot {
+                counter: 1,
+                nonce: [0; 16],
+            };
             let message = PeerMessage { boot, body };
             let kind = RequestKind::Hello;
             connection.call(PeerRequest { kind, message }, Instant::now() + limit)

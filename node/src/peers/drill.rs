@@ -26,10 +26,20 @@ const PAUSE: Duration = Duration::from_millis(200);
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Sends each answer, until the command hangs up.
-pub(super) async fn serve(mut stream: server::TlsStream<TcpStream>, mut answers: Receiver<Answer>) -> io::Result<()> {
+pub(super) async fn serve(
+    mut stream: server::TlsStream<TcpStream>,
+    mut answers: Receiver<Answer>,
+) -> io::Result<()> {
     loop {
-        let answer = timeout(PAUSE, answers.recv()).await.ok().transpose().map_err(io::Error::other)?;
-        if timeout(SILENCE, write(&mut stream, &answer)).await?.is_err() {
+        let answer = timeout(PAUSE, answers.recv())
+            .await
+            .ok()
+            .transpose()
+            .map_err(io::Error::other)?;
+        if timeout(SILENCE, write(&mut stream, &answer))
+            .await?
+            .is_err()
+        {
             return Ok(());
         }
     }
@@ -42,7 +52,8 @@ pub struct Answers(client::TlsStream<TcpStream>);
 impl Answers {
     /// Connects to a node. No later answer is left out.
     pub async fn of(node: &NodeReport, own: &NodeKey) -> io::Result<Self> {
-        let config = OwnKey::new(own).and_then(|key| drill_client_config(&key, node.id, node.fingerprint));
+        let config =
+            OwnKey::new(own).and_then(|key| drill_client_config(&key, node.id, node.fingerprint));
         let config = Arc::new(config.map_err(io::Error::other)?);
         let resolver = Resolver::shared(&node.address)?;
         let mut answers = Self(connect(config, &resolver, &Addresses::default(), SILENCE).await?);

@@ -115,12 +115,17 @@ impl Head {
         from: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<Result<PeerMessage, CallError>> {
         if self.length > MAX_FRAME {
-            return Err(io::Error::other(format!("it is larger than {MAX_FRAME} bytes")));
+            return Err(io::Error::other(format!(
+                "it is larger than {MAX_FRAME} bytes"
+            )));
         }
         let body = self.body(from).await?;
         let text = |body| tezos::printed::line(&String::from_utf8_lossy(body));
         Ok(match self.code {
-            OK => Ok(PeerMessage { boot: self.boot, body }),
+            OK => Ok(PeerMessage {
+                boot: self.boot,
+                body,
+            }),
             NOT_HANDLED => Err(CallError::NotHandled(text(&body))),
             _ => Err(CallError::Unknown(text(&body))),
         })
@@ -152,7 +157,13 @@ pub(super) async fn write_response(
     write(to, code, id, boot, body).await
 }
 
-async fn write(to: &mut (impl AsyncWrite + Unpin), code: u8, id: u32, boot: Boot, body: &[u8]) -> io::Result<()> {
+async fn write(
+    to: &mut (impl AsyncWrite + Unpin),
+    code: u8,
+    id: u32,
+    boot: Boot,
+    body: &[u8],
+) -> io::Result<()> {
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     to.write_u32_le(length).await?;
     to.write_u16_le(FORMAT).await?;

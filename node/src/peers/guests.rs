@@ -34,7 +34,11 @@ pub(crate) trait Host: Send + Sync {
     fn code(&self) -> Option<Code>;
 
     /// Answers a machine that has proven this code.
-    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, Refusal>>;
+    fn answer(
+        self: Arc<Self>,
+        code: Code,
+        visit: Visit,
+    ) -> BoxFuture<'static, Result<Welcome, Refusal>>;
 }
 
 /// The host of a peer port, once the node has started.
@@ -49,33 +53,56 @@ fn challenges<D>(tls: &ConnectionCommon<D>) -> io::Result<[[u8; 32]; 2]> {
     Ok([of(b"guest")?, of(b"host")?])
 }
 
-async fn prove(stream: &mut (impl AsyncWrite + Unpin), code: &Code, challenge: [u8; 32]) -> io::Result<()> {
-    stream.write_all(hmac::sign(&code.key(), &challenge).as_ref()).await?;
+async fn prove(
+    stream: &mut (impl AsyncWrite + Unpin),
+    code: &Code,
+    challenge: [u8; 32],
+) -> io::Result<()> {
+    stream
+        .write_all(hmac::sign(&code.key(), &challenge).as_ref())
+        .await?;
     stream.flush().await
 }
 
-async fn verify(stream: &mut (impl AsyncRead + Unpin), code: &Code, challenge: [u8; 32]) -> io::Result<()> {
+async fn verify(
+    stream: &mut (impl AsyncRead + Unpin),
+    code: &Code,
+    challenge: [u8; 32],
+) -> io::Result<()> {
     let mut proof = [0; 32];
     stream.read_exact(&mut proof).await?;
-    hmac::verify(&code.key(), &challenge, &proof).map_err(|_wrong| io::Error::other("wrong code of an invitation"))
+    hmac::verify(&code.key(), &challenge, &proof)
+        .map_err(|_wrong| io::Error::other("wrong code of an invitation"))
 }
 
-pub(super) async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+pub(super) async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    message: &impl Serialize,
+) -> io::Result<()> {
     let json = serde_json::to_vec(message)?;
-    stream.write_u16(json.len().try_into().map_err(io::Error::other)?).await?;
+    stream
+        .write_u16(json.len().try_into().map_err(io::Error::other)?)
+        .await?;
     stream.write_all(&json).await?;
     stream.flush().await
 }
 
-pub(super) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+pub(super) async fn read<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<T> {
     let mut json = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut json).await?;
     crate::input::foreign(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
 /// Answers one visit. A machine without the code gets no byte.
-pub(super) async fn serve(mut stream: server::TlsStream<TcpStream>, host: Arc<dyn Host>) -> io::Result<()> {
-    let code = host.code().ok_or_else(|| io::Error::other("the invitation has ended"))?;
+pub(super) async fn serve(
+    mut stream: server::TlsStream<TcpStream>,
+    host: Arc<dyn Host>,
+) -> io::Result<()> {
+    let code = host
+        .code()
+        .ok_or_else(|| io::Error::other("the invitation has ended"))?;
     let [guest, own] = challenges(stream.get_ref().1)?;
     let visit = timeout(HANDSHAKE_TIMEOUT, async {
         verify(&mut stream, &code, guest).await?;
@@ -90,14 +117,23 @@ pub(super) async fn serve(mut stream: server::TlsStream<TcpStream>, host: Arc<dy
 async fn connect(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
     let config = OwnKey::new(&NodeKey::generate()?).and_then(|key| guests_client_config(&key));
     let connector = TlsConnector::from(Arc::new(config.map_err(io::Error::other)?));
-    connector.connect(ServerName::try_from("quorate").map_err(io::Error::other)?, tcp).await
+    connector
+        .connect(
+            ServerName::try_from("quorate").map_err(io::Error::other)?,
+            tcp,
+        )
+        .await
 }
 
 /// Sends a visit.
 ///
 /// # Errors
 /// Returns an error if the other end does not have this code, and `InvalidInput` if its answer is wrong. The inner error is its refusal.
-pub async fn visit(tcp: TcpStream, code: &Code, visit: &Visit) -> io::Result<Result<Welcome, Refusal>> {
+pub async fn visit(
+    tcp: TcpStream,
+    code: &Code,
+    visit: &Visit,
+) -> io::Result<Result<Welcome, Refusal>> {
     let mut stream = connect(tcp).await?;
     let [own, host] = challenges(stream.get_ref().1)?;
     prove(&mut stream, code, own).await?;
@@ -123,18 +159,26 @@ mod tests {
             Some(self.clone())
         }
 
-        fn answer(self: Arc<Self>, _: Code, _: Visit) -> BoxFuture<'static, Result<Welcome, Refusal>> {
+        fn answer(
+            self: Arc<Self>,
+            _: Code,
+            _: Visit,
+        ) -> BoxFuture<'static, Result<Welcome, Refusal>> {
             Box::pin(async { Err(Refusal::Text("heard".to_owned())) })
         }
     }
 
     /// Returns a connection to a server that runs `work`.
-    async fn server<F>(work: impl FnOnce(server::TlsStream<TcpStream>) -> F + Send + 'static) -> TcpStream
+    async fn server<F>(
+        work: impl FnOnce(server::TlsStream<TcpStream>) -> F + Send + 'static,
+    ) -> TcpStream
     where
         F: Future<Output = io::Result<()>> + Send,
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let tcp = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         let key = OwnKey::new(&NodeKey::generate().unwrap()).unwrap();
         let tls = TlsAcceptor::from(Arc::new(guests_server_config(&key).unwrap()));
         tokio::spawn(async move { work(tls.accept(listener.accept().await?.0).await?).await });
@@ -144,18 +188,29 @@ mod tests {
     #[tokio::test]
     async fn a_guessed_forwarded_or_replayed_proof_gets_no_answer() {
         let code = Code::random().unwrap();
-        let ask = Visit::Ask { address: Default::default(), name: None };
+        let ask = Visit::Ask {
+            address: Default::default(),
+            name: None,
+        };
         let host = || {
             let host = Arc::new(code.clone());
             server(|stream| serve(stream, host))
         };
-        assert!(matches!(visit(host().await, &code, &ask).await, Ok(Err(Refusal::Text(_)))));
-        visit(host().await, &Code::random().unwrap(), &ask).await.unwrap_err();
+        assert!(matches!(
+            visit(host().await, &code, &ask).await,
+            Ok(Err(Refusal::Text(_)))
+        ));
+        visit(host().await, &Code::random().unwrap(), &ask)
+            .await
+            .unwrap_err();
 
         // A machine in between has a TLS connection with each, and passes on every byte.
         let mut behind = connect(host().await).await.unwrap();
-        let between =
-            server(async move |mut stream| tokio::io::copy_bidirectional(&mut stream, &mut behind).await.map(drop));
+        let between = server(async move |mut stream| {
+            tokio::io::copy_bidirectional(&mut stream, &mut behind)
+                .await
+                .map(drop)
+        });
         visit(between.await, &code, &ask).await.unwrap_err();
 
         // One that returns the guest's own proof is no host.

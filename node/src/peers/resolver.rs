@@ -45,8 +45,14 @@ struct State {
 impl Resolver {
     /// Creates a resolver outside the shared cache, where strangers can't evict a member's last known address.
     pub(super) fn new(address: &str) -> Arc<Self> {
-        let state = State { known: address.parse().into_iter().collect(), ..State::default() };
-        Arc::new(Self { address: address.to_owned(), state: watch::Sender::new(state) })
+        let state = State {
+            known: address.parse().into_iter().collect(),
+            ..State::default()
+        };
+        Arc::new(Self {
+            address: address.to_owned(),
+            state: watch::Sender::new(state),
+        })
     }
 
     /// Returns the resolver for an address from a bounded, process-wide cache.
@@ -63,13 +69,25 @@ impl Resolver {
     /// Starts a lookup and returns the last known addresses. Waits for the lookup only if there are none.
     pub async fn resolve(self: &Arc<Self>) -> io::Result<Vec<SocketAddr>> {
         self.start_lookup();
-        if self.known().is_empty() && timeout(LOOKUP_TIMEOUT, self.lookup_finished()).await.is_err() {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"));
+        if self.known().is_empty()
+            && timeout(LOOKUP_TIMEOUT, self.lookup_finished())
+                .await
+                .is_err()
+        {
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the DNS lookup timed out",
+            ));
         }
 
         let state = self.state.borrow();
         if state.known.is_empty() {
-            return Err(io::Error::other(state.last_error.as_deref().unwrap_or("the name has no address")));
+            return Err(io::Error::other(
+                state
+                    .last_error
+                    .as_deref()
+                    .unwrap_or("the name has no address"),
+            ));
         }
         Ok(state.known.clone())
     }
@@ -113,14 +131,17 @@ impl Resolver {
         if is_ip_address(&self.address) {
             return;
         }
-        let was_idle = self.state.send_if_modified(|state| !std::mem::replace(&mut state.is_resolving, true));
+        let was_idle = self
+            .state
+            .send_if_modified(|state| !std::mem::replace(&mut state.is_resolving, true));
         if !was_idle {
             return;
         }
 
         // A lookup can't be canceled, and in Tokio's blocking pool it would keep the process from exiting.
         let resolver = Arc::clone(self);
-        let look_up = move || resolver.store(resolver.address.to_socket_addrs().map(Iterator::collect));
+        let look_up =
+            move || resolver.store(resolver.address.to_socket_addrs().map(Iterator::collect));
         if let Err(error) = thread::Builder::new().name("dns".to_owned()).spawn(look_up) {
             self.store(Err(error));
         }
@@ -137,13 +158,20 @@ impl Resolver {
     }
 
     async fn lookup_finished(&self) {
-        drop(self.state.subscribe().wait_for(|state| !state.is_resolving).await);
+        drop(
+            self.state
+                .subscribe()
+                .wait_for(|state| !state.is_resolving)
+                .await,
+        );
     }
 }
 
 /// Opens a TCP connection to a node. Resolving its name doesn't count toward `limit`.
 pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
-    Resolver::shared(address)?.connect(limit, TcpStream::connect).await
+    Resolver::shared(address)?
+        .connect(limit, TcpStream::connect)
+        .await
 }
 
 pub(super) fn connect_timed_out() -> io::Error {
@@ -163,12 +191,22 @@ impl Cache {
             return Ok(Resolver::new(address));
         }
 
-        let position = self.0.iter().position(|resolver| resolver.address == address);
-        let resolver = position.and_then(|index| self.0.remove(index)).unwrap_or_else(|| Resolver::new(address));
+        let position = self
+            .0
+            .iter()
+            .position(|resolver| resolver.address == address);
+        let resolver = position
+            .and_then(|index| self.0.remove(index))
+            .unwrap_or_else(|| Resolver::new(address));
         if self.0.len() >= SHARED_NAMES_MAX {
             // A lookup's thread holds a reference, so evicting only unused entries also limits the number of threads.
-            let unused = self.0.iter().position(|resolver| Arc::strong_count(resolver) == 1);
-            self.0.remove(unused.ok_or_else(|| io::Error::other("too many DNS lookups are in progress"))?);
+            let unused = self
+                .0
+                .iter()
+                .position(|resolver| Arc::strong_count(resolver) == 1);
+            self.0.remove(
+                unused.ok_or_else(|| io::Error::other("too many DNS lookups are in progress"))?,
+            );
         }
         self.0.push_back(Arc::clone(&resolver));
         Ok(resolver)
@@ -182,8 +220,9 @@ mod tests {
     #[test]
     fn a_full_cache_evicts_only_unused_names() {
         let mut cache = Cache(VecDeque::new());
-        let mut in_use: Vec<_> =
-            (0..SHARED_NAMES_MAX).map(|index| cache.get(&format!("n{index}.test:1")).unwrap()).collect();
+        let mut in_use: Vec<_> = (0..SHARED_NAMES_MAX)
+            .map(|index| cache.get(&format!("n{index}.test:1")).unwrap())
+            .collect();
         cache.get("extra.test:1").unwrap_err();
         cache.get("127.0.0.1:1").unwrap();
 

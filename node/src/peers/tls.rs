@@ -8,13 +8,16 @@ use rules::member::Fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{ring::default_provider, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{
+    CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, ServerConfig, SignatureScheme,
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, ServerConfig,
+    SignatureScheme,
 };
 
 use super::pins::{PinError, PinSet};
@@ -27,8 +30,13 @@ impl OwnKey {
     /// Reads the key from a node's identity.
     pub fn new(key: &NodeKey) -> Result<Self, Error> {
         let private = PrivatePkcs8KeyDer::from(key.pkcs8().to_vec());
-        let private = default_provider().key_provider.load_private_key(private.into())?;
-        Ok(Self(Arc::new(CertifiedKey::new(vec![key.spki().into()], private))))
+        let private = default_provider()
+            .key_provider
+            .load_private_key(private.into())?;
+        Ok(Self(Arc::new(CertifiedKey::new(
+            vec![key.spki().into()],
+            private,
+        ))))
     }
 }
 
@@ -45,7 +53,12 @@ impl PinVerifier {
         let got = fingerprint_of(spki);
         match self {
             Self::Server { pin, .. } if *pin == got => Ok(()),
-            Self::Server { node, pin } => Err(PinError::WrongServer { node: *node, want: *pin, got }.into()),
+            Self::Server { node, pin } => Err(PinError::WrongServer {
+                node: *node,
+                want: *pin,
+                got,
+            }
+            .into()),
             Self::Client(pins) => Ok(pins.check(got)?),
             Self::Anyone => Ok(()),
         }
@@ -97,7 +110,8 @@ impl ServerCertVerifier for PinVerifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify_pin(spki).map(|()| ServerCertVerified::assertion())
+        self.verify_pin(spki)
+            .map(|()| ServerCertVerified::assertion())
     }
 
     raw_key_signatures!();
@@ -114,7 +128,8 @@ impl ClientCertVerifier for PinVerifier {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_pin(spki).map(|()| ClientCertVerified::assertion())
+        self.verify_pin(spki)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     raw_key_signatures!();
@@ -145,7 +160,9 @@ fn server(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<Server
     let mut config = ServerConfig::builder_with_provider(default_provider().into())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(keys))
-        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&own_key.0))));
+        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
+            Arc::clone(&own_key.0),
+        )));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -185,7 +202,11 @@ pub(super) fn drill_server_config(own_key: &OwnKey, pins: &PinSet) -> Result<Ser
     server(own_key, PinVerifier::Client(pins.clone()), DRILL)
 }
 
-pub(super) fn drill_client_config(own_key: &OwnKey, node: u64, pin: Fingerprint) -> Result<ClientConfig, Error> {
+pub(super) fn drill_client_config(
+    own_key: &OwnKey,
+    node: u64,
+    pin: Fingerprint,
+) -> Result<ClientConfig, Error> {
     client(own_key, PinVerifier::Server { node, pin }, DRILL)
 }
 
@@ -194,7 +215,9 @@ fn client(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<Client
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(keys))
-        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&own_key.0))));
+        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
+            Arc::clone(&own_key.0),
+        )));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = false;

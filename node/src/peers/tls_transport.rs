@@ -30,7 +30,8 @@ use super::pins::PinSet;
 use super::resolver::{Resolver, connect_timed_out};
 use super::tls::{OwnKey, any_client_config, client_config, strangers_client_config};
 use super::transport::{
-    CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
+    CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport,
+    TransportError,
 };
 
 /// The peer port of this node, and one client for each peer.
@@ -69,7 +70,11 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
-    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
+    fn serve(
+        &self,
+        pins: PinSet,
+        service: Arc<dyn PeerService>,
+    ) -> Result<BoxFuture<'static, ()>, TransportError> {
         let mut listener = self.listener.lock();
         let listener = listener.take().ok_or("the peer port is served already")?;
         let mut tls = Acceptors::new(&self.key, &pins)?;
@@ -94,14 +99,20 @@ impl Transport for TlsTransport {
         request: PeerRequest,
         timeout: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>> {
-        Box::pin(call_stranger(&self.key, address, request, [CONNECT_TIMEOUT, timeout]))
+        Box::pin(call_stranger(
+            &self.key,
+            address,
+            request,
+            [CONNECT_TIMEOUT, timeout],
+        ))
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
         // The question is whether the process that we were connected to has exited, so no new lookup is needed.
         let clients = self.clients.lock();
-        let addresses =
-            clients.iter().find_map(|((_, peer), client)| (peer == member).then(|| client.resolver.known()));
+        let addresses = clients
+            .iter()
+            .find_map(|((_, peer), client)| (peer == member).then(|| client.resolver.known()));
         Box::pin(async move {
             let connected = TcpStream::connect(addresses.unwrap_or_default().as_slice()).await;
             connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
@@ -144,14 +155,23 @@ impl PeerClient {
         })
     }
 
-    pub(crate) async fn call(&self, request: PeerRequest, timeout: Duration) -> Result<PeerMessage, CallError> {
+    pub(crate) async fn call(
+        &self,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> Result<PeerMessage, CallError> {
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now);
         // Its connection closes when the caller gives up, so that the peer can forget the request.
         let own = Lane::default();
         let lane = match request.kind {
-            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => &own,
-            RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Raft | RequestKind::Join => &self.messages,
+            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {
+                &own
+            }
+            RequestKind::Hello
+            | RequestKind::HelloDelta
+            | RequestKind::Raft
+            | RequestKind::Join => &self.messages,
             RequestKind::Forward => &self.forwarded,
         };
         let connection = timeout_at(deadline, self.connection(lane)).await;
@@ -189,7 +209,9 @@ impl PeerClient {
         let resolver = Arc::clone(&self.resolver);
         let connecting = async move {
             let connected = connect(tls, &resolver, &members, HANDSHAKE_TIMEOUT).await;
-            connected.map(Connection::open).map_err(|error| describe(&error))
+            connected
+                .map(Connection::open)
+                .map_err(|error| describe(&error))
         };
         let connecting = connecting.boxed().shared();
         // In its own task, so that it continues when the first caller gives up.
@@ -211,7 +233,9 @@ pub const OTHER_VERSION: &str = "it runs a version of Quorate that cannot talk t
 
 /// Returns what the error of a call says about the other end.
 pub(crate) fn silence(error: &str) -> Option<Silence> {
-    SILENCES.into_iter().find_map(|(silence, text)| error.contains(text).then_some(silence))
+    SILENCES
+        .into_iter()
+        .find_map(|(silence, text)| error.contains(text).then_some(silence))
 }
 
 /// Returns the reason in words.
@@ -219,14 +243,18 @@ pub(super) fn describe(error: &io::Error) -> String {
     let [_, (_, stranger), _] = SILENCES;
     match error.get_ref().and_then(|error| error.downcast_ref()) {
         _ if is_other_version(error) => OTHER_VERSION.to_owned(),
-        Some(rustls::Error::AlertReceived(AlertDescription::CertificateUnknown)) => format!("{stranger} ({error})"),
+        Some(rustls::Error::AlertReceived(AlertDescription::CertificateUnknown)) => {
+            format!("{stranger} ({error})")
+        }
         Some(_) | None => error.to_string(),
     }
 }
 
 fn is_other_version(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref());
-    tls == Some(&rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
+    tls == Some(&rustls::Error::AlertReceived(
+        AlertDescription::NoApplicationProtocol,
+    ))
 }
 
 /// Connects to a node, and adds all addresses of its name to `members`. Once an address is known, TCP gets the time
@@ -246,7 +274,9 @@ pub(super) async fn connect(
     // Pinned keys have no names.
     let name = ServerName::try_from("quorate").map_err(io::Error::other)?;
     let handshake = TlsConnector::from(tls).connect(name, tcp);
-    timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_elapsed| connect_timed_out())?
+    timeout(HANDSHAKE_TIMEOUT, handshake)
+        .await
+        .map_err(|_elapsed| connect_timed_out())?
 }
 
 async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
@@ -295,8 +325,17 @@ pub async fn call_as_nobody(
     body: Vec<u8>,
 ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
     let own_key = OwnKey::new(&NodeKey::generate().ok()?).ok()?;
-    let message = PeerMessage { boot: Boot::default(), body };
-    call_stranger(&own_key, address, PeerRequest { kind, message }, [RESPONSE_TIMEOUT; 2]).await
+    let message = PeerMessage {
+        boot: Boot::default(),
+        body,
+    };
+    call_stranger(
+        &own_key,
+        address,
+        PeerRequest { kind, message },
+        [RESPONSE_TIMEOUT; 2],
+    )
+    .await
 }
 
 /// How long a single probe waits for a TCP connection or a response.
@@ -309,7 +348,9 @@ pub async fn key_at(address: &str) -> Option<Fingerprint> {
     let resolver = Resolver::shared(address).ok()?;
 
     // The handshake completes before the server has checked our key, which it does not know.
-    let stream = connect(config, &resolver, &Addresses::default(), RESPONSE_TIMEOUT).await.ok()?;
+    let stream = connect(config, &resolver, &Addresses::default(), RESPONSE_TIMEOUT)
+        .await
+        .ok()?;
     let (_, tls) = stream.get_ref();
     Some(fingerprint_of(tls.peer_certificates()?.first()?))
 }

@@ -25,7 +25,11 @@ pub const PACKET_MAX: u16 = 1024;
 /// says who sent it.
 pub trait Transport: Debug + Send + Sync + 'static {
     /// Serves requests from the keys in `pins`, until the future is dropped. Called once.
-    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError>;
+    fn serve(
+        &self,
+        pins: PinSet,
+        service: Arc<dyn PeerService>,
+    ) -> Result<BoxFuture<'static, ()>, TransportError>;
 
     /// Sends a request to node `to`, if that has the key in `member`, and waits for the response.
     fn call<'a>(
@@ -60,7 +64,11 @@ pub trait PeerService: Debug + Send + Sync + 'static {
     fn check(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<(), CallError>;
 
     /// Handles a request.
-    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
+    fn handle(
+        &self,
+        peer: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
 
     /// Handles the request of a node that need not be a member. It has this key, and connects from this address.
     fn meet(

@@ -30,7 +30,9 @@ impl PeerTrust {
         match self {
             Self::Trusted => None,
             Self::Removed => Some("it was removed from the cluster"),
-            Self::Duplicate(reason) | Self::Foreign(reason) | Self::RolledBack(reason) => Some(reason),
+            Self::Duplicate(reason) | Self::Foreign(reason) | Self::RolledBack(reason) => {
+                Some(reason)
+            }
         }
     }
 }
@@ -50,8 +52,9 @@ impl ReportedTrust {
     pub fn now(trust: PeerTrust, before: Option<Self>, timeout: Duration) -> Self {
         let last = Instant::now();
         let kind = discriminant(&trust);
-        let same =
-            before.filter(|before| discriminant(&before.trust) == kind && last.duration_since(before.last) < timeout);
+        let same = before.filter(|before| {
+            discriminant(&before.trust) == kind && last.duration_since(before.last) < timeout
+        });
         let since = same.map_or(last, |before| before.since);
         Self { trust, since, last }
     }

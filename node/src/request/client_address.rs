@@ -21,7 +21,10 @@ impl ClientAddress {
     pub fn of<B>(request: &Request<B>) -> Self {
         // Each load balancer adds the address that it sees at the end.
         let headers = request.headers().get_all("x-forwarded-for");
-        let last = headers.iter().next_back().and_then(|value| value.to_str().ok()?.rsplit(',').next());
+        let last = headers
+            .iter()
+            .next_back()
+            .and_then(|value| value.to_str().ok()?.rsplit(',').next());
         Self {
             connection: request.extensions().get().map(SocketAddr::ip),
             reported: last.and_then(|text| parse(text.trim())),
@@ -79,7 +82,12 @@ mod tests {
     fn a_load_balancer_reports_the_client() {
         let balancer = Some("10.0.0.9:40000");
         assert_eq!(shown(balancer, &[]), "10.0.0.9");
-        for headers in [&["10.0.0.7"][..], &["1.2.3.4, 10.0.0.7"], &["1.2.3.4", "10.0.0.7"], &["10.0.0.7:5000"]] {
+        for headers in [
+            &["10.0.0.7"][..],
+            &["1.2.3.4, 10.0.0.7"],
+            &["1.2.3.4", "10.0.0.7"],
+            &["10.0.0.7:5000"],
+        ] {
             let expected = "10.0.0.7 (reported by the balancer at 10.0.0.9)";
             assert_eq!(shown(balancer, headers), expected, "{headers:?}");
         }

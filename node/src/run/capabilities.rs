@@ -28,7 +28,8 @@ pub async fn watch(
         changes.borrow_and_update();
         let draining_now = *draining.borrow_and_update();
         let mut capabilities = current(&cluster, &keyring, draining_now, health);
-        if disk.is_slow(&cluster.view().borrow(), interval) && capabilities.disk != DiskHealth::Full {
+        if disk.is_slow(&cluster.view().borrow(), interval) && capabilities.disk != DiskHealth::Full
+        {
             capabilities.disk = DiskHealth::Slow;
         }
         capabilities.power = *power.borrow();
@@ -58,7 +59,10 @@ impl FreeSpace {
 
     /// A disk that is running low is checked on every call, so that its reserve is released before a write fails.
     fn health(&mut self, check: impl FnOnce() -> DiskHealth) -> DiskHealth {
-        if self.healthy_at.is_some_and(|at| at.elapsed() < Self::INTERVAL) {
+        if self
+            .healthy_at
+            .is_some_and(|at| at.elapsed() < Self::INTERVAL)
+        {
             return DiskHealth::Healthy;
         }
 
@@ -114,15 +118,23 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
                 None => keyring.signer(hash, key.policy.signatures).is_ok(),
             };
             capabilities.can_sign.insert(*hash, can_sign);
-            if key.policy.signatures == rules::state::SignatureMode::Auto && keyring.is_deterministic(hash) {
+            if key.policy.signatures == rules::state::SignatureMode::Auto
+                && keyring.is_deterministic(hash)
+            {
                 capabilities.deterministic_keys.insert(*hash);
             }
-            capabilities.shares.extend(holding.map(|holding| (*hash, holding)));
+            capabilities
+                .shares
+                .extend(holding.map(|holding| (*hash, holding)));
         }
     }
     capabilities.add_devices(keyring);
-    let failed =
-        Vec::from_iter(capabilities.device_keys.iter().filter_map(|(key, failure)| failure.map(|_| (*key, false))));
+    let failed = Vec::from_iter(
+        capabilities
+            .device_keys
+            .iter()
+            .filter_map(|(key, failure)| failure.map(|_| (*key, false))),
+    );
     if !failed.is_empty() && cluster.leaves_failed_keys(&capabilities) {
         capabilities.can_sign.extend(failed);
     }
@@ -138,10 +150,17 @@ mod tests {
         let mut space = FreeSpace::default();
         assert_eq!(space.health(|| DiskHealth::Healthy), DiskHealth::Healthy);
         tokio::time::advance(Duration::from_millis(1_900)).await;
-        assert_eq!(space.health(|| panic!("checked too soon")), DiskHealth::Healthy);
+        assert_eq!(
+            space.health(|| panic!("checked too soon")),
+            DiskHealth::Healthy
+        );
 
         tokio::time::advance(Duration::from_millis(100)).await;
-        for health in [DiskHealth::AlmostFull, DiskHealth::Full, DiskHealth::Healthy] {
+        for health in [
+            DiskHealth::AlmostFull,
+            DiskHealth::Full,
+            DiskHealth::Healthy,
+        ] {
             assert_eq!(space.health(|| health), health);
         }
     }
@@ -151,7 +170,11 @@ mod tests {
         let heartbeat = Duration::from_millis(100);
         let mut disk = DiskSpeed::default();
         let mut fsync = |entry, ms| {
-            let view = View { last_log: Some(entry), last_fsync: Duration::from_millis(ms), ..View::default() };
+            let view = View {
+                last_log: Some(entry),
+                last_fsync: Duration::from_millis(ms),
+                ..View::default()
+            };
             disk.is_slow(&view, heartbeat)
         };
         assert!((1..=4).all(|entry| !fsync(entry, 60)));

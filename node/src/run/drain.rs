@@ -21,7 +21,13 @@ impl Drain {
     /// Creates a drain that has not started.
     pub fn new(times: Times) -> Self {
         let step = || watch::Sender::new(false);
-        Self { times, started: step(), stop_signing: step(), in_progress: step(), ended: step() }
+        Self {
+            times,
+            started: step(),
+            stop_signing: step(),
+            in_progress: step(),
+            ended: step(),
+        }
     }
 
     /// Becomes true when the drain starts. The node is not ready from then on, and does not want to
@@ -68,7 +74,8 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
         return;
     }
     let now = Instant::now();
-    let deadline = now.checked_add(cluster.plus_round_trips(times.election_max.saturating_mul(2), 4));
+    let deadline =
+        now.checked_add(cluster.plus_round_trips(times.election_max.saturating_mul(2), 4));
     match cluster.transfer(deadline.unwrap_or(now)).await {
         Ok(leader) => tracing::info!(leader, "transferred leadership"),
         Err(TransferError::NotLeader) => {}

@@ -53,18 +53,28 @@ impl LateKeys {
         if let Some(error) = &error {
             tracing::error!("this node cannot use all its keys yet, and tries again: {error}");
         }
-        Ok(Self { config: config.into(), keyring: Arc::new(keyring.with_records(node)?), files, error })
+        Ok(Self {
+            config: config.into(),
+            keyring: Arc::new(keyring.with_records(node)?),
+            files,
+            error,
+        })
     }
 
     /// Opens the keystores again when their files have changed, and reports an open signer. Runs until it is aborted.
     pub(super) async fn watch(mut self, faults: Faults, ticker: Ticker) {
         let mut opened_at = Instant::now();
         loop {
-            faults.set("keystores", self.error.clone().map(|error| Fault::Keystore { error }));
+            faults.set(
+                "keystores",
+                self.error.clone().map(|error| Fault::Keystore { error }),
+            );
             ticker.next(INTERVAL).await;
             let config = Arc::clone(&self.config);
             // Looking at a file can hang, for example on a network share.
-            let Ok((files, open)) = spawn_blocking(move || (files(&config), open_signer(&config))).await else {
+            let Ok((files, open)) =
+                spawn_blocking(move || (files(&config), open_signer(&config))).await
+            else {
                 return;
             };
             faults.set("signers", open);
@@ -100,14 +110,19 @@ fn may_pass(error: &ExitError, config: &[KeystoreConfig]) -> bool {
 
 /// A signer may restart with other settings at any time.
 fn open_signer(config: &[KeystoreConfig]) -> Option<Fault> {
-    let (what, next) = config.iter().find_map(|keystore| open_to_others(&keystore.device()?.address))?;
-    Some(Fault::OpenSigner { error: format!("{what}. {next}") })
+    let (what, next) = config
+        .iter()
+        .find_map(|keystore| open_to_others(&keystore.device()?.address))?;
+    Some(Fault::OpenSigner {
+        error: format!("{what}. {next}"),
+    })
 }
 
 fn lacks_credential(config: &[KeystoreConfig]) -> bool {
     let mut secrets = config.iter().filter_map(KeystoreConfig::secret);
     secrets.any(|secret| {
-        matches!(secret, PasswordSource::Credential(_)) && secret.path().is_none_or(|path| !path.exists())
+        matches!(secret, PasswordSource::Credential(_))
+            && secret.path().is_none_or(|path| !path.exists())
     })
 }
 
@@ -116,10 +131,16 @@ fn files(config: &[KeystoreConfig]) -> Vec<Option<FileId>> {
     let paths = config.iter().flat_map(|keystore| {
         let module = match keystore {
             KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => None,
-            KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => Some(token.module.clone()),
+            KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => {
+                Some(token.module.clone())
+            }
         };
         let dir = keystore.dir().map(Path::to_owned);
-        [dir, keystore.secret().and_then(PasswordSource::path), module]
+        [
+            dir,
+            keystore.secret().and_then(PasswordSource::path),
+            module,
+        ]
     });
     paths.flatten().map(|path| file_id(&path)).collect()
 }

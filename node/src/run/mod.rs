@@ -90,16 +90,21 @@ fn start(file: &Path) -> Result<(), ExitError> {
         .enable_all()
         .build()
         .map_err(|error| io_error("cannot start threads", &error))?;
-    let hangup =
-        runtime.block_on(async { catch_hangup() }).map_err(|error| io_error("cannot catch signals", &error))?;
+    let hangup = runtime
+        .block_on(async { catch_hangup() })
+        .map_err(|error| io_error("cannot catch signals", &error))?;
 
     let certificate = config.signer.tls.as_ref().map(|files| {
         let is_missing = |_: &ExitError| !files.certificate.exists() || !files.key.exists();
         retry(|| Certificate::open(files), is_missing)
     });
     let certificate = certificate.transpose()?.map(Arc::new);
-    let audit =
-        config.audit_file.as_deref().map(|path| retry(|| AuditFile::open(path), |_| true)).transpose()?.map(Arc::new);
+    let audit = config
+        .audit_file
+        .as_deref()
+        .map(|path| retry(|| AuditFile::open(path), |_| true))
+        .transpose()?
+        .map(Arc::new);
     // Before the keystores, which may be in the data directory: if that is missing, the error says
     // so (R9).
     let guard = config.rollback_guard_file.as_deref();
@@ -113,8 +118,19 @@ fn start(file: &Path) -> Result<(), ExitError> {
     let data_dir = retry(open, DataDirError::may_pass)?;
     // Each takes about 20 ms, in which this node signs nothing.
     let keys = data_dir.read_ahead(|| LateKeys::open(&config))?;
-    let listeners = retry(|| runtime.block_on(Listeners::bind(&config)), |error| error.exit == Exit::Io)?;
-    let result = runtime.block_on(run(config, hangup, certificate, audit, data_dir, keys, listeners));
+    let listeners = retry(
+        || runtime.block_on(Listeners::bind(&config)),
+        |error| error.exit == Exit::Io,
+    )?;
+    let result = runtime.block_on(run(
+        config,
+        hangup,
+        certificate,
+        audit,
+        data_dir,
+        keys,
+        listeners,
+    ));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
@@ -142,14 +158,23 @@ async fn run(
         let help = "Audit events that could not be written";
         metrics.register_one("audit_lines_lost", help, audit.lost());
     }
-    let observer = Observer::new(&config, cluster.clone(), Arc::clone(&keyring), Arc::clone(&metrics));
+    let observer = Observer::new(
+        &config,
+        cluster.clone(),
+        Arc::clone(&keyring),
+        Arc::clone(&metrics),
+    );
     metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
     let faults = observer.faults.clone();
     faults.set_source("log.level", config.log.level.clone().err());
     let monitor = Monitor::start(Facts::source(&cluster), &config.times, cluster.ticker());
     let admin = Admin::new(Arc::clone(&observer));
     host.set(Arc::<Admin>::downgrade(&admin)).ok();
-    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Some(Arc::clone(&observer)));
+    let ops = Ops::new(
+        monitor.clone(),
+        Arc::clone(&metrics),
+        Some(Arc::clone(&observer)),
+    );
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         signer = %config.signer.listen,
@@ -175,7 +200,10 @@ async fn run(
     tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
     tasks.spawn(systemd::report_alive(monitor.clone(), faults.clone()));
     tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
-    let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;
+    let tls = certificate
+        .as_ref()
+        .map(Certificate::acceptor)
+        .transpose()?;
     if let Some(certificate) = certificate {
         let (gauge, help) = (Gauge::default(), "Seconds until the HTTPS certificate ends");
         metrics.register_one("https_certificate_seconds_left", help, &gauge);
@@ -192,7 +220,14 @@ async fn run(
             tracing::error!(%error, "the admin socket failed");
         }
     });
-    let signing = Signing { cluster: cluster.clone(), keyring, api: config.signer, times: config.times, metrics, head };
+    let signing = Signing {
+        cluster: cluster.clone(),
+        keyring,
+        api: config.signer,
+        times: config.times,
+        metrics,
+        head,
+    };
     tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
@@ -208,7 +243,10 @@ async fn run(
     };
     removal.shutdown().await;
     systemd::report("STOPPING=1");
-    tracing::info!(reason, "draining; send the signal again to stop immediately");
+    tracing::info!(
+        reason,
+        "draining; send the signal again to stop immediately"
+    );
     tokio::select! {
         () = drain.run(&cluster) => {}
         error = cluster.must_stop() => return Err(error),
@@ -230,12 +268,23 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
     let (config, cluster, witness) = (&observer.config, &observer.cluster, &observer.witness);
     let head = ChainHead::default();
     witness.register(&observer.metrics, cluster.clone());
-    tasks.spawn(witness.clone().count(cluster.clone(), config.clone(), head.clone()));
-    tasks.spawn(witness.clone().read_cards(cluster.clone(), config.times.clone()));
+    tasks.spawn(
+        witness
+            .clone()
+            .count(cluster.clone(), config.clone(), head.clone()),
+    );
+    tasks.spawn(
+        witness
+            .clone()
+            .read_cards(cluster.clone(), config.times.clone()),
+    );
     if let Some(node) = &config.octez_node {
         let (metrics, faults) = (Arc::clone(&observer.metrics), observer.faults.clone());
         let times = config.times.clone();
-        tasks.spawn(head.clone().watch(node.clone(), times.clone(), metrics, faults));
+        tasks.spawn(
+            head.clone()
+                .watch(node.clone(), times.clone(), metrics, faults),
+        );
         let mempool = (node.clone(), head.clone());
         tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
     }
@@ -262,8 +311,9 @@ impl Listeners {
             signer: bind("signer.listen", config.signer.listen).await?,
             ops: bind("ops.listen", config.ops_listen).await?,
             // The data directory is locked, so an existing socket is stale.
-            admin: admin::bind(&socket)
-                .map_err(|error| io_error(&format!("cannot listen on {}", socket.display()), &error))?,
+            admin: admin::bind(&socket).map_err(|error| {
+                io_error(&format!("cannot listen on {}", socket.display()), &error)
+            })?,
         })
     }
 }

@@ -28,7 +28,12 @@ const FILE_BYTES_MAX: usize = 64;
 const SYSTEM: &str = "/sys/class/power_supply";
 
 /// Publishes the power supply of this machine. Runs until it is aborted.
-pub(super) async fn watch(source: PowerSource, power: watch::Sender<Power>, gauges: PowerGauges, faults: Faults) {
+pub(super) async fn watch(
+    source: PowerSource,
+    power: watch::Sender<Power>,
+    gauges: PowerGauges,
+    faults: Faults,
+) {
     let mut last = None;
     let mut files = FileReader::default();
     loop {
@@ -132,7 +137,10 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
         "low" => Ok(Power::LowBattery),
         "unknown" => Ok(Power::Unknown),
         // It may be the wrong file, with a password.
-        _ => Err(format!("{} has another text; write mains, battery, low or unknown", path.display())),
+        _ => Err(format!(
+            "{} has another text; write mains, battery, low or unknown",
+            path.display()
+        )),
     }
 }
 
@@ -249,7 +257,14 @@ mod tests {
             }
         };
         assert!(read_supplies(dir.path()).is_err());
-        write("mouse", &[("type", "Battery"), ("scope", "Device"), ("capacity_level", "Critical")]);
+        write(
+            "mouse",
+            &[
+                ("type", "Battery"),
+                ("scope", "Device"),
+                ("capacity_level", "Critical"),
+            ],
+        );
         assert!(read_supplies(dir.path()).is_err());
         write("AC", &[("type", "Mains"), ("online", "1")]);
         write("BAT0", &[("type", "Battery"), ("capacity_level", "Normal")]);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use raft_store::rocks::OPEN_TABLES_MAX;
 use rustix::fs::Mode;
 use rustix::process::{
-    DumpableBehavior, Resource, Rlimit, Signal as ProcessSignal, getppid, getrlimit, set_dumpable_behavior,
-    set_parent_process_death_signal, setrlimit, umask,
+    DumpableBehavior, Resource, Rlimit, Signal as ProcessSignal, getppid, getrlimit,
+    set_dumpable_behavior, set_parent_process_death_signal, setrlimit, umask,
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::spawn_blocking;
@@ -49,10 +49,14 @@ pub fn die_with_parent() -> io::Result<()> {
 /// and new files that only this user can read.
 pub fn harden() -> Result<(), ExitError> {
     umask(Mode::RWXG | Mode::RWXO);
-    let none = Rlimit { current: Some(0), maximum: Some(0) };
+    let none = Rlimit {
+        current: Some(0),
+        maximum: Some(0),
+    };
     // An older kernel may refuse this. It only adds to the limit below.
     set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
-    setrlimit(Resource::Core, none).map_err(|error| ExitError::io(format!("cannot disable core dumps: {error}")))
+    setrlimit(Resource::Core, none)
+        .map_err(|error| ExitError::io(format!("cannot disable core dumps: {error}")))
 }
 
 /// Raises the soft limit of open files to what the configuration needs, if it is lower.
@@ -62,8 +66,13 @@ pub fn harden() -> Result<(), ExitError> {
 /// it, and some of them loop over every possible file.
 pub(super) fn allow_open_files(limits: &Limits) -> Result<(), ExitError> {
     let connections_max = limits.connections_max;
-    let needed =
-        [connections_max, ops::CONNECTIONS_MAX, peers::accept::OPEN_FILES_MAX, OPEN_TABLES_MAX.into(), OTHERS_MAX];
+    let needed = [
+        connections_max,
+        ops::CONNECTIONS_MAX,
+        peers::accept::OPEN_FILES_MAX,
+        OPEN_TABLES_MAX.into(),
+        OTHERS_MAX,
+    ];
     let needed = needed.into_iter().fold(0, usize::saturating_add);
     let needed = u64::try_from(needed).unwrap_or(u64::MAX);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -78,8 +87,12 @@ pub(super) fn allow_open_files(limits: &Limits) -> Result<(), ExitError> {
     if current.is_none_or(|soft| soft >= needed) {
         return Ok(());
     }
-    let raised = Rlimit { current: Some(needed), maximum };
-    setrlimit(Resource::Nofile, raised).map_err(|error| ExitError::io(format!("cannot open more files: {error}")))
+    let raised = Rlimit {
+        current: Some(needed),
+        maximum,
+    };
+    setrlimit(Resource::Nofile, raised)
+        .map_err(|error| ExitError::io(format!("cannot open more files: {error}")))
 }
 
 /// SIGTERM and SIGINT.
@@ -92,7 +105,10 @@ pub struct Signals {
 impl Signals {
     /// Catches both signals from now on.
     pub fn catch() -> io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
     }
 
     /// Waits for the next signal, and returns its name.
@@ -121,7 +137,8 @@ pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile
         };
         let Some(audit) = audit.clone() else { continue };
         // The file system can hang, which must not stop the tasks that sign.
-        let reopened = spawn_blocking(move || (requested || audit.is_hidden()).then(|| audit.reopen()));
+        let reopened =
+            spawn_blocking(move || (requested || audit.is_hidden()).then(|| audit.reopen()));
         match reopened.await {
             Ok(Some(Ok(()))) => tracing::info!("reopened the audit file"),
             Ok(Some(Err(error))) if requested || last_error.as_ref() != Some(&error) => {

@@ -37,12 +37,22 @@ pub struct Signing {
 
 impl Signing {
     /// Waits until this node is in a cluster, then serves the signer API on `listener`.
-    pub(super) async fn serve(self, listener: TcpListener, tls: Option<TlsAcceptor>, monitor: Monitor, drain: Drain) {
+    pub(super) async fn serve(
+        self,
+        listener: TcpListener,
+        tls: Option<TlsAcceptor>,
+        monitor: Monitor,
+        drain: Drain,
+    ) {
         let replica = reject_until_in_cluster(&listener, &self.cluster).await;
-        self.metrics.register_collector(ClusterMetrics::new(replica.clone(), monitor));
+        self.metrics
+            .register_collector(ClusterMetrics::new(replica.clone(), monitor));
 
         let limits = self.api.limits.clone();
-        self.run(replica, &drain, |service, stop| http::serve(listener, tls, limits, service, stop)).await;
+        self.run(replica, &drain, |service, stop| {
+            http::serve(listener, tls, limits, service, stop)
+        })
+        .await;
     }
 
     /// Handles the requests of bakers and peers until the drain stops it.
@@ -57,8 +67,23 @@ impl Signing {
     ) where
         F: Future<Output = ()>,
     {
-        let Self { cluster, keyring, api, times, metrics, head } = self;
-        let path = SignPath::new(cluster, replica, keyring, &times, &api.limits, Arc::clone(&metrics), head);
+        let Self {
+            cluster,
+            keyring,
+            api,
+            times,
+            metrics,
+            head,
+        } = self;
+        let path = SignPath::new(
+            cluster,
+            replica,
+            keyring,
+            &times,
+            &api.limits,
+            Arc::clone(&metrics),
+            head,
+        );
         let service = SignerService::new(Arc::clone(&path), api, metrics);
         let mut in_progress = path.admission().in_progress();
 

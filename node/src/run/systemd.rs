@@ -29,7 +29,12 @@ pub(super) async fn report_alive(monitor: Monitor, faults: Faults) {
     loop {
         ticks.tick().await;
         if monitor.is_alive() {
-            let faults = faults.all().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+            let faults = faults
+                .all()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; ");
             report(&format!("WATCHDOG=1\n{}", status(&faults)));
         }
     }

@@ -45,7 +45,9 @@ impl ChainHead {
             let head = read.ok();
             level.set(head.map_or(0, |(_, level)| level.get().into()));
             let before = self.0.send_replace(head);
-            let rise = head.zip(before).map_or(0, |((_, now), (_, then))| now.get().saturating_sub(then.get()));
+            let rise = head.zip(before).map_or(0, |((_, now), (_, then))| {
+                now.get().saturating_sub(then.get())
+            });
             let next = pause.saturating_mul(LEVELS_BETWEEN).checked_div(rise);
             // It only doubles, because a short pause says little about the speed of the chain.
             let longest = pause.saturating_mul(2).min(times.minute());
@@ -62,11 +64,17 @@ impl ChainHead {
     /// Returns a refusal if the message is for a level that the chain reaches much later. If the key has
     /// signed such a level already, the head is wrong.
     #[must_use]
-    pub fn refuses(&self, message: &ConsensusMessage, key: Option<&EnrolledKey>) -> Option<Refusal> {
+    pub fn refuses(
+        &self,
+        message: &ConsensusMessage,
+        key: Option<&EnrolledKey>,
+    ) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
         let requested = message.level_round();
         let is_above = |at: LevelRound| at.level.get() > head.get().saturating_add(LEVELS_MAX);
-        let watermarks = Kind::ALL.iter().filter_map(|kind| key?.watermarks.get(&(chain, *kind)));
+        let watermarks = Kind::ALL
+            .iter()
+            .filter_map(|kind| key?.watermarks.get(&(chain, *kind)));
         let mut granted = watermarks.filter(|watermark| watermark.granted().0.is_some());
         let is_refused = message.chain() == chain
             && is_above(requested)

@@ -52,17 +52,29 @@ impl<'request> RequestContext<'request> {
         self.digest = Some(message.digest());
         self.consensus = match message {
             SignableMessage::Operation(_) => None,
-            SignableMessage::Consensus(message) => Some((message.chain(), message.kind(), message.level_round())),
+            SignableMessage::Consensus(message) => {
+                Some((message.chain(), message.kind(), message.level_round()))
+            }
         };
     }
 
     /// Creates the reply for a refusal.
     pub(super) fn refuse(&self, refusal: Refusal) -> Reply {
-        Refused { key: self.request.key(), consensus: self.consensus, refusal }.into()
+        Refused {
+            key: self.request.key(),
+            consensus: self.consensus,
+            refusal,
+        }
+        .into()
     }
 
     /// Creates the reply with a signature, and audits it while it still counts as outstanding.
-    pub(super) fn release(&mut self, released: &Released, replayed: bool, auditor: &Auditor) -> Reply {
+    pub(super) fn release(
+        &mut self,
+        released: &Released,
+        replayed: bool,
+        auditor: &Auditor,
+    ) -> Reply {
         self.entry = Some(released.entry());
         let (entry, signature) = (released.entry(), released.signature());
         let (key, forwarded_by) = (self.request.key(), self.sender.node());
@@ -80,9 +92,17 @@ impl<'request> RequestContext<'request> {
             SignerRequest::Sign(sign) => {
                 auditor.emit(|| signed(&sign.bytes));
                 let signature = proof;
-                return Reply::Signed { signature, replayed };
+                return Reply::Signed {
+                    signature,
+                    replayed,
+                };
             }
-            SignerRequest::Prove(_) => auditor.emit(|| AuditEvent::Proved { entry, key, signature, forwarded_by }),
+            SignerRequest::Prove(_) => auditor.emit(|| AuditEvent::Proved {
+                entry,
+                key,
+                signature,
+                forwarded_by,
+            }),
             SignerRequest::Stop(stop) => {
                 let order = StopOrder::new(stop.cluster);
                 auditor.emit(|| signed(order.bytes()));
@@ -113,7 +133,10 @@ impl<'request> RequestContext<'request> {
         let (kind, took) = (self.request.label(), self.started.elapsed());
         metrics.count_reply(kind, reply, via, took);
         let key = self.request.key();
-        let known = Known { enrolled: state.keys.get(&key), ..Known::default() };
+        let known = Known {
+            enrolled: state.keys.get(&key),
+            ..Known::default()
+        };
         let unsigned = reply.unsigned(known);
         // The node that decides counts it.
         if matches!(unsigned, Some((_, Reason::Conflict, _))) && via != Via::Leader {
@@ -123,17 +146,29 @@ impl<'request> RequestContext<'request> {
         if matches!(unsigned, Some((_, Reason::OtherBaker, _))) {
             return;
         }
-        let Sender::Client(client) = self.sender else { return };
+        let Sender::Client(client) = self.sender else {
+            return;
+        };
         // A follower has not read the message.
         let place = || match SignableMessage::decode(key.curve(), self.request.bytes().to_vec()) {
-            Ok(SignableMessage::Consensus(message)) => Some((message.kind(), message.level_round().level)),
+            Ok(SignableMessage::Consensus(message)) => {
+                Some((message.kind(), message.level_round().level))
+            }
             Ok(SignableMessage::Operation(_)) | Err(_) => None,
         };
         if metrics.answers.receiver_count() > 0 {
             let error = unsigned.as_ref().map(|(.., text)| text.clone());
-            drop(metrics.answers.send(Answer { key, place: place(), took, error }));
+            drop(metrics.answers.send(Answer {
+                key,
+                place: place(),
+                took,
+                error,
+            }));
         }
-        let consensus_kind = Kind::ALL.iter().copied().find(|candidate| candidate.name() == kind);
+        let consensus_kind = Kind::ALL
+            .iter()
+            .copied()
+            .find(|candidate| candidate.name() == kind);
         let Some((_, reason, text)) = unsigned else {
             let mut recent = metrics.recent.lock();
             // Any wallet can request an operation, so only a consensus message shows that a baker is connected.
@@ -143,11 +178,22 @@ impl<'request> RequestContext<'request> {
             return recent.signed(key, kind, took);
         };
         // A level that is far too high would move the strip on the page.
-        let is_wild = matches!(reason, Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed);
+        let is_wild = matches!(
+            reason,
+            Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed
+        );
         let level = place().filter(|_| !is_wild).map(|(_, level)| level);
         let (enrolled, sender) = (known.enrolled.map(|_| key), client.to_string());
         let unsigned = Unsigned {
-            last: UnsignedRequest { reason, kind: kind.to_owned(), key: enrolled, text, sender, count: 1, age_s: 0 },
+            last: UnsignedRequest {
+                reason,
+                kind: kind.to_owned(),
+                key: enrolled,
+                text,
+                sender,
+                count: 1,
+                age_s: 0,
+            },
             asked: key,
             generation: known.enrolled.map(|key| key.generation),
             kind: consensus_kind,

@@ -40,7 +40,13 @@ impl Forwarder {
         let leaderless = Arc::new(AtomicBool::new(false));
         let mut watcher = JoinSet::new();
         watcher.spawn(within(watch(cluster.clone(), Arc::clone(&leaderless))));
-        Self { cluster, permits: Semaphore::new(FORWARDED_MAX), wait_max, leaderless, _watcher: watcher }
+        Self {
+            cluster,
+            permits: Semaphore::new(FORWARDED_MAX),
+            wait_max,
+            leaderless,
+            _watcher: watcher,
+        }
     }
 
     /// Returns the leader, and waits for one if there is none. The leader may be gone already.
@@ -55,7 +61,11 @@ impl Forwarder {
 
     /// Waits for a moment, until another node leads, or until the leader trusts this node after its start. Call
     /// it when `leader` did not reply, does not lead, or cannot sign now.
-    pub(super) async fn retry(&self, leader: u64, context: &mut RequestContext<'_>) -> Result<(), Failed> {
+    pub(super) async fn retry(
+        &self,
+        leader: u64,
+        context: &mut RequestContext<'_>,
+    ) -> Result<(), Failed> {
         let (now, ends) = (Instant::now(), self.wait_ends(context));
         if now >= ends {
             return Err(self.no_leader(context));
@@ -63,8 +73,11 @@ impl Forwarder {
         let retry = now.checked_add(RETRY_AFTER).unwrap_or(ends).min(ends);
         let answered = |view: &View| view.peers.get(&leader).and_then(|peer| peer.answered);
         let before = answered(&self.cluster.view().borrow());
-        let is_new = |view: &View| view.leader.is_some_and(|now| now != leader) || answered(view) != before;
-        timeout_at(retry, leader_where(&self.cluster, is_new)).await.ok();
+        let is_new =
+            |view: &View| view.leader.is_some_and(|now| now != leader) || answered(view) != before;
+        timeout_at(retry, leader_where(&self.cluster, is_new))
+            .await
+            .ok();
         Ok(())
     }
 
@@ -75,7 +88,9 @@ impl Forwarder {
             // overload.
             let _permit = self.permits.acquire().await;
             let remaining = context.deadline.saturating_duration_since(Instant::now());
-            self.cluster.forward(leader, context.request, remaining).await
+            self.cluster
+                .forward(leader, context.request, remaining)
+                .await
         };
         tokio::select! {
             // A reply that is already there must not be dropped.
@@ -131,12 +146,16 @@ impl Forwarder {
     }
 
     fn no_leader(&self, context: &RequestContext<'_>) -> Failed {
-        let waited = context.waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let waited = context
+            .waiting_since
+            .map_or(Duration::ZERO, |since| since.elapsed());
         // A request with less time than that does not show that an election has failed.
         if waited >= self.wait_max() {
             self.leaderless.store(true, Ordering::Relaxed);
         }
-        Failed::NoLeader { waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX) }
+        Failed::NoLeader {
+            waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
+        }
     }
 }
 

@@ -15,7 +15,11 @@ use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignerRequest};
 
 impl KeyHolder for SignPath {
-    fn sign(self: Arc<Self>, request: SignerRequest, forwarded: Option<Forwarded>) -> BoxFuture<'static, Reply> {
+    fn sign(
+        self: Arc<Self>,
+        request: SignerRequest,
+        forwarded: Option<Forwarded>,
+    ) -> BoxFuture<'static, Reply> {
         let sender = forwarded.map_or_else(Sender::default, |it| Sender::Node(it.from));
         let limit = self.cluster.deadline();
         let within = forwarded.map_or(limit, |it| it.remaining.min(limit));

@@ -118,14 +118,24 @@ impl SignPath {
     }
 
     /// Replies to a request of this client.
-    pub async fn request_of(self: &Arc<Self>, client: ClientAddress, request: SignerRequest) -> Reply {
-        self.run(request, Sender::Client(client), self.cluster.deadline()).await
+    pub async fn request_of(
+        self: &Arc<Self>,
+        client: ClientAddress,
+        request: SignerRequest,
+    ) -> Reply {
+        self.run(request, Sender::Client(client), self.cluster.deadline())
+            .await
     }
 
     /// Runs the request in its own task, so that neither a baker that hangs up nor the deadline
     /// stops it between the grant and the signature (R23). It counts as in progress until the task
     /// ends.
-    async fn run(self: &Arc<Self>, request: SignerRequest, sender: Sender, within: Duration) -> Reply {
+    async fn run(
+        self: &Arc<Self>,
+        request: SignerRequest,
+        sender: Sender,
+        within: Duration,
+    ) -> Reply {
         let now = Instant::now();
         let deadline = now.checked_add(within).unwrap_or(now);
         let admitted = match self.admission.admit(request.key()) {
@@ -150,9 +160,15 @@ impl SignPath {
             // The line takes time, so the task of the connection first writes the reply.
             tokio::task::yield_now().await;
             context.log(&reply, path.replica.node_id());
-            if let (SignerRequest::Sign(request), Reply::Signed { signature, .. }) = (request, reply) {
+            if let (SignerRequest::Sign(request), Reply::Signed { signature, .. }) =
+                (request, reply)
+            {
                 let (key, bytes) = (request.key, request.bytes);
-                path.cluster.note_signed(LastSigned { key, bytes, signature });
+                path.cluster.note_signed(LastSigned {
+                    key,
+                    bytes,
+                    signature,
+                });
             }
         });
         match timeout_at(deadline, reply).await {
@@ -175,7 +191,11 @@ impl SignPath {
                 Err(no_leader) => return self.finish(context, no_leader.into()),
             };
             let leads = leader == self.replica.node_id() || mutant::active(Mutant::FollowerSigns);
-            let reply = if leads { self.decide_and_finish(context).await } else { self.forward(leader, context).await };
+            let reply = if leads {
+                self.decide_and_finish(context).await
+            } else {
+                self.forward(leader, context).await
+            };
             if !is_retried(&reply) {
                 if reply != Reply::Failed(Failed::TimedOut) {
                     self.forwarder.found_leader();
@@ -234,8 +254,11 @@ impl SignPath {
                 let message = match decoded {
                     Ok(message) => message,
                     Err(error) => {
-                        let hint =
-                            if error.may_be_new() { "; new protocol? install a new version of Quorate" } else { "" };
+                        let hint = if error.may_be_new() {
+                            "; new protocol? install a new version of Quorate"
+                        } else {
+                            ""
+                        };
                         let reason = format!("{error}{hint}");
                         return Ok(context.refuse(Refusal::Malformed { reason }));
                     }
@@ -280,7 +303,9 @@ impl SignPath {
         if !matches!(decision, PolicyDecision::Refused(_)) {
             return Ok(decision);
         }
-        self.forwarder.while_leading(self.replica.confirm(deadline)).await?;
+        self.forwarder
+            .while_leading(self.replica.confirm(deadline))
+            .await?;
         Ok(allow(&self.replica.state()))
     }
 
@@ -290,34 +315,59 @@ impl SignPath {
         context: &mut RequestContext<'_>,
     ) -> Result<Reply, Failed> {
         let (message, key) = (allowed.consensus(), context.request.key());
-        let refusal = self.head.refuses(message, self.replica.state().keys.get(&key));
+        let refusal = self
+            .head
+            .refuses(message, self.replica.state().keys.get(&key));
         if let Some(refusal) = refusal {
             return Ok(context.refuse(refusal));
         }
-        let role = self.replica.state().keys.get(&key).map(|enrolled| enrolled.policy.role);
+        let role = self
+            .replica
+            .state()
+            .keys
+            .get(&key)
+            .map(|enrolled| enrolled.policy.role);
         if let Some(role) = role {
-            self.cluster.record_request(key, role, context.sender.node().unwrap_or_else(|| self.replica.node_id()));
+            self.cluster.record_request(
+                key,
+                role,
+                context
+                    .sender
+                    .node()
+                    .unwrap_or_else(|| self.replica.node_id()),
+            );
         }
         self.cluster.wait_for_rivals(key, message).await?;
         let shared = match self.check_shared(context) {
             Ok(shared) => shared,
             Err(reply) => return Ok(reply),
         };
-        if let Some(decision) = self.forwarder.while_leading(self.recorder.take_over(context)).await? {
+        if let Some(decision) = self
+            .forwarder
+            .while_leading(self.recorder.take_over(context))
+            .await?
+        {
             return Ok(self.reply_with(decision, context));
         }
         if shared.is_none() {
             self.check_can_sign(allowed.consensus(), context)?;
         }
         let mode = self.proposed_mode(&key);
-        let advance = self.forwarder.while_leading(self.replica.advance_proposing(allowed, mode, context.deadline));
+        let advance = self.forwarder.while_leading(self.replica.advance_proposing(
+            allowed,
+            mode,
+            context.deadline,
+        ));
         let grant = match self.metrics.time(Stage::Commit, advance).await? {
             GrantDecision::Grant(grant) => grant,
             GrantDecision::Replay(released) => {
                 return Ok(context.release(&released, true, self.replica.auditor()));
             }
             // With a shared key, one hacked node could sign the requests of both bakers. That must page.
-            GrantDecision::Refused(Refusal::OtherBaker { level_round, is_same_round: true }) if shared.is_some() => {
+            GrantDecision::Refused(Refusal::OtherBaker {
+                level_round,
+                is_same_round: true,
+            }) if shared.is_some() => {
                 return Ok(context.refuse(Refusal::Conflict { level_round }));
             }
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
@@ -328,29 +378,42 @@ impl SignPath {
             if let Some(shared) = shared {
                 return self.sign_shared(grant, shared, context).await;
             }
-            let signed = self.signer(grant.signature_mode(), context)?.sign(grant).await;
+            let signed = self
+                .signer(grant.signature_mode(), context)?
+                .sign(grant)
+                .await;
             signed.map_err(|error| self.cannot_sign(&error, context).into())
         };
         let signed = match self.metrics.time(Stage::Sign, signing).await {
             Ok(signed) => signed,
             Err(reply) => return Ok(reply),
         };
-        let release = self.forwarder.while_leading(self.recorder.release(signed, granted, context));
+        let release = self
+            .forwarder
+            .while_leading(self.recorder.release(signed, granted, context));
         let decision = self.metrics.time(Stage::Release, release).await?;
         Ok(self.reply_with(decision, context))
     }
 
     fn reply_with(&self, decision: ReleaseDecision, context: &mut RequestContext<'_>) -> Reply {
         match decision {
-            ReleaseDecision::Released(released) => context.release(&released, false, self.replica.auditor()),
+            ReleaseDecision::Released(released) => {
+                context.release(&released, false, self.replica.auditor())
+            }
             ReleaseDecision::Refused(refusal) => context.refuse(refusal),
         }
     }
 
     /// Signs an operation or a proof of possession. These have no watermark.
-    async fn sign_other(&self, allowed: AllowedOther, context: &mut RequestContext<'_>) -> Result<Reply, Failed> {
+    async fn sign_other(
+        &self,
+        allowed: AllowedOther,
+        context: &mut RequestContext<'_>,
+    ) -> Result<Reply, Failed> {
         context.digest = Some(allowed.subject().digest());
-        let permit = self.forwarder.while_leading(self.replica.permit(allowed, context.deadline));
+        let permit = self
+            .forwarder
+            .while_leading(self.replica.permit(allowed, context.deadline));
         let permit = match self.metrics.time(Stage::Commit, permit).await? {
             PermitDecision::Permit(permit) => permit,
             PermitDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
@@ -376,5 +439,8 @@ impl SignPath {
 
 /// Returns whether the node that got the request from the baker tries again after this reply.
 const fn is_retried(reply: &Reply) -> bool {
-    matches!(reply, Reply::Failed(Failed::NotLeader { .. } | Failed::CannotSign { soon: true, .. }))
+    matches!(
+        reply,
+        Reply::Failed(Failed::NotLeader { .. } | Failed::CannotSign { soon: true, .. })
+    )
 }

@@ -44,7 +44,10 @@ struct OverdueCommit {
 
 impl Recorder {
     pub(super) fn new(replica: Replica) -> Self {
-        Self { replica, overdue: Arc::default() }
+        Self {
+            replica,
+            overdue: Arc::default(),
+        }
     }
 
     /// Releases the signature for the grant in entry `granted`, after committing it if its key requires that.
@@ -55,18 +58,29 @@ impl Recorder {
         context: &RequestContext<'_>,
     ) -> Result<ReleaseDecision, CommitError> {
         let replica = self.replica.clone();
-        let commit_deadline = context.deadline.checked_add(GRACE_PERIOD).unwrap_or(context.deadline);
+        let commit_deadline = context
+            .deadline
+            .checked_add(GRACE_PERIOD)
+            .unwrap_or(context.deadline);
         let mut commit = async move { replica.release(signed, commit_deadline).await }.boxed();
 
-        let handover = context.deadline.checked_sub(HANDOVER_MARGIN).unwrap_or(context.deadline);
+        let handover = context
+            .deadline
+            .checked_sub(HANDOVER_MARGIN)
+            .unwrap_or(context.deadline);
         if let Ok(result) = timeout_at(handover, &mut commit).await {
             return result;
         }
 
         let (retry, decision) = oneshot::channel();
-        self.overdue
-            .lock()
-            .insert(granted.index, OverdueCommit { request: context.request.clone(), granted, decision });
+        self.overdue.lock().insert(
+            granted.index,
+            OverdueCommit {
+                request: context.request.clone(),
+                granted,
+                decision,
+            },
+        );
         let overdue = Arc::clone(&self.overdue);
         runtime::spawn(async move {
             let result = commit.await;
@@ -83,17 +97,24 @@ impl Recorder {
         &self,
         context: &mut RequestContext<'_>,
     ) -> Result<Option<ReleaseDecision>, CommitError> {
-        let Some(commit) = self.remove(context.request).filter(|_| !mutant::active(Mutant::RetryStartsOver)) else {
+        let Some(commit) = self
+            .remove(context.request)
+            .filter(|_| !mutant::active(Mutant::RetryStartsOver))
+        else {
             return Ok(None);
         };
         context.entry = Some(commit.granted);
         let decision = timeout_at(context.deadline, commit.decision).await;
-        decision.map(Result::ok).map_err(|_elapsed| CommitError::TimedOut)
+        decision
+            .map(Result::ok)
+            .map_err(|_elapsed| CommitError::TimedOut)
     }
 
     fn remove(&self, request: &SignerRequest) -> Option<OverdueCommit> {
         let mut overdue = self.overdue.lock();
-        let granted = overdue.iter().find_map(|(granted, commit)| (commit.request == *request).then_some(*granted))?;
+        let granted = overdue
+            .iter()
+            .find_map(|(granted, commit)| (commit.request == *request).then_some(*granted))?;
         overdue.remove(&granted)
     }
 }

@@ -68,9 +68,16 @@ impl SignPath {
                 return Ok(None);
             }
         };
-        let shares = self.keyring.shares(&request.key).map_err(|error| self.cannot_sign(&error, context))?;
+        let shares = self
+            .keyring
+            .shares(&request.key)
+            .map_err(|error| self.cannot_sign(&error, context))?;
         let checked = self.check_baker(&shares, request);
-        Ok(Some(SharedRequest { request, checked: checked.map_err(|refusal| context.refuse(refusal))?, shares }))
+        Ok(Some(SharedRequest {
+            request,
+            checked: checked.map_err(|refusal| context.refuse(refusal))?,
+            shares,
+        }))
     }
 
     /// Collects the parts for a grant, in one round trip.
@@ -82,7 +89,10 @@ impl SignPath {
     ) -> Result<Signed, Reply> {
         let (me, shares) = (self.replica.node_id(), shared.shares);
         let refuse = |refusal| context.refuse(refusal);
-        let own = self.replica.grant_part(shared.checked, me).map_err(refuse)?;
+        let own = self
+            .replica
+            .grant_part(shared.checked, me)
+            .map_err(refuse)?;
         let mut others = self.ask_holders(&shares, shared.request, grant.entry().index);
         let mut collected = Collected::default();
         collected.add(me, Ok(make_parts(&shares, &own)));
@@ -99,9 +109,13 @@ impl SignPath {
         // The others refuse a message that a later one has overtaken. Only this node's own state makes that a refusal.
         self.replica.check_granted(&grant).map_err(refuse)?;
         let missing = collected.missing.iter();
-        let missing: Vec<_> = missing.map(|(node, why)| format!("node {node}: {why}")).collect();
-        let error =
-            SignError { what: format!("too few nodes made their part ({})", missing.join("; ")), restarting: true };
+        let missing: Vec<_> = missing
+            .map(|(node, why)| format!("node {node}: {why}"))
+            .collect();
+        let error = SignError {
+            what: format!("too few nodes made their part ({})", missing.join("; ")),
+            restarting: true,
+        };
         Err(self.cannot_sign(&error, context).into())
     }
 
@@ -114,11 +128,17 @@ impl SignPath {
     ) -> JoinSet<(u64, Result<Parts, String>)> {
         self.cluster.announce(entry);
         let sharings = shares.iter().map(|share| share.sharing());
-        let request =
-            PartRequest { request: request.clone(), entry, splits: sharings.clone().map(Sharing::id).collect() };
+        let request = PartRequest {
+            request: request.clone(),
+            entry,
+            splits: sharings.clone().map(Sharing::id).collect(),
+        };
         let mut holders: BTreeSet<u64> = sharings.flat_map(Sharing::holders).copied().collect();
         holders.remove(&self.replica.node_id());
-        let (mut asked, timeout) = (JoinSet::new(), self.cluster.plus_round_trips(self.sign_timeout, 3));
+        let (mut asked, timeout) = (
+            JoinSet::new(),
+            self.cluster.plus_round_trips(self.sign_timeout, 3),
+        );
         for node in holders {
             let (cluster, request) = (self.cluster.clone(), request.clone());
             let ask = async move { (node, cluster.parts(node, request, timeout).await) };
@@ -129,31 +149,61 @@ impl SignPath {
 
     /// Makes this node's parts for another node, or says why not. The checks are in the order of
     /// `docs/dev/shared-keys.md`.
-    pub(super) async fn give_parts(&self, from: u64, asked: PartRequest, deadline: Instant) -> Result<Parts, String> {
-        let mut shares = self.keyring.shares(&asked.request.key).map_err(|error| error.what)?;
+    pub(super) async fn give_parts(
+        &self,
+        from: u64,
+        asked: PartRequest,
+        deadline: Instant,
+    ) -> Result<Parts, String> {
+        let mut shares = self
+            .keyring
+            .shares(&asked.request.key)
+            .map_err(|error| error.what)?;
         shares.retain(|share| asked.splits.contains(&share.sharing().id()));
         if shares.is_empty() {
             return Err("its share is of another split".to_owned());
         }
-        let request = self.check_baker(&shares, &asked.request).map_err(|refusal| refusal.to_string())?;
+        let request = self
+            .check_baker(&shares, &asked.request)
+            .map_err(|refusal| refusal.to_string())?;
         // The entries come through the same connection, so waiting requests must not fill it.
-        let waiting = self.waiting_parts.try_acquire().map_err(|_full| "it is behind, or overloaded")?;
+        let waiting = self
+            .waiting_parts
+            .try_acquire()
+            .map_err(|_full| "it is behind, or overloaded")?;
         let deadline = deadline.min(after(self.cluster.plus_round_trips(self.sign_timeout, 2)));
-        if !mutant::active(Mutant::PartBeforeApplied) && !self.replica.applied(asked.entry, deadline).await {
+        if !mutant::active(Mutant::PartBeforeApplied)
+            && !self.replica.applied(asked.entry, deadline).await
+        {
             return Err(format!("it has not applied entry {} yet", asked.entry));
         }
         drop(waiting);
         if self.cluster.has_retired() {
             return Err("it can never sign again".to_owned());
         }
-        let grant = self.replica.grant_part(request, from).map_err(|refusal| refusal.to_string())?;
+        let grant = self
+            .replica
+            .grant_part(request, from)
+            .map_err(|refusal| refusal.to_string())?;
         Ok(make_parts(&shares, &grant))
     }
 
-    fn check_baker(&self, shares: &[Arc<Share>], request: &SignRequest) -> Result<BakerRequest, Refusal> {
-        let key = shares.first().ok_or(Refusal::UnknownKey)?.sharing().public_key();
-        let (bakers, authentication) = (self.keyring.bakers(&request.key), request.authentication.as_deref());
-        self.replica.check_baker(&bakers, key, &request.bytes, authentication)
+    fn check_baker(
+        &self,
+        shares: &[Arc<Share>],
+        request: &SignRequest,
+    ) -> Result<BakerRequest, Refusal> {
+        let key = shares
+            .first()
+            .ok_or(Refusal::UnknownKey)?
+            .sharing()
+            .public_key();
+        let (bakers, authentication) = (
+            self.keyring.bakers(&request.key),
+            request.authentication.as_deref(),
+        );
+        self.replica
+            .check_baker(&bakers, key, &request.bytes, authentication)
     }
 }
 

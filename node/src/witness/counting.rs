@@ -71,7 +71,9 @@ impl Witness {
         let minute = config.times.minute();
         let mut answers = BTreeMap::<PublicKeyHash, Answers>::new();
         let mut polled: Option<Instant> = None;
-        let mut tick = cluster.ticker().interval(config.times.witness_interval.min(COUNT_INTERVAL));
+        let mut tick = cluster
+            .ticker()
+            .interval(config.times.witness_interval.min(COUNT_INTERVAL));
         loop {
             tick.tick().await;
             let is_leader = cluster.view().borrow().is_leader;
@@ -79,11 +81,13 @@ impl Witness {
                 continue;
             };
             let hashes: Vec<_> = replica.state().keys.keys().copied().collect();
-            let is_due =
-                polled.is_none_or(|at| at.elapsed() >= minute) || hashes.iter().any(|hash| !answers.contains_key(hash));
+            let is_due = polled.is_none_or(|at| at.elapsed() >= minute)
+                || hashes.iter().any(|hash| !answers.contains_key(hash));
             let mut poll = None;
             // An octez-node that is stuck would say for days that nothing was missed.
-            if let Some(node) = node.filter(|_| is_due && !hashes.is_empty() && head.level().is_some()) {
+            if let Some(node) =
+                node.filter(|_| is_due && !hashes.is_empty() && head.level().is_some())
+            {
                 polled = Some(Instant::now());
                 poll = node.position().await.ok().map(|position| Poll {
                     node,
@@ -112,7 +116,10 @@ impl Witness {
                 if tally != before || tally.version == 0 {
                     tally.version = tally.version.saturating_add(1);
                     let tallies = &mut self.0.records.lock().tallies;
-                    if tallies.get(&hash).is_none_or(|now| now.version <= tally.version) {
+                    if tallies
+                        .get(&hash)
+                        .is_none_or(|now| now.version <= tally.version)
+                    {
                         tallies.insert(hash, tally);
                     }
                 }
@@ -144,7 +151,10 @@ impl Witness {
             let mut watermarks = key.watermarks.values();
             let has_signed = watermarks.any(|watermark| watermark.granted().0.is_some());
             let is_partial = has_signed && key.chains_at_s < started_s;
-            Tally { version, ..Tally::new(chain, now_s, is_partial) }
+            Tally {
+                version,
+                ..Tally::new(chain, now_s, is_partial)
+            }
         });
         Some((tally, signed))
     }
@@ -155,7 +165,9 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the chain to count on: that of the octez-node, or else the one on which the key signed last.
 fn chain_of(key: &EnrolledKey, node: Option<&OctezNode>) -> Option<ChainId> {
-    let own = node.map(OctezNode::chain).filter(|chain| key.policy.chains.first_level(*chain).is_some());
+    let own = node
+        .map(OctezNode::chain)
+        .filter(|chain| key.policy.chains.first_level(*chain).is_some());
     let watermarks = key.watermarks.iter();
     let last = watermarks.max_by_key(|(_, watermark)| watermark.raised_at_s);
     own.or_else(|| last.map(|((chain, _), _)| *chain))
@@ -164,7 +176,11 @@ fn chain_of(key: &EnrolledKey, node: Option<&OctezNode>) -> Option<ChainId> {
 impl Poll<'_> {
     /// Updates a tally from the chain. Returns the number of newly missed attestations that need an alert.
     async fn update(&self, tally: &mut Tally, signed: &Signed, answers: &mut Answers) -> u32 {
-        let Position { level, cycle, cycle_position } = self.position;
+        let Position {
+            level,
+            cycle,
+            cycle_position,
+        } = self.position;
         // The silent levels of a new key are missed on purpose, and the chain counts them a moment later.
         let was_silent = tally
             .head
@@ -186,7 +202,10 @@ impl Poll<'_> {
             return 0;
         }
         if answers.cycle != cycle {
-            *answers = Answers { cycle, ..Answers::default() };
+            *answers = Answers {
+                cycle,
+                ..Answers::default()
+            };
         }
         answers.block_in = answers.block_in.saturating_sub(1);
         answers.rights_in = answers.rights_in.saturating_sub(1);
@@ -198,9 +217,12 @@ impl Poll<'_> {
         self.count_blocks(tally, signed, answers).await;
         self.update_rare(tally, answers).await;
         // The chain counts for the delegate, whichever key is active.
-        let Some(delegate) =
-            tally.delegate.filter(|_| tally.baker.as_ref().is_none_or(|it| it.signs_with(signed.hash)))
-        else {
+        let Some(delegate) = tally.delegate.filter(|_| {
+            tally
+                .baker
+                .as_ref()
+                .is_none_or(|it| it.signs_with(signed.hash))
+        }) else {
             tally.missed = None;
             return 0;
         };
@@ -226,9 +248,18 @@ impl Poll<'_> {
             tally.adoption = adoption;
         }
         if let Some(address) = tally.delegate {
-            let keys = self.node.keys_of(address).await.ok().or_else(|| tally.baker.take().map(|it| it.keys));
+            let keys = self
+                .node
+                .keys_of(address)
+                .await
+                .ok()
+                .or_else(|| tally.baker.take().map(|it| it.keys));
             let is_deactivated = self.node.is_deactivated(address).await.unwrap_or(false);
-            tally.baker = Some(Baker { address, keys: keys.unwrap_or_default(), is_deactivated });
+            tally.baker = Some(Baker {
+                address,
+                keys: keys.unwrap_or_default(),
+                is_deactivated,
+            });
         }
     }
 
@@ -245,7 +276,10 @@ impl Poll<'_> {
         }
         // A block has the attestations of the one before.
         let blocks = signed.attestations.iter().filter_map(|level| level.next());
-        let block = blocks.filter(|block| *block <= self.position.level).max().filter(|_| answers.block_in == 0)?;
+        let block = blocks
+            .filter(|block| *block <= self.position.level)
+            .max()
+            .filter(|_| answers.block_in == 0)?;
         answers.block_in = RETRY_MINUTES;
         self.node.delegate_of(signed.hash, block).await.ok()?
     }
@@ -259,7 +293,11 @@ impl Poll<'_> {
         match (&answers.due, tally.blocks_missed) {
             (None, _) => tally.blocks_missed = None,
             (Some(_), None) => {
-                let Position { level, cycle_position, .. } = self.position;
+                let Position {
+                    level,
+                    cycle_position,
+                    ..
+                } = self.position;
                 tally.blocks = Count::from(level.get().saturating_sub(cycle_position));
                 tally.blocks_missed = Some(0);
             }
@@ -268,7 +306,9 @@ impl Poll<'_> {
         let due = answers.due.iter().flatten();
         let levels: BTreeSet<Level> = due.chain(&signed.blocks).copied().collect();
         let new = tally.blocks.next..=self.position.level.get().saturating_sub(FINAL);
-        let levels = levels.into_iter().filter(|level| new.contains(&level.get()));
+        let levels = levels
+            .into_iter()
+            .filter(|level| new.contains(&level.get()));
         for level in levels.take(BLOCKS_MAX) {
             let Ok(baker) = self.node.baker_of(level).await else {
                 // The octez-node may never have this block again.

@@ -45,7 +45,10 @@ pub trait Mempool: Sync {
     fn head(&self) -> impl Future<Output = Result<(Level, Duration), String>> + Send;
 
     /// Returns the preattestations that claim to be of this key.
-    fn preattestations(&self, key: PublicKeyHash) -> impl Future<Output = Result<Vec<Pending>, String>> + Send;
+    fn preattestations(
+        &self,
+        key: PublicKeyHash,
+    ) -> impl Future<Output = Result<Vec<Pending>, String>> + Send;
 }
 
 impl Mempool for (OctezNode, ChainHead) {
@@ -102,7 +105,9 @@ impl Witness {
             for (hash, one) in &mut watched {
                 // A head that was forged too high must not hide the other signer permanently.
                 if one.since.elapsed() > times.witness_interval.saturating_mul(HEAD_AGE_MAX) {
-                    one.head = one.head.map(|head| head.min(mempool.level().unwrap_or(head)));
+                    one.head = one
+                        .head
+                        .map(|head| head.min(mempool.level().unwrap_or(head)));
                 }
                 if let Some(pending) = one.look(*hash, replica, &mempool).await {
                     let proof = |key: &EnrolledKey| {
@@ -114,7 +119,8 @@ impl Witness {
             }
             let blind = watched.iter().find_map(|(hash, one)| one.blind(*hash));
             let is_behind = !watched.is_empty() && mempool.level().is_none();
-            let blind = blind.or_else(|| is_behind.then(|| "the octez-node is not synced".to_owned()));
+            let blind =
+                blind.or_else(|| is_behind.then(|| "the octez-node is not synced".to_owned()));
             let before = std::mem::replace(&mut *self.0.blind.lock(), blind.clone());
             if let (None, Some(reason)) = (before, blind) {
                 tracing::warn!("another signer would not be seen: {reason}");
@@ -135,7 +141,8 @@ impl Witness {
                     let (message, signature) = (proven(key, &last)?, last.signature.clone());
                     Some(Pending { message, signature })
                 };
-                self.judge((last.key, Some(address)), proof, &cluster, &times).await;
+                self.judge((last.key, Some(address)), proof, &cluster, &times)
+                    .await;
             }
         }
     }
@@ -170,14 +177,21 @@ impl Witness {
             generation: generation.saturating_add(1),
             shown_by,
         };
-        replica.auditor().emit(|| AuditEvent::OtherSigner { key: hash, bytes: message.bytes(), signature: &signature });
+        replica.auditor().emit(|| AuditEvent::OtherSigner {
+            key: hash,
+            bytes: message.bytes(),
+            signature: &signature,
+        });
         tracing::error!(
             key = %hash, %level, %round, bytes = finding.bytes, %signature, shown_by = finding.shown_by.as_deref(),
             "another signer uses this key, so it is disabled here; `quorate cluster status` says how to continue"
         );
         // First, because the command may be committed although its reply is lost.
         self.0.records.lock().findings.insert(hash, finding);
-        let disable = OperatorCommand::Disable { key: hash, generation };
+        let disable = OperatorCommand::Disable {
+            key: hash,
+            generation,
+        };
         let committed = cluster.propose(disable, after(times.operator_deadline));
         match committed.await.map(|committed| committed.outcome) {
             Ok(ApplyOutcome::Applied { .. }) => {}
@@ -231,7 +245,12 @@ impl Watched {
     }
 
     /// Returns the preattestations in the mempool, if it is time to ask for them.
-    async fn look(&mut self, hash: PublicKeyHash, replica: &Replica, mempool: &impl Mempool) -> Option<Vec<Pending>> {
+    async fn look(
+        &mut self,
+        hash: PublicKeyHash,
+        replica: &Replica,
+        mempool: &impl Mempool,
+    ) -> Option<Vec<Pending>> {
         self.head?;
         let key = self.key(hash, replica)?;
         let watermark = rule::watermark(&key, mempool.chain());
@@ -239,7 +258,11 @@ impl Watched {
         let has_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
         let signs = std::mem::replace(&mut self.watermark, now) != now && has_granted;
         self.intervals = self.intervals.saturating_add(1);
-        self.still = if signs { 0 } else { self.still.saturating_add(1) };
+        self.still = if signs {
+            0
+        } else {
+            self.still.saturating_add(1)
+        };
         if signs || self.still > 60 * INTERVALS_A_MINUTE {
             if self.intervals < INTERVALS_A_MINUTE {
                 return None;

@@ -67,7 +67,9 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     bincode::serde::encode_into_std_write(value, &mut frame, config())
         .map_err(|error| CodecError::Body(error.to_string()))?;
     let size = frame.len();
-    let (header, body) = frame.split_at_mut_checked(HEADER).ok_or(CodecError::Short(size))?;
+    let (header, body) = frame
+        .split_at_mut_checked(HEADER)
+        .ok_or(CodecError::Short(size))?;
     if size > MAX_FRAME {
         return Err(CodecError::TooLarge(size));
     }
@@ -79,8 +81,8 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// Decodes a frame.
 pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, CodecError> {
     let body = verify(frame)?;
-    let (value, used) =
-        bincode::serde::decode_from_slice(body, config()).map_err(|error| CodecError::Body(error.to_string()))?;
+    let (value, used) = bincode::serde::decode_from_slice(body, config())
+        .map_err(|error| CodecError::Body(error.to_string()))?;
     match body.len().saturating_sub(used) {
         0 => Ok(value),
         rest => Err(CodecError::Trailing(rest)),
@@ -92,7 +94,9 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
     if frame.len() > MAX_FRAME {
         return Err(CodecError::TooLarge(frame.len()));
     }
-    let (header, body) = frame.split_at_checked(HEADER).ok_or(CodecError::Short(frame.len()))?;
+    let (header, body) = frame
+        .split_at_checked(HEADER)
+        .ok_or(CodecError::Short(frame.len()))?;
     match header {
         [FORMAT, sum @ ..] if *sum == checksum(body) => Ok(body),
         [FORMAT, ..] => Err(CodecError::Checksum),
@@ -117,7 +121,10 @@ pub mod as_form {
     use serde::{Deserializer, Serializer, de::Error as _};
 
     /// Serializes the form of a value.
-    pub fn serialize<T: SerdeForm, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<T: SerdeForm, S: Serializer>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         value.to_form().serialize(serializer)
     }
 

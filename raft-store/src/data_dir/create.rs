@@ -9,8 +9,8 @@ use rules::member::Fingerprint;
 use super::directory::{self, Directory};
 use super::files::Files;
 use super::{
-    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED, PEERS, RESERVE,
-    SNAPSHOT, earlier,
+    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED,
+    PEERS, RESERVE, SNAPSHOT, earlier,
 };
 use crate::audit::Auditor;
 use crate::hello::{Boot, PeerRecord};
@@ -21,7 +21,13 @@ use crate::{disk, rocks};
 /// What `prepare` deletes. The identity is the first, because nothing opens the others without it.
 const CONTENT: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
 /// What else a node leaves in its directory, and another node must not find.
-const LEFTOVERS: [&str; 5] = [CREATING, CONVERTING, LAST_SIGNED, earlier::OLD_GUARD, "db.checked"];
+const LEFTOVERS: [&str; 5] = [
+    CREATING,
+    CONVERTING,
+    LAST_SIGNED,
+    earlier::OLD_GUARD,
+    "db.checked",
+];
 
 impl DataDir {
     /// Creates a node with a new key and an empty database, durably. Returns its fingerprint.
@@ -63,7 +69,9 @@ impl DataDir {
         let _locked = Directory::lock(path)?;
         set_aside(path)?;
         for entry in fs::read_dir(path)?.flatten() {
-            if entry.file_name() == RESERVE || entry.file_name().to_string_lossy().starts_with("old-node-") {
+            if entry.file_name() == RESERVE
+                || entry.file_name().to_string_lossy().starts_with("old-node-")
+            {
                 disk::remove(&entry.path())?;
             }
         }
@@ -73,7 +81,11 @@ impl DataDir {
     /// Takes a node out of a cluster in which it has neither voted nor stored an entry, for example
     /// because it was created with a wrong list of members. The node keeps its key. Returns its
     /// fingerprint, or `None` if it must become a new node.
-    pub fn leave_unused_cluster(path: &Path, mirror: Option<&Path>, cluster: &ClusterState) -> Option<Fingerprint> {
+    pub fn leave_unused_cluster(
+        path: &Path,
+        mirror: Option<&Path>,
+        cluster: &ClusterState,
+    ) -> Option<Fingerprint> {
         let node = Self::open(path, mirror).ok()?;
         // One that is in no cluster may be a copy of another machine.
         if node.cluster() == ClusterState::None {
@@ -88,7 +100,10 @@ impl DataDir {
         changed.ok().map(|()| node.fingerprint())
     }
 
-    fn create_in(directory: &Directory, cluster: ClusterState) -> Result<Fingerprint, DataDirError> {
+    fn create_in(
+        directory: &Directory,
+        cluster: ClusterState,
+    ) -> Result<Fingerprint, DataDirError> {
         let files: &dyn Files = directory;
         let path = files.path();
         files.encode(CREATING, &CREATING)?;
@@ -121,7 +136,10 @@ fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Writes the small files of a new node.
 pub(crate) fn fill(files: &dyn Files, key: NodeKey, cluster: ClusterState) -> io::Result<()> {
-    let boot = Boot { counter: 0, nonce: [0; 16] };
+    let boot = Boot {
+        counter: 0,
+        nonce: [0; 16],
+    };
     files.encode(BOOT, &boot)?;
     files.encode(GUARD, &RollbackGuard::new(key.fingerprint()))?;
     files.encode(PEERS, &BTreeMap::<u64, PeerRecord>::new())?;

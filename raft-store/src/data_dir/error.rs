@@ -16,7 +16,8 @@ const EXIT_DAMAGED: u8 = 65;
 const EXIT_IDENTITY: u8 = 66;
 
 /// What an operator can do on a machine whose node can never sign again.
-pub const CREATE_AGAIN: &str = "create a new node here with `quorate init --again --join ADDRESS#FINGERPRINT`";
+pub const CREATE_AGAIN: &str =
+    "create a new node here with `quorate init --again --join ADDRESS#FINGERPRINT`";
 
 const MUST_NOT_SIGN: &str = "this node must not sign. Never copy a data directory from another node. \
                              If this disk lost its data, leave this node stopped";
@@ -25,7 +26,9 @@ const MUST_NOT_SIGN: &str = "this node must not sign. Never copy a data director
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// The directory is missing or empty.
-    #[error("{0}: no node here; check that its disk is mounted, or run `quorate init` for a new node")]
+    #[error(
+        "{0}: no node here; check that its disk is mounted, or run `quorate init` for a new node"
+    )]
     Empty(PathBuf),
     /// The directory has other content.
     #[error("{path}: not a Quorate data directory, it contains {found}")]
@@ -64,7 +67,11 @@ pub enum DataDirError {
         "{path}: this node's fingerprint is {own}, which is not that of member {id}; \
          compare it with the output of `quorate init`"
     )]
-    NotAMember { path: PathBuf, id: u64, own: Fingerprint },
+    NotAMember {
+        path: PathBuf,
+        id: u64,
+        own: Fingerprint,
+    },
     /// Another process has opened the directory.
     #[error("{0}: in use by another process; stop that first")]
     Locked(PathBuf),
@@ -81,7 +88,9 @@ pub enum DataDirError {
     #[error("{0}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
     Store(StoreError),
     /// The database lost data that its rollback guard has seen.
-    #[error("{path}: the database is older than its rollback guard: {error}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
+    #[error(
+        "{path}: the database is older than its rollback guard: {error}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}"
+    )]
     RolledBack { path: PathBuf, error: RollbackError },
     /// An error of the disk.
     #[error(transparent)]
@@ -135,7 +144,10 @@ impl DataDirError {
     }
 
     pub(crate) fn damaged(path: &Path, reason: impl ToString) -> Self {
-        Self::Damaged { path: path.to_owned(), reason: reason.to_string() }
+        Self::Damaged {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
     }
 }
 

@@ -23,7 +23,13 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn write(&self, name: &'static str, content: &[u8]) -> io::Result<()>;
 
     /// Overwrites part of a file in place, as [`disk::overwrite`](crate::disk::overwrite) does.
-    fn overwrite(&self, name: &'static str, expected: &[u8], offset: usize, bytes: &[u8]) -> io::Result<bool>;
+    fn overwrite(
+        &self,
+        name: &'static str,
+        expected: &[u8],
+        offset: usize,
+        bytes: &[u8],
+    ) -> io::Result<bool>;
 
     /// Returns the state of the disk.
     fn check_disk(&self) -> DiskHealth;
@@ -37,12 +43,20 @@ pub(crate) trait Files: Debug + Send + Sync {
 
 impl dyn Files + '_ {
     /// Reads a file and decodes it with `codec`.
-    pub(super) fn decode<T: serde::de::DeserializeOwned>(&self, name: &'static str) -> Result<T, DataDirError> {
-        codec::decode(&self.read(name)?).map_err(|error| DataDirError::damaged(&self.path().join(name), error))
+    pub(super) fn decode<T: serde::de::DeserializeOwned>(
+        &self,
+        name: &'static str,
+    ) -> Result<T, DataDirError> {
+        codec::decode(&self.read(name)?)
+            .map_err(|error| DataDirError::damaged(&self.path().join(name), error))
     }
 
     /// Encodes a value and replaces a file by it.
-    pub(super) fn encode(&self, name: &'static str, value: &impl serde::Serialize) -> io::Result<()> {
+    pub(super) fn encode(
+        &self,
+        name: &'static str,
+        value: &impl serde::Serialize,
+    ) -> io::Result<()> {
         self.write(name, &codec::encode(value)?)
     }
 }

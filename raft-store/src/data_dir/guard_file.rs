@@ -48,7 +48,10 @@ impl StoredGuard {
     /// Decodes either format. `path` is only used in messages.
     pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Self, DataDirError> {
         if let Some(format) = bytes.first().filter(|format| **format > slots::FORMAT) {
-            let reason = format!("it has format {format}, and this version reads up to {}", slots::FORMAT);
+            let reason = format!(
+                "it has format {format}, and this version reads up to {}",
+                slots::FORMAT
+            );
             return Err(DataDirError::damaged(path, reason));
         }
         if bytes.first() != Some(&slots::FORMAT) {
@@ -63,18 +66,29 @@ impl StoredGuard {
                 "one slot of the rollback guard is unreadable, which can happen after a power cut; using the other slot"
             );
         }
-        let (guard, peers) = codec::decode(newest.record).map_err(|error| DataDirError::damaged(path, error))?;
-        Ok(Self { guard, peers: Some(peers) })
+        let (guard, peers) =
+            codec::decode(newest.record).map_err(|error| DataDirError::damaged(path, error))?;
+        Ok(Self {
+            guard,
+            peers: Some(peers),
+        })
     }
 }
 
 impl GuardFile {
     pub(super) const fn new(location: Location) -> Self {
-        Self { location, slots: None }
+        Self {
+            location,
+            slots: None,
+        }
     }
 
     /// Durably stores the guard and the peer records in format 2.
-    pub(super) fn write(&mut self, guard: &RollbackGuard, peers: &BTreeMap<u64, PeerRecord>) -> io::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        guard: &RollbackGuard,
+        peers: &BTreeMap<u64, PeerRecord>,
+    ) -> io::Result<()> {
         let record = codec::encode(&(guard, peers))?;
         if let Some(slots) = &mut self.slots
             && let Some(update) = slots.prepare(&record)
@@ -125,12 +139,17 @@ mod tests {
     fn bytes_of_format_2_never_change_r34() {
         // Each line is a 4,096-byte block without its padding.
         let lines = include_str!("../../tests/store/guard_slots.golden").lines();
-        let golden: Vec<u8> = lines.flat_map(|line| hex::decode(format!("{line:0<8192}")).unwrap()).collect();
+        let golden: Vec<u8> = lines
+            .flat_map(|line| hex::decode(format!("{line:0<8192}")).unwrap())
+            .collect();
         let guard = RollbackGuard {
             fingerprint: Fingerprint([7; 32]),
             boot: 3,
             vote: Some(Vote::new_committed(3, 1)),
-            committed: Some(LogId { leader_id: 2_u64.into(), index: 300 }),
+            committed: Some(LogId {
+                leader_id: 2_u64.into(),
+                index: 300,
+            }),
             mirrored: true,
             synced: Some(70_001),
         };
@@ -138,14 +157,30 @@ mod tests {
         let stored = StoredGuard::decode(Path::new(GUARD), &golden).unwrap();
         let peers = stored.peers.unwrap();
         assert_eq!(stored.guard, guard);
-        assert_eq!(peers[&2].boot, Some(Boot { counter: 5, nonce: [9; 16] }));
+        assert_eq!(
+            peers[&2].boot,
+            Some(Boot {
+                counter: 5,
+                nonce: [9; 16]
+            })
+        );
         assert_eq!(peers[&2].address.as_deref(), Some("paris:7101"));
 
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(GUARD);
         let mut file = GuardFile::new(Location::Mirror(path.clone()));
-        file.write(&RollbackGuard { synced: Some(70_000), ..guard }, &peers).unwrap();
+        file.write(
+            &RollbackGuard {
+                synced: Some(70_000),
+                ..guard
+            },
+            &peers,
+        )
+        .unwrap();
         file.write(&guard, &peers).unwrap();
-        assert!(std::fs::read(path).unwrap() == golden, "the bytes changed, which requires a new format");
+        assert!(
+            std::fs::read(path).unwrap() == golden,
+            "the bytes changed, which requires a new format"
+        );
     }
 }

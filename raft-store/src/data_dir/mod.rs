@@ -159,10 +159,15 @@ impl DataDir {
         self.set_cluster(&mut self.identity.lock(), state)
     }
 
-    fn set_cluster(&self, identity: &mut Arc<Identity>, cluster: ClusterState) -> Result<(), DataDirError> {
+    fn set_cluster(
+        &self,
+        identity: &mut Arc<Identity>,
+        cluster: ClusterState,
+    ) -> Result<(), DataDirError> {
         let mut changed = Identity::clone(identity);
         changed.cluster = cluster;
-        self.files.write(IDENTITY, &changed.encode().map_err(io::Error::from)?)?;
+        self.files
+            .write(IDENTITY, &changed.encode().map_err(io::Error::from)?)?;
         *identity = Arc::new(changed);
         Ok(())
     }
@@ -200,7 +205,12 @@ impl DataDir {
 }
 
 /// Compares a log with the rollback guard, and reports this start and the log to `auditor`.
-fn check_log(log: &Log, guard: &RollbackGuard, boot: Boot, auditor: &Auditor) -> Result<(), DataDirError> {
+fn check_log(
+    log: &Log,
+    guard: &RollbackGuard,
+    boot: Boot,
+    auditor: &Auditor,
+) -> Result<(), DataDirError> {
     check_guard(log, guard)?;
     let counter = boot.counter;
     auditor.emit(|| AuditEvent::Boot { counter });
@@ -213,11 +223,18 @@ fn check_log(log: &Log, guard: &RollbackGuard, boot: Boot, auditor: &Auditor) ->
 fn check_guard(log: &Log, guard: &RollbackGuard) -> Result<(), DataDirError> {
     let committed = guard.committed.map(|id| log.id_at(id.index)).transpose()?;
     let checked = guard.check(&log.found(), committed.flatten());
-    checked.map_err(|error| DataDirError::RolledBack { path: log.path().to_owned(), error })
+    checked.map_err(|error| DataDirError::RolledBack {
+        path: log.path().to_owned(),
+        error,
+    })
 }
 
 /// Returns whether a node already has the binding `requested`.
-fn is_bound(path: &Path, identity: &Identity, requested: &ClusterBinding) -> Result<bool, DataDirError> {
+fn is_bound(
+    path: &Path,
+    identity: &Identity,
+    requested: &ClusterBinding,
+) -> Result<bool, DataDirError> {
     open::check_not_retired(path, &identity.cluster)?;
     if let ClusterState::Bound(bound) = &identity.cluster {
         if bound == requested {
@@ -232,7 +249,11 @@ fn is_bound(path: &Path, identity: &Identity, requested: &ClusterBinding) -> Res
     let own = identity.fingerprint();
     let member = requested.members.get(&requested.me);
     if member.is_none_or(|member| member.fingerprint != own) {
-        return Err(DataDirError::NotAMember { path: path.to_owned(), id: requested.me, own });
+        return Err(DataDirError::NotAMember {
+            path: path.to_owned(),
+            id: requested.me,
+            own,
+        });
     }
     Ok(false)
 }

@@ -60,12 +60,17 @@ impl DataDir {
     }
 
     /// Loads a node from its locked files. `nonce` must be different for each start.
-    pub(crate) fn load(files: Arc<dyn Files>, mirror: Option<&Path>, nonce: [u8; 16]) -> Result<Self, DataDirError> {
+    pub(crate) fn load(
+        files: Arc<dyn Files>,
+        mirror: Option<&Path>,
+        nonce: [u8; 16],
+    ) -> Result<Self, DataDirError> {
         let identity = Identity::decode(&Zeroizing::new(files.read(IDENTITY)?))
             .map_err(|error| DataDirError::damaged(&files.path().join(IDENTITY), error))?;
         check_not_retired(files.path(), &identity.cluster)?;
         let path = files.path().join(GUARD);
-        let StoredGuard { guard, peers } = read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
+        let StoredGuard { guard, peers } =
+            read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
         // Read even if the guard supersedes it, because a missing or damaged file is evidence of lost data.
         let peers_at_last_shutdown = files.decode(PEERS)?;
         let peers = PeerRecords::new(peers.unwrap_or(peers_at_last_shutdown));
@@ -145,7 +150,10 @@ fn may_be_unmounted(file: &Path) -> bool {
 fn decode_guard(path: &Path, bytes: &[u8], own: Fingerprint) -> Result<StoredGuard, DataDirError> {
     let stored = StoredGuard::decode(path, bytes)?;
     if stored.guard.fingerprint != own {
-        let reason = format!("it is the guard of another node, {}", stored.guard.fingerprint);
+        let reason = format!(
+            "it is the guard of another node, {}",
+            stored.guard.fingerprint
+        );
         return Err(DataDirError::damaged(path, reason));
     }
     Ok(stored)
@@ -153,7 +161,11 @@ fn decode_guard(path: &Path, bytes: &[u8], own: Fingerprint) -> Result<StoredGua
 
 /// Counts this start, and syncs that before anything else happens. If the last start is lower than
 /// in the guard, a part of the directory was restored.
-fn count_boot(files: &dyn Files, guard: &RollbackGuard, nonce: [u8; 16]) -> Result<Boot, DataDirError> {
+fn count_boot(
+    files: &dyn Files,
+    guard: &RollbackGuard,
+    nonce: [u8; 16],
+) -> Result<Boot, DataDirError> {
     let last: Boot = files.decode(BOOT)?;
     let damaged = |reason: String| DataDirError::damaged(&files.path().join(BOOT), reason);
     if last.counter < guard.boot {

@@ -26,7 +26,11 @@ pub(crate) struct PeriodicWriter {
 impl PeriodicWriter {
     /// Writes the first guard of this boot. `log` must already have passed the previous guard's check.
     pub(super) fn start(dir: &DataDir, log: Log) -> io::Result<Self> {
-        let mut guard = RollbackGuard { boot: dir.boot.counter, mirrored: dir.mirror.is_some(), ..dir.guard.clone() };
+        let mut guard = RollbackGuard {
+            boot: dir.boot.counter,
+            mirrored: dir.mirror.is_some(),
+            ..dir.guard.clone()
+        };
         guard.update(&log.durable());
         let mut writer = Self {
             files: Arc::clone(&dir.files),
@@ -66,7 +70,8 @@ impl PeriodicWriter {
         self.update_guard()?;
         self.files.encode(PEERS, &self.peers.all())?;
         self.primary.close(&self.guard)?;
-        self.mirror.map_or(Ok(()), |mirror| mirror.close(&self.guard))
+        self.mirror
+            .map_or(Ok(()), |mirror| mirror.close(&self.guard))
     }
 
     /// Returns whether the guard has changed.
@@ -77,6 +82,8 @@ impl PeriodicWriter {
 
     fn write_mirror(&mut self) -> io::Result<()> {
         let no_peers = BTreeMap::new();
-        self.mirror.as_mut().map_or(Ok(()), |mirror| mirror.write(&self.guard, &no_peers))
+        self.mirror
+            .as_mut()
+            .map_or(Ok(()), |mirror| mirror.write(&self.guard, &no_peers))
     }
 }

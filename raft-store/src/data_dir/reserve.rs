@@ -25,7 +25,11 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
     let health = update_for(path, stat.f_bavail.saturating_mul(stat.f_frsize));
     // Some file systems have no fixed number of inodes.
     let lacks_inodes = stat.f_files > 0 && stat.f_favail < FEW_INODES;
-    Ok(if lacks_inodes && health == DiskHealth::Healthy { DiskHealth::AlmostFull } else { health })
+    Ok(if lacks_inodes && health == DiskHealth::Healthy {
+        DiskHealth::AlmostFull
+    } else {
+        health
+    })
 }
 
 fn update_for(path: &Path, free: u64) -> DiskHealth {
@@ -33,7 +37,8 @@ fn update_for(path: &Path, free: u64) -> DiskHealth {
     if reserve.is_err() && free >= FULL.saturating_add(BYTES) {
         // Some file systems cannot reserve space. Then an empty file remains, and nothing is tried
         // again.
-        let created = fs::File::create(path).and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, BYTES)?));
+        let created = fs::File::create(path)
+            .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, BYTES)?));
         if let Err(error) = created {
             tracing::warn!(%error, "cannot reserve space on the disk");
         }

@@ -57,11 +57,22 @@ pub(super) struct Newest<'a> {
 impl Slots {
     /// Lays out a new file with `record` in both slots.
     pub(super) fn new(record: &[u8]) -> io::Result<Self> {
-        let slot_size = record.len().saturating_add(SLOT_OVERHEAD).next_multiple_of(BLOCK_SIZE);
-        let parts = [header(slot_size), encode_slot(0, record, slot_size), encode_slot(1, record, slot_size)];
+        let slot_size = record
+            .len()
+            .saturating_add(SLOT_OVERHEAD)
+            .next_multiple_of(BLOCK_SIZE);
+        let parts = [
+            header(slot_size),
+            encode_slot(0, record, slot_size),
+            encode_slot(1, record, slot_size),
+        ];
         let parts: Option<Vec<_>> = parts.into_iter().collect();
         let bytes = parts.ok_or(io::ErrorKind::FileTooLarge)?.concat();
-        Ok(Self { bytes, slot_size, counter: 1 })
+        Ok(Self {
+            bytes,
+            slot_size,
+            counter: 1,
+        })
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -71,8 +82,16 @@ impl Slots {
     /// Returns the write that makes `record` current, or `None` if it doesn't fit in a slot.
     pub(super) fn prepare(&self, record: &[u8]) -> Option<Update> {
         let counter = self.counter.checked_add(1)?;
-        let offset = if counter.is_multiple_of(2) { BLOCK_SIZE } else { BLOCK_SIZE.checked_add(self.slot_size)? };
-        Some(Update { offset, slot: encode_slot(counter, record, self.slot_size)?, counter })
+        let offset = if counter.is_multiple_of(2) {
+            BLOCK_SIZE
+        } else {
+            BLOCK_SIZE.checked_add(self.slot_size)?
+        };
+        Some(Update {
+            offset,
+            slot: encode_slot(counter, record, self.slot_size)?,
+            counter,
+        })
     }
 
     /// Records that `update` has reached the disk.
@@ -85,16 +104,24 @@ impl Slots {
 
 /// Finds the newest intact record in a file.
 pub(super) fn read(file: &[u8]) -> Result<Newest<'_>, SlotsError> {
-    let (found_header, slots) = file.split_at_checked(BLOCK_SIZE).ok_or(SlotsError::Header)?;
+    let (found_header, slots) = file
+        .split_at_checked(BLOCK_SIZE)
+        .ok_or(SlotsError::Header)?;
     let (first, second) = slots.split_at(slots.len() / 2);
     if first.len() != second.len() || header(first.len()).as_deref() != Some(found_header) {
         return Err(SlotsError::Header);
     }
 
     let slots = [first, second].map(decode_slot);
-    let newest = slots.into_iter().flatten().max_by_key(|(counter, _)| *counter);
+    let newest = slots
+        .into_iter()
+        .flatten()
+        .max_by_key(|(counter, _)| *counter);
     let (_, record) = newest.ok_or(SlotsError::NoIntactSlot)?;
-    Ok(Newest { record, other_slot_is_damaged: slots.contains(&None) })
+    Ok(Newest {
+        record,
+        other_slot_is_damaged: slots.contains(&None),
+    })
 }
 
 fn header(slot_size: usize) -> Option<Vec<u8>> {
@@ -105,9 +132,17 @@ fn header(slot_size: usize) -> Option<Vec<u8>> {
 }
 
 fn encode_slot(counter: u64, record: &[u8], slot_size: usize) -> Option<Vec<u8>> {
-    let padding = slot_size.checked_sub(SLOT_OVERHEAD)?.checked_sub(record.len())?;
+    let padding = slot_size
+        .checked_sub(SLOT_OVERHEAD)?
+        .checked_sub(record.len())?;
     let length = u32::try_from(record.len()).ok()?;
-    let body = [counter.to_le_bytes().as_slice(), &length.to_le_bytes(), record, &vec![0; padding]].concat();
+    let body = [
+        counter.to_le_bytes().as_slice(),
+        &length.to_le_bytes(),
+        record,
+        &vec![0; padding],
+    ]
+    .concat();
     Some([crc32c::crc32c(&body).to_le_bytes().as_slice(), &body].concat())
 }
 
@@ -136,11 +171,17 @@ mod tests {
             let update = slots.prepare(&record(version)).unwrap();
             let mut file = slots.bytes().to_vec();
             for (offset, byte) in (update.offset..).zip(&update.slot) {
-                assert!(read(&file).unwrap().record == record(version - 1), "update {version}, byte {offset}");
+                assert!(
+                    read(&file).unwrap().record == record(version - 1),
+                    "update {version}, byte {offset}"
+                );
                 file[offset] = *byte;
             }
 
-            assert!(read(&file).unwrap().record == record(version), "update {version}");
+            assert!(
+                read(&file).unwrap().record == record(version),
+                "update {version}"
+            );
             slots.apply(update);
             assert!(slots.bytes() == file);
         }

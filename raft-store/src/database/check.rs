@@ -42,7 +42,11 @@ pub struct Torn {
 }
 
 /// Decodes a row of `meta` or `state`.
-pub(super) fn row<T: SerdeForm>(database: &dyn Database, family: Family, key: &[u8]) -> Result<Option<T>, StoreError> {
+pub(super) fn row<T: SerdeForm>(
+    database: &dyn Database,
+    family: Family,
+    key: &[u8],
+) -> Result<Option<T>, StoreError> {
     let Some(frame) = database.value(family, key)? else {
         return Ok(None);
     };
@@ -113,10 +117,18 @@ impl Found {
     /// from the published snapshot.
     pub(crate) fn check(&self, database: &dyn Database) -> Result<(), StoreError> {
         let snapshot = database.snapshot()?.and_then(|(meta, _)| meta.last_log_id);
-        let Self { purged, last, committed, applied, .. } = self;
+        let Self {
+            purged,
+            last,
+            committed,
+            applied,
+            ..
+        } = self;
         let damaged = |reason| StoreError::damaged(database.path(), reason);
         if applied > last && *applied > snapshot {
-            return Err(damaged(format!("entry {applied:?} is applied, but the log ends at {last:?}")));
+            return Err(damaged(format!(
+                "entry {applied:?} is applied, but the log ends at {last:?}"
+            )));
         }
         if *purged > (*applied).max(snapshot) {
             let state = snapshot.map_or("is missing", |_| "is older");
@@ -126,24 +138,37 @@ impl Found {
             )));
         }
         if committed > last.max(applied) {
-            return Err(damaged(format!("entry {committed:?} is committed, but the log ends at {last:?}")));
+            return Err(damaged(format!(
+                "entry {committed:?} is committed, but the log ends at {last:?}"
+            )));
         }
         let term = last.map(|last| last.leader_id.term);
         let vote = self.vote.map(|vote| vote.leader_id.term);
         if term > vote {
-            return Err(damaged(format!("the log has entries of term {term:?}, but the vote is for term {vote:?}")));
+            return Err(damaged(format!(
+                "the log has entries of term {term:?}, but the vote is for term {vote:?}"
+            )));
         }
         Ok(())
     }
 
     /// Returns what is durable in the log.
     pub(crate) fn durable_log(&self) -> DurableExtent {
-        DurableExtent { vote: self.vote, last: self.last, committed: self.committed, ..DurableExtent::default() }
+        DurableExtent {
+            vote: self.vote,
+            last: self.last,
+            committed: self.committed,
+            ..DurableExtent::default()
+        }
     }
 
     /// Returns what the rollback guard is compared with. Entries in the state count like those in
     /// the log.
     pub(crate) fn extent(&self) -> DurableExtent {
-        DurableExtent { last: self.last.max(self.applied), written: self.written, ..self.durable_log() }
+        DurableExtent {
+            last: self.last.max(self.applied),
+            written: self.written,
+            ..self.durable_log()
+        }
     }
 }

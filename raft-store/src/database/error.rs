@@ -27,7 +27,10 @@ pub enum StoreError {
 
 impl StoreError {
     pub(crate) fn damaged(path: &Path, reason: impl Into<String>) -> Self {
-        Self::Damaged { path: path.to_owned(), reason: reason.into() }
+        Self::Damaged {
+            path: path.to_owned(),
+            reason: reason.into(),
+        }
     }
 
     /// Converts an error of RocksDB. For a damaged write-ahead log it names no file, but RocksDB's
@@ -69,7 +72,9 @@ impl From<StoreError> for io::Error {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Io(error) => error,
-            damaged @ StoreError::Damaged { .. } => Self::new(io::ErrorKind::InvalidData, damaged.to_string()),
+            damaged @ StoreError::Damaged { .. } => {
+                Self::new(io::ErrorKind::InvalidData, damaged.to_string())
+            }
         }
     }
 }
@@ -97,11 +102,18 @@ fn damaged_file(dir: &Path, message: &str) -> PathBuf {
         let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
         Some(format!("{:06}.log", digits.parse::<u64>().ok()?))
     };
-    named_file(message).or_else(numbered).or_else(logged).map_or_else(|| dir.to_owned(), |name| dir.join(name))
+    named_file(message)
+        .or_else(numbered)
+        .or_else(logged)
+        .map_or_else(|| dir.to_owned(), |name| dir.join(name))
 }
 
 fn is_database_file(name: &str) -> bool {
-    let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".sst"));
+    let stem = name
+        .strip_suffix(".log")
+        .or_else(|| name.strip_suffix(".sst"));
     stem.or_else(|| name.strip_prefix("MANIFEST-"))
-        .is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
+        .is_some_and(|number| {
+            !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+        })
 }

@@ -95,7 +95,9 @@ impl Log {
 
     /// Writes which entry is committed, if no append has done that, so that the next start applies it.
     pub(crate) fn write_committed(&self) -> io::Result<()> {
-        let DurableExtent { committed, last, .. } = *self.database.progress().extent();
+        let DurableExtent {
+            committed, last, ..
+        } = *self.database.progress().extent();
         let mut batch = Batch::default();
         // This write overtakes the queue, so the entry must be on disk already.
         let stored = committed.filter(|_| committed <= last);
@@ -117,7 +119,11 @@ impl Log {
 
     /// Reports the log to `auditor`, starting after entry `reported`. Call it before the log is
     /// used.
-    pub(crate) fn set_auditor(&self, auditor: &Auditor, reported: Option<LogId>) -> Result<(), StoreError> {
+    pub(crate) fn set_auditor(
+        &self,
+        auditor: &Auditor,
+        reported: Option<LogId>,
+    ) -> Result<(), StoreError> {
         if !auditor.is_enabled() {
             return Ok(());
         }
@@ -147,7 +153,11 @@ impl Log {
     }
 
     /// Reads the entries in `range`. It may stop after `limit` bytes, and stops before twice that.
-    pub(crate) fn read(&self, range: impl RangeBounds<u64>, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    pub(crate) fn read(
+        &self,
+        range: impl RangeBounds<u64>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, StoreError> {
         let start = match range.start_bound() {
             Bound::Included(&start) => start,
             Bound::Excluded(&before) => before.saturating_add(1),
@@ -159,7 +169,10 @@ impl Log {
             let start = start.max(bounds.purged.next_index());
             (start, bounds.tail.read(start, &range, limit))
         };
-        if newest.first().is_some_and(|entry| entry.log_id.index == start) {
+        if newest
+            .first()
+            .is_some_and(|entry| entry.log_id.index == start)
+        {
             return Ok(newest);
         }
         run_blocking(|| self.read_from_disk(start, &range, limit, newest))
@@ -241,7 +254,10 @@ impl RaftLogStorage<Types> for Log {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let bounds = self.bounds.lock();
-        Ok(LogState { last_purged_log_id: bounds.purged, last_log_id: bounds.last })
+        Ok(LogState {
+            last_purged_log_id: bounds.purged,
+            last_log_id: bounds.last,
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -339,9 +355,9 @@ impl RaftLogStorage<Types> for Log {
 /// Refuses to truncate committed entries, because they were acknowledged.
 fn check_truncation(committed: Option<LogId>, last: Option<LogId>) -> io::Result<()> {
     match committed {
-        Some(committed) if !holds(last, committed) => {
-            Err(io::Error::other(format!("refusing to truncate the log to {last:?}: {committed} is committed")))
-        }
+        Some(committed) if !holds(last, committed) => Err(io::Error::other(format!(
+            "refusing to truncate the log to {last:?}: {committed} is committed"
+        ))),
         Some(_) | None => Ok(()),
     }
 }

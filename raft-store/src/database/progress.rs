@@ -74,7 +74,10 @@ impl Progress {
     /// disks before its own sync is done, so that one does not count yet.
     pub(crate) fn durable(&self) -> DurableExtent {
         let extent = *self.extent();
-        DurableExtent { committed: extent.committed.min(extent.last), ..extent }
+        DurableExtent {
+            committed: extent.committed.min(extent.last),
+            ..extent
+        }
     }
 
     /// Reports everything from now on to `auditor`.

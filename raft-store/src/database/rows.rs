@@ -43,7 +43,12 @@ pub(crate) enum Write {
 
 impl Batch {
     /// Puts an openraft type, and returns its size.
-    pub(super) fn put_form<T: SerdeForm>(&mut self, family: Family, key: &[u8], value: &T) -> io::Result<usize> {
+    pub(super) fn put_form<T: SerdeForm>(
+        &mut self,
+        family: Family,
+        key: &[u8],
+        value: &T,
+    ) -> io::Result<usize> {
         let frame = codec::encode_form(value)?;
         let bytes = frame.len();
         self.0.push(Write::Put(family, key.to_vec(), frame));
@@ -51,7 +56,8 @@ impl Batch {
     }
 
     pub(super) fn delete(&mut self, family: Family, from: &[u8], to: &[u8]) {
-        self.0.push(Write::Delete(family, from.to_vec(), to.to_vec()));
+        self.0
+            .push(Write::Delete(family, from.to_vec(), to.to_vec()));
     }
 }
 
@@ -73,7 +79,8 @@ pub(super) const fn log_key(index: u64) -> [u8; 8] {
 
 /// Decodes an entry of the log, and checks that it has the index in its key.
 pub(super) fn log_row(database: &Path, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
-    let damaged = |reason: String| StoreError::damaged(database, format!("{}: {reason}", name(key)));
+    let damaged =
+        |reason: String| StoreError::damaged(database, format!("{}: {reason}", name(key)));
     let entry: Entry = codec::decode_form(value).map_err(|error| damaged(error.to_string()))?;
     if log_key(entry.log_id.index) != key {
         return Err(damaged(format!("it has entry {}", entry.log_id.index)));

@@ -51,9 +51,16 @@ impl Tail {
 
     /// Returns the entries from `start` on that are here and in `range`, until they have more than `limit`
     /// bytes.
-    pub(super) fn read(&self, start: u64, range: &impl RangeBounds<u64>, limit: usize) -> Vec<Entry> {
+    pub(super) fn read(
+        &self,
+        start: u64,
+        range: &impl RangeBounds<u64>,
+        limit: usize,
+    ) -> Vec<Entry> {
         let is_before = |(entry, _): &(Entry, usize)| entry.log_id.index < start;
-        let wanted = self.entries.range(self.entries.partition_point(is_before)..);
+        let wanted = self
+            .entries
+            .range(self.entries.partition_point(is_before)..);
         let mut bytes: usize = 0;
         let wanted = wanted.take_while(|(entry, size)| {
             let has_room = bytes <= limit;

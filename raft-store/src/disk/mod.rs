@@ -21,11 +21,18 @@ pub const EXIT_IO: u8 = 74;
 /// **Invariant:** after a failed fsync or write, nothing is retried or acknowledged. The kernel
 /// drops the unwritten pages and reports success the next time, so only a new process can know what
 /// is on the disk.
-#[expect(clippy::exit, reason = "no acknowledgement may leave after a failed fsync")]
+#[expect(
+    clippy::exit,
+    reason = "no acknowledgement may leave after a failed fsync"
+)]
 pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) -> ! {
     let path = path.display();
     // Not through `tracing`, which may write after this process has ended.
-    writeln!(io::stderr(), "quorate: {what} failed at {path}: {error}; stopping with exit code {EXIT_IO}").ok();
+    writeln!(
+        io::stderr(),
+        "quorate: {what} failed at {path}: {error}; stopping with exit code {EXIT_IO}"
+    )
+    .ok();
     std::process::exit(EXIT_IO.into())
 }
 
@@ -35,7 +42,13 @@ pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) 
 pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
     let staged = staged(path);
     // What has this name already may be a link, or have another owner or mode.
-    let create = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged);
+    let create = || {
+        OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&staged)
+    };
     let mut file = create()
         .or_else(|error| match error.kind() == io::ErrorKind::AlreadyExists {
             true => fs::remove_file(&staged).and_then(|()| create()),
@@ -54,18 +67,25 @@ pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
 ///
 /// Returns `false` without writing unless the file can be opened and contains exactly `expected`.
 /// The file could have been deleted or restored from a copy, in which case the caller must replace it.
-pub(crate) fn overwrite(path: &Path, expected: &[u8], offset: usize, bytes: &[u8]) -> io::Result<bool> {
+pub(crate) fn overwrite(
+    path: &Path,
+    expected: &[u8],
+    offset: usize,
+    bytes: &[u8],
+) -> io::Result<bool> {
     let Ok(mut file) = OpenOptions::new().read(true).write(true).open(path) else {
         return Ok(false);
     };
     let mut found = Vec::new();
-    file.read_to_end(&mut found).map_err(|error| at(path, error))?;
+    file.read_to_end(&mut found)
+        .map_err(|error| at(path, error))?;
     if found != expected {
         return Ok(false);
     }
 
     let offset = u64::try_from(offset).map_err(io::Error::other)?;
-    file.write_all_at(bytes, offset).map_err(|error| at(path, error))?;
+    file.write_all_at(bytes, offset)
+        .map_err(|error| at(path, error))?;
     if let Err(error) = file.sync_data() {
         exit_on_io_error("fsync", path, &error);
     }
@@ -75,7 +95,10 @@ pub(crate) fn overwrite(path: &Path, expected: &[u8], offset: usize, bytes: &[u8
 /// Renames a file or directory on the same disk, and fsyncs both directories. A failed fsync ends the
 /// process.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    #[expect(clippy::disallowed_methods, reason = "this is the function it points to")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the function it points to"
+    )]
     fs::rename(from, to).map_err(|error| at(to, error))?;
     sync_dir(parent(to))?;
     match parent(from) == parent(to) {
@@ -140,7 +163,10 @@ pub fn sync_file(path: &Path) -> io::Result<()> {
 
 /// Cuts a file to its first `length` bytes and fsyncs it. A failed fsync ends the process.
 pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).open(path).map_err(|error| at(path, error))?;
+    let file = OpenOptions::new()
+        .write(true)
+        .open(path)
+        .map_err(|error| at(path, error))?;
     file.set_len(length).map_err(|error| at(path, error))?;
     sync(&file, path);
     Ok(())
@@ -156,14 +182,20 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
 /// Creates a directory (mode 0700) with all missing parents, and fsyncs every directory up to the
 /// root. RocksDB does not fsync the parent of its own directory.
 pub fn create_dir(path: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(|error| at(path, error))?;
     sync_chain(path)
 }
 
 /// Fsyncs a directory and all its parents on the same device that this user may open.
 pub fn sync_chain(path: &Path) -> io::Result<()> {
     let whole = path.canonicalize().map_err(|error| at(path, error))?;
-    let device = fs::metadata(&whole).map_err(|error| at(&whole, error))?.dev();
+    let device = fs::metadata(&whole)
+        .map_err(|error| at(&whole, error))?
+        .dev();
     for dir in whole.ancestors() {
         let same = fs::metadata(dir).is_ok_and(|metadata| metadata.dev() == device);
         match File::open(dir) {
@@ -189,7 +221,11 @@ pub fn staged(path: &Path) -> PathBuf {
 /// Adds the path to an error of the file system, which has none, and what to do.
 #[must_use]
 pub fn at(path: &Path, error: io::Error) -> io::Error {
-    let text = format!("{}: {error}; {}", path.display(), advice(parent(path), error.kind()));
+    let text = format!(
+        "{}: {error}; {}",
+        path.display(),
+        advice(parent(path), error.kind())
+    );
     io::Error::new(error.kind(), text)
 }
 
@@ -209,8 +245,14 @@ fn advice(dir: &Path, kind: io::ErrorKind) -> String {
     let known = [
         (io::ErrorKind::NotFound, "check that its disk is mounted"),
         (io::ErrorKind::StorageFull, "make room on this disk"),
-        (io::ErrorKind::QuotaExceeded, "make room, or raise the quota"),
-        (io::ErrorKind::PermissionDenied, "run this as the user who owns it"),
+        (
+            io::ErrorKind::QuotaExceeded,
+            "make room, or raise the quota",
+        ),
+        (
+            io::ErrorKind::PermissionDenied,
+            "run this as the user who owns it",
+        ),
     ];
     let found = known.into_iter().find(|(known, _)| *known == kind);
     let advice = found.map_or("check this disk with `dmesg`", |(_, advice)| advice);

@@ -50,9 +50,14 @@ impl Mount {
     /// a mount below another one is not found.
     pub(super) fn of<'a>(mounts: &'a [Self], path: &Path) -> Option<&'a Self> {
         let is_root = |mount: &&Self| !mounts.iter().any(|above| mount.is_on(above));
-        let mut found = mounts.iter().filter(is_root).find(|root| path.starts_with(&root.point))?;
+        let mut found = mounts
+            .iter()
+            .filter(is_root)
+            .find(|root| path.starts_with(&root.point))?;
         loop {
-            let inner = mounts.iter().filter(|inner| inner.is_on(found) && path.starts_with(&inner.point));
+            let inner = mounts
+                .iter()
+                .filter(|inner| inner.is_on(found) && path.starts_with(&inner.point));
             match inner.min_by_key(|inner| inner.point.components().count()) {
                 Some(inner) => found = inner,
                 None => return Some(found),
@@ -66,7 +71,8 @@ impl Mount {
         let mut above = mounts.iter().filter(|above| self.is_on(above));
         above.any(|above| {
             let inner = self.point.strip_prefix(&above.point);
-            above.device == self.device && inner.is_ok_and(|inner| above.root.join(inner) == self.root)
+            above.device == self.device
+                && inner.is_ok_and(|inner| above.root.join(inner) == self.root)
         })
     }
 
@@ -106,9 +112,15 @@ fn unescape(text: &str) -> PathBuf {
     let mut parts = text.split('\\');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        let code = part.get(..3).and_then(|code| u8::from_str_radix(code, 8).ok());
+        let code = part
+            .get(..3)
+            .and_then(|code| u8::from_str_radix(code, 8).ok());
         bytes.extend(code);
-        let rest = if code.is_some() { part.get(3..) } else { Some(part) };
+        let rest = if code.is_some() {
+            part.get(3..)
+        } else {
+            Some(part)
+        };
         bytes.extend_from_slice(rest.unwrap_or_default().as_bytes());
     }
     PathBuf::from(OsString::from_vec(bytes))
@@ -156,7 +168,12 @@ mod tests {
             "44 28 8:3 / /mnt rw - ext4 /dev/sda3 rw",
         ];
         let mounts: Vec<Mount> = mounts.into_iter().filter_map(Mount::parse).collect();
-        for (path, id) in [("/data/x", 42), ("/data set/x", 41), ("/database", 28), ("/mnt/inner/x", 44)] {
+        for (path, id) in [
+            ("/data/x", 42),
+            ("/data set/x", 41),
+            ("/database", 28),
+            ("/mnt/inner/x", 44),
+        ] {
             let found = Mount::of(&mounts, Path::new(path)).unwrap();
             assert_eq!(found.id, id, "{path}");
         }

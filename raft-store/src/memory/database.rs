@@ -33,7 +33,10 @@ impl DiskImage {
     /// Replaces the small files by those of another image, as if only the database had been
     /// restored.
     pub fn with_files_of(self, other: &Self) -> Self {
-        Self { files: other.files.clone(), ..self }
+        Self {
+            files: other.files.clone(),
+            ..self
+        }
     }
 
     pub(super) fn apply(&mut self, Batch(writes): &Batch) {

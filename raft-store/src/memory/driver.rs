@@ -39,8 +39,12 @@ impl Synced {
         let is_purged = |write: &Write| matches!(write, Write::Put(_, key, _) if key == PURGED);
         let is_purge = writes.iter().any(is_purged);
         let synced = writes.iter().filter_map(|write| match write {
-            Write::Put(Family::Meta, key, frame) if key == VOTE => codec::decode_form(frame).map(Self::Vote).ok(),
-            Write::Put(Family::Meta, key, frame) if key == PURGED => codec::decode_form(frame).map(Self::Purged).ok(),
+            Write::Put(Family::Meta, key, frame) if key == VOTE => {
+                codec::decode_form(frame).map(Self::Vote).ok()
+            }
+            Write::Put(Family::Meta, key, frame) if key == PURGED => {
+                codec::decode_form(frame).map(Self::Purged).ok()
+            }
             Write::Put(Family::Log, _, frame) => {
                 let entry = codec::decode_form(frame).ok()?;
                 Some(Self::Entry(Box::new(entry)))

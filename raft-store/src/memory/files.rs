@@ -52,7 +52,10 @@ impl MemoryDisk {
     fn start(&self) -> MemoryFiles {
         let epoch = self.next_epoch();
         self.content.lock().locked = true;
-        MemoryFiles { disk: self.clone(), epoch }
+        MemoryFiles {
+            disk: self.clone(),
+            epoch,
+        }
     }
 
     fn path(&self) -> &Path {
@@ -80,12 +83,25 @@ impl Files for MemoryFiles {
         Ok(())
     }
 
-    fn overwrite(&self, name: &'static str, expected: &[u8], offset: usize, bytes: &[u8]) -> io::Result<bool> {
-        Ok(self.disk.lock_for(self.epoch)?.begin_overwrite(name, expected, offset, bytes))
+    fn overwrite(
+        &self,
+        name: &'static str,
+        expected: &[u8],
+        offset: usize,
+        bytes: &[u8],
+    ) -> io::Result<bool> {
+        Ok(self
+            .disk
+            .lock_for(self.epoch)?
+            .begin_overwrite(name, expected, offset, bytes))
     }
 
     fn check_disk(&self) -> DiskHealth {
-        if self.disk.content.lock().full { DiskHealth::Full } else { DiskHealth::Healthy }
+        if self.disk.content.lock().full {
+            DiskHealth::Full
+        } else {
+            DiskHealth::Healthy
+        }
     }
 
     fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {

@@ -122,7 +122,11 @@ impl MemoryDisk {
     /// Begins a sync of everything that is written now.
     pub fn begin_sync(&self) -> PendingSync {
         let content = self.content.lock();
-        PendingSync { epoch: content.epoch, written: content.written, began: Instant::now() }
+        PendingSync {
+            epoch: content.epoch,
+            written: content.written,
+            began: Instant::now(),
+        }
     }
 
     /// Finishes a sync and notifies its waiters in order. Returns `false` if their process has
@@ -133,9 +137,13 @@ impl MemoryDisk {
             return false;
         }
         let is_covered = |number: u64| number <= sync.written;
-        let batches = content.pending.partition_point(|(number, _)| is_covered(*number));
+        let batches = content
+            .pending
+            .partition_point(|(number, _)| is_covered(*number));
         let synced = content.sync(batches);
-        let jobs = content.jobs.partition_point(|(number, _)| is_covered(*number));
+        let jobs = content
+            .jobs
+            .partition_point(|(number, _)| is_covered(*number));
         let jobs: Vec<_> = content.jobs.drain(..jobs).map(|(_, job)| job).collect();
         let (driver, progress) = (content.driver.clone(), Arc::clone(&content.progress));
         drop(content);
@@ -185,8 +193,9 @@ impl MemoryDisk {
     pub fn durable_log(&self) -> Vec<LogId> {
         let content = self.content.lock();
         let rows = &content.durable.rows;
-        let purged =
-            rows.get(&(Family::Meta, PURGED.to_vec())).and_then(|frame| codec::decode_form::<LogId>(frame).ok());
+        let purged = rows
+            .get(&(Family::Meta, PURGED.to_vec()))
+            .and_then(|frame| codec::decode_form::<LogId>(frame).ok());
         let entries = rows
             .iter()
             .filter(|((family, _), _)| *family == Family::Log)
@@ -226,7 +235,11 @@ impl MemoryDisk {
     fn load(&self, epoch: u64) -> Result<(MemoryDatabase, Found), StoreError> {
         let progress = Arc::<Progress>::default();
         self.lock_for(epoch)?.progress = Arc::clone(&progress);
-        let database = MemoryDatabase { disk: self.clone(), epoch, progress };
+        let database = MemoryDatabase {
+            disk: self.clone(),
+            epoch,
+            progress,
+        };
         let found = Found::read(&database)?;
         Ok((database, found))
     }

@@ -29,27 +29,49 @@ impl MemoryDisk {
     /// did, the old bytes remain. Otherwise, the rest of the range is destroyed.
     pub fn tear_overwrite(&self, survivors: impl FnOnce(usize) -> usize) -> bool {
         let overwrite = self.content.lock().overwrite.take();
-        let Some(Overwrite { name, offset, previous, .. }) = overwrite.filter(|write| write.began.elapsed() < DURATION)
+        let Some(Overwrite {
+            name,
+            offset,
+            previous,
+            ..
+        }) = overwrite.filter(|write| write.began.elapsed() < DURATION)
         else {
             return false;
         };
 
         let survivors = survivors(previous.len());
-        let rest = if survivors == 0 { previous } else { vec![ERASED; previous.len().saturating_sub(survivors)] };
-        self.content.lock().patch(name, offset.saturating_add(survivors), &rest);
+        let rest = if survivors == 0 {
+            previous
+        } else {
+            vec![ERASED; previous.len().saturating_sub(survivors)]
+        };
+        self.content
+            .lock()
+            .patch(name, offset.saturating_add(survivors), &rest);
         true
     }
 }
 
 impl Content {
     /// Behaves like [`disk::overwrite`](crate::disk::overwrite).
-    pub(super) fn begin_overwrite(&mut self, name: &'static str, expected: &[u8], offset: usize, bytes: &[u8]) -> bool {
+    pub(super) fn begin_overwrite(
+        &mut self,
+        name: &'static str,
+        expected: &[u8],
+        offset: usize,
+        bytes: &[u8],
+    ) -> bool {
         let file = self.live.files.get(name).filter(|file| *file == expected);
         let Some(previous) = file.and_then(|file| file.get(offset..)?.get(..bytes.len())) else {
             return false;
         };
 
-        self.overwrite = Some(Overwrite { name, offset, previous: previous.to_vec(), began: Instant::now() });
+        self.overwrite = Some(Overwrite {
+            name,
+            offset,
+            previous: previous.to_vec(),
+            began: Instant::now(),
+        });
         self.patch(name, offset, bytes);
         true
     }
@@ -61,8 +83,10 @@ impl Content {
 
     fn patch(&mut self, name: &str, offset: usize, bytes: &[u8]) {
         for image in [&mut self.live, &mut self.durable] {
-            if let Some(range) =
-                image.files.get_mut(name).and_then(|file| file.get_mut(offset..)?.get_mut(..bytes.len()))
+            if let Some(range) = image
+                .files
+                .get_mut(name)
+                .and_then(|file| file.get_mut(offset..)?.get_mut(..bytes.len()))
             {
                 range.copy_from_slice(bytes);
             }

@@ -15,12 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use grant::{
-    BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision, Released, SignatureError,
-    Signed,
+    BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision,
+    Released, SignatureError, Signed,
 };
 use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
-use rules::command::{AUTO_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal};
+use rules::command::{
+    AUTO_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal,
+};
 use rules::policy::{AllowedConsensus, AllowedOther};
 use rules::state::SignatureMode;
 use tokio::time::Instant;
@@ -42,7 +44,10 @@ pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Returns the clock of this machine.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "this clock may refuse a request, but never allow one")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "this clock may refuse a request, but never allow one"
+)]
 pub fn system_clock() -> Clock {
     Arc::new(|| {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -54,7 +59,12 @@ impl Replica {
     /// Creates a replica. `reader` reads the state machine of `raft`, and `auditor` gets an event
     /// for every signature.
     pub fn new(raft: Raft, reader: StateReader, auditor: Auditor, clock: Clock) -> Self {
-        Self { raft, reader, outstanding: Outstanding::new(auditor), clock }
+        Self {
+            raft,
+            reader,
+            outstanding: Outstanding::new(auditor),
+            clock,
+        }
     }
 
     /// Returns the auditor.
@@ -66,8 +76,13 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
-    pub async fn advance(&self, allowed: AllowedConsensus, deadline: Instant) -> Result<GrantDecision, CommitError> {
-        self.advance_proposing(allowed, SignatureMode::Recorded, deadline).await
+    pub async fn advance(
+        &self,
+        allowed: AllowedConsensus,
+        deadline: Instant,
+    ) -> Result<GrantDecision, CommitError> {
+        self.advance_proposing(allowed, SignatureMode::Recorded, deadline)
+            .await
     }
 
     /// Like [`Self::advance`], but proposes a mode for an automatic key. The grant may have the other
@@ -82,13 +97,19 @@ impl Replica {
         deadline: Instant,
     ) -> Result<GrantDecision, CommitError> {
         // A node that can't read an entry shuts down, so the format must be agreed before it is used.
-        let skips_record = mode == SignatureMode::Deterministic && self.state().format >= AUTO_FORMAT;
+        let skips_record =
+            mode == SignatureMode::Deterministic && self.state().format >= AUTO_FORMAT;
         let decides_locally = rules::mutant::active(rules::mutant::Mutant::KeystoreDecidesMode);
         let ticket = self.ticket();
         let action = || {
             let advance = Advance::new(allowed.key(), allowed.consensus());
-            match allowed.baker().filter(|_| self.state().tells_bakers_apart(&advance.key)) {
-                baker if skips_record && !decides_locally => Action::AdvanceDeterministic { baker, advance },
+            match allowed
+                .baker()
+                .filter(|_| self.state().tells_bakers_apart(&advance.key))
+            {
+                baker if skips_record && !decides_locally => {
+                    Action::AdvanceDeterministic { baker, advance }
+                }
                 Some(baker) => Action::AdvanceFor { baker, advance },
                 None => Action::Advance(advance),
             }
@@ -126,10 +147,18 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
-    pub async fn permit(&self, allowed: AllowedOther, deadline: Instant) -> Result<PermitDecision, CommitError> {
+    pub async fn permit(
+        &self,
+        allowed: AllowedOther,
+        deadline: Instant,
+    ) -> Result<PermitDecision, CommitError> {
         let ticket = self.ticket();
         let (key, subject) = (allowed.key().hash(), allowed.subject());
-        let request = PermitRequest { key, digest: subject.digest(), subject: subject.permitted() };
+        let request = PermitRequest {
+            key,
+            digest: subject.digest(),
+            subject: subject.permitted(),
+        };
         let committed = self.commit(Action::Permit(request), deadline).await?;
         grant::decide_other(allowed, ticket, committed)
     }
@@ -139,7 +168,11 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be released then.
-    pub async fn release(&self, signed: Signed, deadline: Instant) -> Result<ReleaseDecision, CommitError> {
+    pub async fn release(
+        &self,
+        signed: Signed,
+        deadline: Instant,
+    ) -> Result<ReleaseDecision, CommitError> {
         match signed.to_record() {
             None => Ok(ReleaseDecision::Released(signed.released())),
             Some(record) => {
@@ -155,7 +188,11 @@ impl Replica {
     /// # Errors
     /// Returns an error if the entry is not known to be committed. It is safe to repeat the
     /// command.
-    pub async fn propose(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, CommitError> {
+    pub async fn propose(
+        &self,
+        command: OperatorCommand,
+        deadline: Instant,
+    ) -> Result<Committed, CommitError> {
         self.commit(Action::Command(command), deadline).await
     }
 
@@ -184,6 +221,8 @@ impl Replica {
 
 impl fmt::Debug for Replica {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Replica").field("outstanding", &self.outstanding).finish_non_exhaustive()
+        out.debug_struct("Replica")
+            .field("outstanding", &self.outstanding)
+            .finish_non_exhaustive()
     }
 }

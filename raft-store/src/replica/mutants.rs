@@ -57,15 +57,20 @@ impl Replica {
     /// Applies `action` to a copy of the present state.
     fn apply_here(&self, action: &Action) -> ApplyOutcome {
         let mut state = (*self.state()).clone();
-        let proposal = Proposal { at_s: (self.clock)().as_secs(), action: action.clone() };
+        let proposal = Proposal {
+            at_s: (self.clock)().as_secs(),
+            action: action.clone(),
+        };
         rules::apply(&mut state, &proposal)
     }
 
     /// Proposes `action` and does not wait for it.
     fn commit_later(&self, action: &Action, outcome: ApplyOutcome, deadline: Instant) -> Committed {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let entry =
-            EntryId { term: metrics.current_term, index: metrics.last_log_index.unwrap_or(0).saturating_add(1) };
+        let entry = EntryId {
+            term: metrics.current_term,
+            index: metrics.last_log_index.unwrap_or(0).saturating_add(1),
+        };
         let (replica, action) = (self.clone(), action.clone());
         drop(runtime::spawn(async move {
             drop(replica.commit_action(action, deadline).await);

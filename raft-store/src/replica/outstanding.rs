@@ -27,7 +27,10 @@ pub(super) struct Ticket {
 
 impl Outstanding {
     pub(super) fn new(auditor: Auditor) -> Arc<Self> {
-        Arc::new(Self { tickets: Mutex::default(), auditor })
+        Arc::new(Self {
+            tickets: Mutex::default(),
+            auditor,
+        })
     }
 
     /// Takes a ticket for an entry that will have an index of at least `index`.
@@ -37,7 +40,11 @@ impl Outstanding {
         let id = last.map_or(0, |last| last.wrapping_add(1));
         tickets.insert(id, index);
         drop(tickets);
-        Ticket { id, entry: EntryId { term: 0, index }, outstanding: Arc::clone(this) }
+        Ticket {
+            id,
+            entry: EntryId { term: 0, index },
+            outstanding: Arc::clone(this),
+        }
     }
 
     pub(super) fn lowest(&self) -> Option<u64> {

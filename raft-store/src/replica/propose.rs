@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use openraft::ReadPolicy;
-use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
+use openraft::errors::{
+    ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
+};
 use rules::command::{Action, ApplyOutcome, Proposal};
 use serde::{Deserialize, Serialize};
 use tezos::printed::read_line;
@@ -61,7 +63,11 @@ pub struct Committed {
 
 impl Replica {
     /// Proposes `action` and waits until this node has applied it.
-    pub(super) async fn commit(&self, action: Action, deadline: Instant) -> Result<Committed, CommitError> {
+    pub(super) async fn commit(
+        &self,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<Committed, CommitError> {
         #[cfg(feature = "mutants")]
         if let Some(result) = self.commit_wrongly(&action, deadline).await {
             return result;
@@ -69,13 +75,23 @@ impl Replica {
         self.commit_action(action, deadline).await
     }
 
-    pub(super) async fn commit_action(&self, action: Action, deadline: Instant) -> Result<Committed, CommitError> {
-        let proposal = Proposal { at_s: (self.clock)().as_secs(), action };
+    pub(super) async fn commit_action(
+        &self,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<Committed, CommitError> {
+        let proposal = Proposal {
+            at_s: (self.clock)().as_secs(),
+            action,
+        };
         let committed = async {
             loop {
                 match self.raft.client_write(proposal.clone()).await {
                     Ok(response) => {
-                        return Ok(Committed { entry: response.log_id.into(), outcome: response.data });
+                        return Ok(Committed {
+                            entry: response.log_id.into(),
+                            outcome: response.data,
+                        });
                     }
                     // No majority has confirmed this leader yet, and nothing was appended.
                     Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
@@ -87,7 +103,9 @@ impl Replica {
                 }
             }
         };
-        timeout_at(deadline, committed).await.unwrap_or(Err(CommitError::TimedOut))
+        timeout_at(deadline, committed)
+            .await
+            .unwrap_or(Err(CommitError::TimedOut))
     }
 
     /// Waits until this node has applied the entry at `index`, which another node committed.
@@ -110,17 +128,22 @@ impl Replica {
                     Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))
                         if !is_unconfirmed(&forward) =>
                     {
-                        return Err(CommitError::NotLeader { leader: forward.leader_id });
+                        return Err(CommitError::NotLeader {
+                            leader: forward.leader_id,
+                        });
                     }
                     // The next try may find a majority.
                     Err(RaftError::APIError(
-                        LinearizableReadError::ForwardToLeader(_) | LinearizableReadError::QuorumNotEnough(_),
+                        LinearizableReadError::ForwardToLeader(_)
+                        | LinearizableReadError::QuorumNotEnough(_),
                     )) => sleep(RETRY_INTERVAL).await,
                     Err(RaftError::Fatal(error)) => return Err(error.into()),
                 }
             }
         };
-        timeout_at(deadline, confirmed).await.unwrap_or(Err(CommitError::TimedOut))
+        timeout_at(deadline, confirmed)
+            .await
+            .unwrap_or(Err(CommitError::TimedOut))
     }
 }
 
@@ -131,16 +154,21 @@ fn is_unconfirmed(forward: &ForwardToLeader<Types>) -> bool {
 impl From<RaftError<Types, ClientWriteError<Types>>> for CommitError {
     fn from(error: RaftError<Types, ClientWriteError<Types>>) -> Self {
         match error {
-            RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-                Self::NotLeader { leader: forward.leader_id }
-            }
+            RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => Self::NotLeader {
+                leader: forward.leader_id,
+            },
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(forward)) => {
-                Self::LostLeadership { leader: forward.leader_id }
+                Self::LostLeadership {
+                    leader: forward.leader_id,
+                }
             }
             // Only changes of the membership and writes with a precondition get these.
             RaftError::APIError(
-                error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)),
-            ) => Self::Stopped { reason: format!("unexpected error: {error}") },
+                error @ (ClientWriteError::ChangeMembershipError(_)
+                | ClientWriteError::PreconditionFailed(_)),
+            ) => Self::Stopped {
+                reason: format!("unexpected error: {error}"),
+            },
             RaftError::Fatal(error) => error.into(),
         }
     }
@@ -148,6 +176,8 @@ impl From<RaftError<Types, ClientWriteError<Types>>> for CommitError {
 
 impl From<Fatal<Types>> for CommitError {
     fn from(error: Fatal<Types>) -> Self {
-        Self::Stopped { reason: error.to_string() }
+        Self::Stopped {
+            reason: error.to_string(),
+        }
     }
 }

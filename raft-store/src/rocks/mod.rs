@@ -16,8 +16,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode, Options,
-    WriteBatch,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction,
+    IteratorMode, Options, WriteBatch,
 };
 
 use self::preallocate::Preallocator;
@@ -65,8 +65,10 @@ pub fn create(path: &Path) -> Result<(), StoreError> {
     options.set_error_if_exists(true);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    let db = DB::open_cf_descriptors(&options, path, families()).map_err(|error| StoreError::opening(path, &error))?;
-    db.flush_wal(true).map_err(|error| StoreError::opening(path, &error))?;
+    let db = DB::open_cf_descriptors(&options, path, families())
+        .map_err(|error| StoreError::opening(path, &error))?;
+    db.flush_wal(true)
+        .map_err(|error| StoreError::opening(path, &error))?;
     drop(db);
     disk::sync_chain(path)?;
     Ok(())
@@ -78,11 +80,18 @@ pub fn create(path: &Path) -> Result<(), StoreError> {
 ///
 /// RocksDB writes what it reads from the write-ahead logs into synced tables; this function then
 /// syncs the new log and the snapshot.
-pub fn open(path: &Path, snapshot: &Path, guard: Option<&RollbackGuard>) -> Result<Log, StoreError> {
+pub fn open(
+    path: &Path,
+    snapshot: &Path,
+    guard: Option<&RollbackGuard>,
+) -> Result<Log, StoreError> {
     if !path.join("CURRENT").exists() {
         return Err(StoreError::damaged(path, "the database is missing"));
     }
-    let logs = guard.map(|guard| torn::cut_torn_tail(path, snapshot, guard)).transpose()?.unwrap_or_default();
+    let logs = guard
+        .map(|guard| torn::cut_torn_tail(path, snapshot, guard))
+        .transpose()?
+        .unwrap_or_default();
     let (database, mut found) = load(path, snapshot)?;
     found.written = logs.written.or(found.written);
     found.torn = logs.torn;
@@ -95,11 +104,16 @@ pub fn open(path: &Path, snapshot: &Path, guard: Option<&RollbackGuard>) -> Resu
 }
 
 fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Found), StoreError> {
-    let db =
-        DB::open_cf_descriptors(&options(), path, families()).map_err(|error| StoreError::opening(path, &error))?;
-    let connection = Arc::new(Connection { db, path: path.to_owned(), progress: Progress::default() });
+    let db = DB::open_cf_descriptors(&options(), path, families())
+        .map_err(|error| StoreError::opening(path, &error))?;
+    let connection = Arc::new(Connection {
+        db,
+        path: path.to_owned(),
+        progress: Progress::default(),
+    });
     disk::sync_dir(path)?;
-    let snapshot = SnapshotFile::open(snapshot.to_owned()).map_err(|error| StoreError::from_read(snapshot, error))?;
+    let snapshot = SnapshotFile::open(snapshot.to_owned())
+        .map_err(|error| StoreError::from_read(snapshot, error))?;
     let shared = Arc::clone(&connection);
     let database = RocksDatabase {
         sync_thread: Worker::start("wal-sync", move |jobs| shared.sync_jobs(&jobs))?,
@@ -114,9 +128,12 @@ fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Found), StoreErr
 
 impl Connection {
     fn family(&self, family: Family) -> Result<&ColumnFamily, StoreError> {
-        self.db
-            .cf_handle(family.name())
-            .ok_or_else(|| StoreError::damaged(&self.path, format!("column family {} is missing", family.name())))
+        self.db.cf_handle(family.name()).ok_or_else(|| {
+            StoreError::damaged(
+                &self.path,
+                format!("column family {} is missing", family.name()),
+            )
+        })
     }
 
     /// Writes a batch without a sync. It survives the end of the process, but not a power cut.

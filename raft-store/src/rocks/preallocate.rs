@@ -42,7 +42,12 @@ impl Preallocator {
         let growing = growing_log(dir);
         let synced = sync();
         if let Some((log, length)) = growing
-            && let Err(error) = fallocate(log, FallocateFlags::empty(), 0, length.next_multiple_of(STEP))
+            && let Err(error) = fallocate(
+                log,
+                FallocateFlags::empty(),
+                0,
+                length.next_multiple_of(STEP),
+            )
         {
             tracing::debug!(%error, "cannot preallocate the write-ahead log");
         }

@@ -40,7 +40,11 @@ pub(super) struct LogEnd {
 
 /// Cuts off the unreadable end of the newest log, if everything up to the guard is readable.
 /// Nothing is cut if the guard has no number of a write.
-pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<LogEnd, StoreError> {
+pub(super) fn cut_torn_tail(
+    dir: &Path,
+    snapshot: &Path,
+    guard: &RollbackGuard,
+) -> Result<LogEnd, StoreError> {
     let copy = copy_path(dir);
     disk::remove(&copy)?;
     let logs = wal::read_all(dir)?;
@@ -92,7 +96,9 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
         if newer.readable.first.is_some() && newer.readable.first != next {
             let (end, length) = (older.readable.end, older.length);
             let newer = newer.path.display();
-            let reason = format!("writes are missing after byte {end} of {length}: {newer} starts with a later one");
+            let reason = format!(
+                "writes are missing after byte {end} of {length}: {newer} starts with a later one"
+            );
             return Err(StoreError::damaged(&older.path, reason));
         }
     }
@@ -107,7 +113,10 @@ fn read_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     };
     let written = newest.readable.last;
     if newest.used == newest.readable.end && written >= Some(synced) {
-        return Ok(LogEnd { torn: None, written });
+        return Ok(LogEnd {
+            torn: None,
+            written,
+        });
     }
 
     // If it is unreadable from its first record on, the last write is in the log before it.
@@ -146,7 +155,8 @@ impl Torn {
         trim_zeros(logs, copy)?;
         let name = self.path.file_name().unwrap_or_default();
         disk::truncate(&copy.join(name), self.readable)?;
-        let (database, mut found) = super::load(copy, snapshot).map_err(|error| error.with_path(copy, dir))?;
+        let (database, mut found) =
+            super::load(copy, snapshot).map_err(|error| error.with_path(copy, dir))?;
         found.written = Some(self.written);
         let committed = match guard.committed {
             Some(committed) => check::id_at(&database, committed.index)?,
@@ -154,8 +164,10 @@ impl Torn {
         };
         guard.check(&found.extent(), committed).map_err(|error| {
             let length = self.readable.saturating_add(self.dropped);
-            let reason =
-                format!("it is unreadable from byte {} of {length} on; without the rest, {error}", self.readable);
+            let reason = format!(
+                "it is unreadable from byte {} of {length} on; without the rest, {error}",
+                self.readable
+            );
             StoreError::damaged(&self.path, reason)
         })
     }

@@ -68,8 +68,16 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 fn read(path: PathBuf) -> io::Result<Wal> {
     let bytes = fs::read(&path).map_err(|error| disk::at(&path, error))?;
     let readable = scan(&bytes);
-    let nonzero_end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last.saturating_add(1));
-    Ok(Wal { path, length: bytes.len(), used: nonzero_end.max(readable.end), readable })
+    let nonzero_end = bytes
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last.saturating_add(1));
+    Ok(Wal {
+        path,
+        length: bytes.len(),
+        used: nonzero_end.max(readable.end),
+        readable,
+    })
 }
 
 fn scan(bytes: &[u8]) -> Readable {
@@ -123,7 +131,9 @@ fn fragment(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     // The checksum of zeros is not zero, so an empty sector is not a fragment.
     let (checked, behind) = covered.split_at_checked(length.checked_add(1)?)?;
     let (&kind, payload) = checked.split_first()?;
-    let sum = u32::from_le_bytes(*sum).wrapping_sub(0xa282_ead8).rotate_left(15);
+    let sum = u32::from_le_bytes(*sum)
+        .wrapping_sub(0xa282_ead8)
+        .rotate_left(15);
     (crc32c::crc32c(checked) == sum).then_some((kind, payload, behind))
 }
 
@@ -134,7 +144,10 @@ impl Readable {
         let (count, _writes) = rest.split_first_chunk::<4>()?;
         let number = u64::from_le_bytes(*number);
         let next = number.checked_add(u64::from(u32::from_le_bytes(*count)))?;
-        if self.last.is_some_and(|last| last.checked_add(1) != Some(number)) {
+        if self
+            .last
+            .is_some_and(|last| last.checked_add(1) != Some(number))
+        {
             return None;
         }
         self.first.get_or_insert(number);
@@ -148,7 +161,9 @@ mod tests {
     use super::*;
 
     fn put(log: &mut Vec<u8>, kind: u8, payload: &[u8]) {
-        let sum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload).rotate_right(15).wrapping_add(0xa282_ead8);
+        let sum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload)
+            .rotate_right(15)
+            .wrapping_add(0xa282_ead8);
         log.extend(sum.to_le_bytes());
         log.extend(u16::try_from(payload.len()).unwrap().to_le_bytes());
         log.push(kind);
@@ -177,7 +192,11 @@ mod tests {
     #[test]
     fn a_torn_log_is_read_to_its_last_complete_record_r8() {
         let whole = log();
-        let all = Readable { end: whole.len(), first: Some(5), last: Some(9) };
+        let all = Readable {
+            end: whole.len(),
+            first: Some(5),
+            last: Some(9),
+        };
         assert_eq!(scan(&whole), all);
         let third = whole.len() - 107;
         for length in (0..whole.len()).step_by(53) {

@@ -43,7 +43,10 @@ impl Process {
     }
 
     /// Runs `future` as a part of this process. If the process ends first, it never resolves.
-    pub fn run<F: Future + Send>(&self, future: F) -> impl Future<Output = F::Output> + Send + use<F> {
+    pub fn run<F: Future + Send>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = F::Output> + Send + use<F> {
         let process = self.clone();
         let mut held = Some(Box::pin(future));
         poll_fn(move |context| {
@@ -181,10 +184,18 @@ mod tests {
         process.pause();
         sleep(Duration::from_secs(10)).await;
         assert_eq!(count.load(Ordering::Relaxed), 4);
-        assert_eq!(others.load(Ordering::Relaxed), 104, "only that one is paused");
+        assert_eq!(
+            others.load(Ordering::Relaxed),
+            104,
+            "only that one is paused"
+        );
         process.resume();
         sleep(Duration::from_millis(450)).await;
-        assert_eq!(count.load(Ordering::Relaxed), 9, "one that was due, four in time");
+        assert_eq!(
+            count.load(Ordering::Relaxed),
+            9,
+            "one that was due, four in time"
+        );
     }
 
     #[tokio::test(start_paused = true)]

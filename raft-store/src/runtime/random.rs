@@ -25,7 +25,10 @@ pub struct Seeded {
 /// timeouts, so the seed need not be secret.
 pub fn seed(seed: u64) -> Seeded {
     let before = NEXT.replace(Some(seed));
-    Seeded { before, _thread: std::marker::PhantomData }
+    Seeded {
+        before,
+        _thread: std::marker::PhantomData,
+    }
 }
 
 impl Drop for Seeded {

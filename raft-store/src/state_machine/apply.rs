@@ -18,7 +18,11 @@ use crate::types::{Entry, EntryPayload, LogId, StoredMembership};
 const HASHES_MAX: usize = 4096;
 
 /// Applies one entry. Nothing is written: the entry is on the disks of a majority.
-pub(super) fn apply(shared: &RwLock<Applied>, auditor: &Auditor, entry: &Entry) -> io::Result<ApplyOutcome> {
+pub(super) fn apply(
+    shared: &RwLock<Applied>,
+    auditor: &Auditor,
+    entry: &Entry,
+) -> io::Result<ApplyOutcome> {
     let mut applied = shared.write().map_err(|_poisoned| poisoned())?;
     let changed = |state: &State| match &entry.payload {
         EntryPayload::Blank => Vec::new(),
@@ -60,7 +64,10 @@ pub(super) fn apply(shared: &RwLock<Applied>, auditor: &Auditor, entry: &Entry) 
         auditor.emit(|| AuditEvent::Membership {
             entry: entry.log_id.into(),
             voters: membership.get_joint_config().clone(),
-            keys: membership.nodes().map(|(id, member)| (*id, member.fingerprint)).collect(),
+            keys: membership
+                .nodes()
+                .map(|(id, member)| (*id, member.fingerprint))
+                .collect(),
         });
     }
     Ok(outcome)
@@ -69,7 +76,8 @@ pub(super) fn apply(shared: &RwLock<Applied>, auditor: &Auditor, entry: &Entry) 
 impl Applied {
     /// Remembers the time and the level of a grant.
     fn note_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
-        if let (Some(granted), ApplyOutcome::Granted { .. }) = (proposal.action.advance(), outcome) {
+        if let (Some(granted), ApplyOutcome::Granted { .. }) = (proposal.action.advance(), outcome)
+        {
             let watermark = (granted.key, granted.chain, granted.kind);
             let grants = self.grants.entry(watermark).or_default();
             grants.at_s = proposal.at_s;
@@ -104,10 +112,12 @@ pub(super) fn emit_changes(auditor: &Auditor, at: LogId, before: &[Row], after: 
 /// format themselves cannot even be decoded.
 fn check_format(proposal: &Proposal, at: LogId) -> io::Result<()> {
     match proposal.action {
-        Action::Command(OperatorCommand::Format { format }) if format > FORMAT => Err(io::Error::other(format!(
-            "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
+        Action::Command(OperatorCommand::Format { format }) if format > FORMAT => {
+            Err(io::Error::other(format!(
+                "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
                  install the version of Quorate that the other nodes run"
-        ))),
+            )))
+        }
         Action::Command(_)
         | Action::Advance(_)
         | Action::AdvanceFor { .. }
@@ -124,6 +134,9 @@ pub(super) fn poisoned() -> io::Error {
 
 /// Applies a membership of Raft to the records of the nodes.
 pub(super) fn membership(state: &mut State, membership: &crate::types::Membership) {
-    let members = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    let members = membership
+        .nodes()
+        .map(|(id, member)| (*id, member.clone()))
+        .collect();
     rules::apply_membership(state, membership.get_joint_config(), &members);
 }

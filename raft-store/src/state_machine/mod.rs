@@ -193,9 +193,16 @@ impl StateMachine {
         }
         // It has counted their levels too, perhaps on another day.
         let mut applied = shared.write().map_err(|_poisoned| apply::poisoned())?;
-        applied.grants.values_mut().for_each(|grants| grants.levels.clear());
+        applied
+            .grants
+            .values_mut()
+            .for_each(|grants| grants.levels.clear());
         drop(applied);
-        Ok(Self { log, shared, auditor })
+        Ok(Self {
+            log,
+            shared,
+            auditor,
+        })
     }
 
     /// Sends an event for every changed watermark to `auditor`.
@@ -212,7 +219,10 @@ impl StateMachine {
     fn meta(&self) -> SnapshotMeta {
         let reader = self.reader();
         let applied = reader.state().0;
-        SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership.clone() }
+        SnapshotMeta {
+            last_log_id: applied.last,
+            last_membership: applied.membership.clone(),
+        }
     }
 }
 
@@ -241,7 +251,11 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let meta = self.meta();
-        SnapshotBuilder { log: self.log.clone(), meta, state: self.reader().state().clone() }
+        SnapshotBuilder {
+            log: self.log.clone(),
+            meta,
+            state: self.reader().state().clone(),
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
@@ -289,5 +303,7 @@ pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 
 /// Locks a mutex whose holder could be waiting for a hung disk, without blocking the runtime's other tasks.
 pub fn lock_blocking<T>(mutex: &parking_lot::Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    mutex.try_lock().unwrap_or_else(|| run_blocking(|| mutex.lock()))
+    mutex
+        .try_lock()
+        .unwrap_or_else(|| run_blocking(|| mutex.lock()))
 }

@@ -30,7 +30,13 @@ pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
         push(&mut body, &(ByteBuf::from(key), ByteBuf::from(value)))?;
     }
     let checksum = ring::digest::digest(&ring::digest::SHA256, &body);
-    Ok([MAGIC.as_slice(), &FORMAT.to_le_bytes(), checksum.as_ref(), &body].concat())
+    Ok([
+        MAGIC.as_slice(),
+        &FORMAT.to_le_bytes(),
+        checksum.as_ref(),
+        &body,
+    ]
+    .concat())
 }
 
 #[cfg(feature = "mutants")]
@@ -83,10 +89,16 @@ pub(super) fn check_rises(ours: &State, theirs: &State) -> io::Result<()> {
             )));
         }
         // Only a command removes the record of a baker.
-        for (name @ (_, baker), old) in ours.bakers.iter().filter(|_| theirs.generation == ours.generation) {
+        for (name @ (_, baker), old) in ours
+            .bakers
+            .iter()
+            .filter(|_| theirs.generation == ours.generation)
+        {
             let new = |kind| theirs.bakers.get(name)?.given.get(kind);
             if old.given.iter().any(|(kind, old)| new(kind) < Some(old)) {
-                return Err(damaged(format_args!("a snapshot has forgotten what baker {baker} of key {hash} got")));
+                return Err(damaged(format_args!(
+                    "a snapshot has forgotten what baker {baker} of key {hash} got"
+                )));
             }
         }
         for ((chain, kind), old) in &ours.watermarks {
@@ -103,8 +115,9 @@ pub(super) fn check_rises(ours: &State, theirs: &State) -> io::Result<()> {
     }
     for (id, ours) in &ours.nodes {
         let theirs = theirs.nodes.get(id);
-        let same = theirs
-            .is_some_and(|theirs| theirs.member.fingerprint == ours.member.fingerprint && theirs.status >= ours.status);
+        let same = theirs.is_some_and(|theirs| {
+            theirs.member.fingerprint == ours.member.fingerprint && theirs.status >= ours.status
+        });
         if !same {
             return Err(damaged(format_args!(
                 "a snapshot has another record of node {id}: {theirs:?} instead of {ours:?}"
@@ -139,10 +152,16 @@ fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
     match (&new.state, &old.state) {
         (WatermarkState::Closed, _) => true,
         (WatermarkState::GrantedDeterministic { .. }, _) => new.state == old.state,
-        (WatermarkState::Granted { .. }, WatermarkState::Closed | WatermarkState::GrantedDeterministic { .. }) => false,
+        (
+            WatermarkState::Granted { .. },
+            WatermarkState::Closed | WatermarkState::GrantedDeterministic { .. },
+        ) => false,
         (
             WatermarkState::Granted { digest, signature },
-            WatermarkState::Granted { digest: old_digest, signature: old_signature },
+            WatermarkState::Granted {
+                digest: old_digest,
+                signature: old_signature,
+            },
         ) => digest == old_digest && (old_signature.is_none() || signature == old_signature),
     }
 }
@@ -150,13 +169,19 @@ fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
 /// Checks magic bytes, format and checksum, and returns the rest.
 fn check(bytes: &[u8]) -> io::Result<&[u8]> {
     let cut_off = || unreadable("it is cut off");
-    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| unreadable("it does not start with QRSN"))?;
+    let rest = bytes
+        .strip_prefix(MAGIC)
+        .ok_or_else(|| unreadable("it does not start with QRSN"))?;
     let (format, rest) = rest.split_first_chunk::<2>().ok_or_else(cut_off)?;
     let format = u16::from_le_bytes(*format);
     if format != FORMAT {
-        return Err(unreadable(&format!("it has format {format}, and this version reads format {FORMAT}")));
+        return Err(unreadable(&format!(
+            "it has format {format}, and this version reads format {FORMAT}"
+        )));
     }
-    let (checksum, body) = rest.split_first_chunk::<CHECKSUM_LEN>().ok_or_else(cut_off)?;
+    let (checksum, body) = rest
+        .split_first_chunk::<CHECKSUM_LEN>()
+        .ok_or_else(cut_off)?;
     if ring::digest::digest(&ring::digest::SHA256, body).as_ref() != checksum {
         return Err(unreadable("its checksum does not match"));
     }
@@ -184,7 +209,9 @@ impl Frames<'_> {
         let len = usize::try_from(u32::from_le_bytes(*len)).map_err(io::Error::other)?;
         let (frame, rest) = rest.split_at_checked(len).ok_or_else(cut_off)?;
         self.0 = rest;
-        codec::decode(frame).map(Some).map_err(|error| unreadable(&error.to_string()))
+        codec::decode(frame)
+            .map(Some)
+            .map_err(|error| unreadable(&error.to_string()))
     }
 }
 

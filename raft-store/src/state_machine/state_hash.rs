@@ -18,7 +18,10 @@ pub struct StateHash {
 impl StateHash {
     /// Returns the hash of these rows.
     pub(super) fn of(rows: &[Row]) -> Self {
-        let mut hash = Self { layout: LAYOUT, sum: [0; LEN] };
+        let mut hash = Self {
+            layout: LAYOUT,
+            sum: [0; LEN],
+        };
         rows.iter().for_each(|row| hash.toggle(row));
         hash
     }

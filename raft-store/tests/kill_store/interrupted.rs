@@ -23,7 +23,10 @@ async fn an_interrupted_init_is_refused_and_then_completed_r9() {
             let keep = tempfile::tempdir().unwrap();
             let path = keep.path().join("data");
             let fault = format!("signal=SIGKILL:when={when}");
-            let status = start_with_fault(&path, call, &fault, "create").wait_with_output().unwrap().status;
+            let status = start_with_fault(&path, call, &fault, "create")
+                .wait_with_output()
+                .unwrap()
+                .status;
             if status.success() {
                 assert!(when > 1, "no {call} was ever made");
                 break;
@@ -31,13 +34,19 @@ async fn an_interrupted_init_is_refused_and_then_completed_r9() {
             assert_eq!(status.signal(), Some(9), "{call} {when}");
             kills += 1;
             match DataDir::open(&path, None) {
-                Ok(_) => assert!(!path.join("creating").exists(), "{call} {when}: opened half made"),
+                Ok(_) => assert!(
+                    !path.join("creating").exists(),
+                    "{call} {when}: opened half made"
+                ),
                 Err(error) => {
                     assert_eq!(error.exit_code(), 66, "{call} {when}: {error}");
                     DataDir::create(&path).unwrap();
                 }
             }
-            DataDir::open(&path, None).unwrap().open_store(&Auditor::default()).unwrap();
+            DataDir::open(&path, None)
+                .unwrap()
+                .open_store(&Auditor::default())
+                .unwrap();
         }
     }
     println!("init killed at {kills} places");
@@ -45,7 +54,14 @@ async fn an_interrupted_init_is_refused_and_then_completed_r9() {
 
 /// Returns the content of all files of a node, but not those of a conversion.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let names = ["boot", "guard", "rollback-guard", "identity", "peers", "snapshot"];
+    let names = [
+        "boot",
+        "guard",
+        "rollback-guard",
+        "identity",
+        "peers",
+        "snapshot",
+    ];
     let files = names.map(|name| dir.join(name)).into_iter();
     let database = fs::read_dir(dir.join("db")).into_iter().flatten();
     let all = files.chain(database.map(|entry| entry.unwrap().path()));

@@ -55,7 +55,8 @@ async fn subprocess_main() {
         }
         _ => {}
     }
-    let opened = DataDir::open(Path::new(&dir), None).and_then(|it| Ok((it.open_store(&Auditor::default())?, it)));
+    let opened = DataDir::open(Path::new(&dir), None)
+        .and_then(|it| Ok((it.open_store(&Auditor::default())?, it)));
     let (mut log, _folder) = opened.unwrap_or_else(|error| {
         eprintln!("fsync at open: {error}");
         std::process::exit(error.exit_code().into())
@@ -63,7 +64,11 @@ async fn subprocess_main() {
     println!("opened");
     let last = log.get_log_state().await.unwrap().last_log_id;
     let start = last.map_or(0, |last| last.index + 1);
-    let term = log.read_vote().await.unwrap().map_or(1, |vote| vote.leader_id.term + 1);
+    let term = log
+        .read_vote()
+        .await
+        .unwrap()
+        .map_or(1, |vote| vote.leader_id.term + 1);
     log.save_vote(&vote(term, 1)).await.unwrap();
     println!("vote {term}");
     for index in start.. {
@@ -90,8 +95,18 @@ fn start(dir: &Path, tracer: &[&str], job: &str) -> Child {
             command
         }
     };
-    command.args(["--exact", "--ignored", "subprocess_main", "--nocapture", "--test-threads=1"]);
-    command.env(DATA_DIR, dir).env(JOB, job).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.args([
+        "--exact",
+        "--ignored",
+        "subprocess_main",
+        "--nocapture",
+        "--test-threads=1",
+    ]);
+    command
+        .env(DATA_DIR, dir)
+        .env(JOB, job)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     command.spawn().unwrap()
 }
 
@@ -106,7 +121,17 @@ struct Acknowledged {
 fn start_with_fault(dir: &Path, call: &str, fault: &str, job: &str) -> Child {
     let trace = format!("trace={call}");
     let inject = format!("inject={call}:{fault}");
-    let tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject];
+    let tracer = [
+        "strace",
+        "-f",
+        "-qq",
+        "-o",
+        "/dev/null",
+        "-e",
+        &trace,
+        "-e",
+        &inject,
+    ];
     start(dir, &tracer, job)
 }
 
@@ -134,9 +159,15 @@ async fn verify(path: &Path, heard: Acknowledged) {
     let dir = DataDir::open(path, None).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
     let vote = log.read_vote().await.unwrap();
-    assert!(vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote, "{vote:?}, {heard:?}");
+    assert!(
+        vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote,
+        "{vote:?}, {heard:?}"
+    );
     let last = log.get_log_state().await.unwrap().last_log_id;
-    assert!(last.map(|last| last.index) >= heard.entry, "{last:?}, {heard:?}");
+    assert!(
+        last.map(|last| last.index) >= heard.entry,
+        "{last:?}, {heard:?}"
+    );
     entries::indexes(&mut log).await;
 }
 
@@ -155,13 +186,16 @@ async fn kill_9_at_any_moment_loses_nothing_acknowledged_r5() {
         let status = child.wait().unwrap();
         assert_eq!(status.signal(), Some(9), "{heard:?}");
         let names = fs::read_dir(path.join("db")).unwrap();
-        let logs = names.filter(|name| name.as_ref().unwrap().path().extension() == Some("log".as_ref()));
+        let logs =
+            names.filter(|name| name.as_ref().unwrap().path().extension() == Some("log".as_ref()));
         most_logs = most_logs.max(logs.count());
         verify(&path, heard).await;
         acknowledged += heard.lines;
     }
     assert!(most_logs > 1, "no kill met several write-ahead logs");
-    println!("{acknowledged} acknowledgements over 15 kills, none lost, with up to {most_logs} logs");
+    println!(
+        "{acknowledged} acknowledgements over 15 kills, none lost, with up to {most_logs} logs"
+    );
 }
 
 #[tokio::test]
@@ -195,19 +229,34 @@ async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
     let _turn = TURN.lock().await;
     require_strace();
     // The process must not try again: a second fsync would report success.
-    for (call, when) in [("fdatasync", 1), ("fdatasync", 2), ("fdatasync", 30), ("fsync", 1), ("fsync", 3)] {
+    for (call, when) in [
+        ("fdatasync", 1),
+        ("fdatasync", 2),
+        ("fdatasync", 30),
+        ("fsync", 1),
+        ("fsync", 3),
+    ] {
         let keep = tempfile::tempdir().unwrap();
         let path = keep.path().join("data");
         DataDir::create(&path).unwrap();
         let fault = format!("error=EIO:when={when}");
         let mut child = start_with_fault(&path, call, &fault, "use");
         let heard = listen(&mut child, 5000);
-        assert!(heard.lines < 5000, "{call} {when}: it went on after a failed fsync");
+        assert!(
+            heard.lines < 5000,
+            "{call} {when}: it went on after a failed fsync"
+        );
         let output = child.wait_with_output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(74), "{call} {when}: {text}");
-        assert!(text.contains("fsync") && text.contains(path.to_str().unwrap()), "{text}");
-        println!("{call} {when}: ended with 74 after {} acknowledgements", heard.lines);
+        assert!(
+            text.contains("fsync") && text.contains(path.to_str().unwrap()),
+            "{text}"
+        );
+        println!(
+            "{call} {when}: ended with 74 after {} acknowledgements",
+            heard.lines
+        );
         verify(&path, heard).await;
     }
 }
@@ -240,13 +289,26 @@ async fn opening_syncs_what_it_reads_r5() {
     second.wait().unwrap();
 
     let text = fs::read_to_string(&trace).unwrap();
-    let (before, _after) = text.split_once(r#""opened\n"#).expect("the child opened the store");
+    let (before, _after) = text
+        .split_once(r#""opened\n"#)
+        .expect("the child opened the store");
     let synced = |name: &str| {
         let mut syncs = before.lines().filter(|line| line.contains("sync("));
         syncs.any(|line| line.contains(&format!("{name}>")))
     };
-    for name in ["data/identity", "data/rollback-guard", "data/peers", "data/boot.new", ".sst", "data", "data/db"] {
-        assert!(synced(name), "{name} was not synced before the first answer:\n{before}");
+    for name in [
+        "data/identity",
+        "data/rollback-guard",
+        "data/peers",
+        "data/boot.new",
+        ".sst",
+        "data",
+        "data/db",
+    ] {
+        assert!(
+            synced(name),
+            "{name} was not synced before the first answer:\n{before}"
+        );
     }
     renames_are_between_syncs(before);
 }
@@ -261,8 +323,14 @@ fn renames_are_between_syncs(trace: &str) {
         let of_process = |line: &&&str| line.starts_with(process) && line.contains("sync(");
         let before = calls[..at].iter().rfind(of_process).expect("a sync before");
         let after = calls[at..].iter().find(of_process).expect("a sync after");
-        assert!(before.contains(".new>") && after.contains("data>"), "{before}\n{line}\n{after}");
+        assert!(
+            before.contains(".new>") && after.contains("data>"),
+            "{before}\n{line}\n{after}"
+        );
         seen += 1;
     }
-    assert!(seen >= 2, "boot and guard are replaced at each open:\n{trace}");
+    assert!(
+        seen >= 2,
+        "boot and guard are replaced at each open:\n{trace}"
+    );
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use raft_store::codec;
 use rules::command::{
-    Action, Edit, Enrollment, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal, Record,
+    Action, Edit, Enrollment, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal,
+    Record,
 };
 use rules::member::{Fingerprint, Member};
 use rules::state::{Chains, KeyRole, SignatureMode, WatermarkState};
@@ -12,25 +13,42 @@ use tezos::{Ballot, Kind, Level, OperationName};
 
 use crate::requests::bakers::baker;
 use crate::requests::lost_clusters::lost_cluster;
-use crate::requests::{CHAIN, block, enrollment, hash, import, key, level, level_round, message, signature};
+use crate::requests::{
+    CHAIN, block, enrollment, hash, import, key, level, level_round, message, signature,
+};
 
 pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
     let (key_hash, generation) = (hash(), 300);
-    let permit = |what| PermitRequest { key: key_hash, digest: message(4), subject: what };
+    let permit = |what| PermitRequest {
+        key: key_hash,
+        digest: message(4),
+        subject: what,
+    };
     let edit = Box::new(Edit {
         role: Some(KeyRole::Consensus),
         signatures: Some(SignatureMode::Deterministic),
         kinds: Some([Kind::Block].into()),
         operations: Some([OperationName::Ballot].into()),
         ballots: Some([Ballot::Pass].into()),
-        chains: Some(Chains::Any { first_level: Level::MAX }),
+        chains: Some(Chains::Any {
+            first_level: Level::MAX,
+        }),
         authorized_keys: Some(vec![key()]),
     });
-    let enroll = Enrollment { imports: vec![import(7, Some(2)), import(9, None)], ..enrollment() };
+    let enroll = Enrollment {
+        imports: vec![import(7, Some(2)), import(9, None)],
+        ..enrollment()
+    };
     let advance = block(level_round(1_000_000, 2), message(3));
     vec![
         ("advance", Action::Advance(advance.clone())),
-        ("record", Action::Record(Record { advance: advance.clone(), signature: signature(5) })),
+        (
+            "record",
+            Action::Record(Record {
+                advance: advance.clone(),
+                signature: signature(5),
+            }),
+        ),
         (
             "permit operation",
             Action::Permit(permit(PermitSubject::Operation {
@@ -38,11 +56,36 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
                 ballots: BTreeSet::from([Ballot::Yay]),
             })),
         ),
-        ("permit possession", Action::Permit(permit(PermitSubject::Possession))),
-        ("enroll", Action::Command(OperatorCommand::Enroll(Box::new(enroll)))),
-        ("edit", Action::Command(OperatorCommand::Edit { key: key_hash, generation, edit })),
-        ("disable", Action::Command(OperatorCommand::Disable { key: key_hash, generation })),
-        ("enable", Action::Command(OperatorCommand::Enable { key: key_hash, generation })),
+        (
+            "permit possession",
+            Action::Permit(permit(PermitSubject::Possession)),
+        ),
+        (
+            "enroll",
+            Action::Command(OperatorCommand::Enroll(Box::new(enroll))),
+        ),
+        (
+            "edit",
+            Action::Command(OperatorCommand::Edit {
+                key: key_hash,
+                generation,
+                edit,
+            }),
+        ),
+        (
+            "disable",
+            Action::Command(OperatorCommand::Disable {
+                key: key_hash,
+                generation,
+            }),
+        ),
+        (
+            "enable",
+            Action::Command(OperatorCommand::Enable {
+                key: key_hash,
+                generation,
+            }),
+        ),
         (
             "raise",
             Action::Command(OperatorCommand::RaiseWatermark {
@@ -53,15 +96,24 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
                 level: level(8),
             }),
         ),
-        ("format", Action::Command(OperatorCommand::Format { format: 2 })),
+        (
+            "format",
+            Action::Command(OperatorCommand::Format { format: 2 }),
+        ),
         (
             "change nodes",
             Action::Command(OperatorCommand::ChangeNodes {
-                join: vec![Member { address: "n4:7101".parse().unwrap(), fingerprint: Fingerprint([4; 32]) }],
+                join: vec![Member {
+                    address: "n4:7101".parse().unwrap(),
+                    fingerprint: Fingerprint([4; 32]),
+                }],
                 leave: BTreeSet::from([3]),
             }),
         ),
-        ("backed up", Action::Command(OperatorCommand::BackedUp { entry: 300 })),
+        (
+            "backed up",
+            Action::Command(OperatorCommand::BackedUp { entry: 300 }),
+        ),
         (
             "lost cluster",
             Action::Command(OperatorCommand::LostCluster {
@@ -70,7 +122,13 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
                 signed: vec![(key_hash, CHAIN, level(9))],
             }),
         ),
-        ("advance for", Action::AdvanceFor { baker: baker('A').hash(), advance }),
+        (
+            "advance for",
+            Action::AdvanceFor {
+                baker: baker('A').hash(),
+                advance,
+            },
+        ),
     ]
 }
 
@@ -81,10 +139,20 @@ fn the_bytes_of_a_proposal_never_change_r34() {
     let golden = include_str!("golden.txt");
     let mut found = String::new();
     for (name, action) in one_of_each() {
-        let bytes = codec::encode(&Proposal { at_s: 1_700_000_000, action: action.clone() }).unwrap();
+        let bytes = codec::encode(&Proposal {
+            at_s: 1_700_000_000,
+            action: action.clone(),
+        })
+        .unwrap();
         found.push_str(&format!("{name}: {}\n", hex::encode(&bytes)));
         let read: Proposal = codec::decode(&bytes).unwrap();
-        assert_eq!(read, Proposal { at_s: 1_700_000_000, action });
+        assert_eq!(
+            read,
+            Proposal {
+                at_s: 1_700_000_000,
+                action
+            }
+        );
     }
     assert_eq!(found, golden);
 }
@@ -95,7 +163,8 @@ fn a_proposal_of_a_later_format_is_refused_r36() {
     for format in [0, FORMAT + 1] {
         let bytes = codec::encode(&(format, 1_700_000_000u64, &action)).unwrap();
         let error = codec::decode::<Proposal>(&bytes).unwrap_err().to_string();
-        let expected = format!("the proposal has format {format}, and this version reads up to {FORMAT}");
+        let expected =
+            format!("the proposal has format {format}, and this version reads up to {FORMAT}");
         assert!(error.contains(&expected), "{error}");
     }
 }
@@ -105,19 +174,32 @@ fn commands_and_outcomes_can_be_written_as_json() {
     use rules::command::{ApplyOutcome, Refusal};
     for (_, action) in one_of_each() {
         let text = serde_json::to_string(&action).unwrap();
-        assert_eq!(serde_json::from_str::<Action>(&text).unwrap(), action, "{text}");
+        assert_eq!(
+            serde_json::from_str::<Action>(&text).unwrap(),
+            action,
+            "{text}"
+        );
     }
-    let answer =
-        ApplyOutcome::Refused(Refusal::BelowWatermark { requested: level_round(1, 2), watermark: level_round(3, 4) });
+    let answer = ApplyOutcome::Refused(Refusal::BelowWatermark {
+        requested: level_round(1, 2),
+        watermark: level_round(3, 4),
+    });
     let text = serde_json::to_string(&answer).unwrap();
-    assert_eq!(serde_json::from_str::<ApplyOutcome>(&text).unwrap(), answer, "{text}");
+    assert_eq!(
+        serde_json::from_str::<ApplyOutcome>(&text).unwrap(),
+        answer,
+        "{text}"
+    );
 }
 
 #[test]
 fn the_bytes_of_format_4_never_change_r34() {
     let proposal = |baker| {
         let advance = block(level_round(1_000_000, 2), message(3));
-        codec::encode(&Proposal { at_s: 1_700_000_000, action: Action::AdvanceDeterministic { baker, advance } })
+        codec::encode(&Proposal {
+            at_s: 1_700_000_000,
+            action: Action::AdvanceDeterministic { baker, advance },
+        })
     };
     let encoded = [
         proposal(None),

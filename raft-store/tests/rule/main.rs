@@ -12,6 +12,9 @@
 mod agreed;
 mod golden;
 mod outcomes;
-#[expect(dead_code, reason = "only the tests of `rules` use all of these fixtures")]
+#[expect(
+    dead_code,
+    reason = "only the tests of `rules` use all of these fixtures"
+)]
 #[path = "../../../rules/tests/rules/requests/mod.rs"]
 mod requests;

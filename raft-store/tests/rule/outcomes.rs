@@ -10,13 +10,17 @@ use std::time::Duration;
 use openraft::alias::SnapshotOf;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use openraft::{Config, OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
 use raft_store::codec;
 use raft_store::memory::MemoryDisk;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Types, Vote};
-use rules::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal, Record};
+use rules::command::{
+    Action, ApplyOutcome, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal, Record,
+};
 use rules::member::{Fingerprint, Member};
 use rules::state::State;
 use tezos::OperationName;
@@ -32,22 +36,42 @@ fn accepted_actions() -> Vec<Action> {
     let key = hash();
     let mut enrollment = enrollment();
     enrollment.policy.operations = [OperationName::Reveal].into();
-    let reveal = PermitSubject::Operation { names: [OperationName::Reveal].into(), ballots: [].into() };
+    let reveal = PermitSubject::Operation {
+        names: [OperationName::Reveal].into(),
+        ballots: [].into(),
+    };
     let advance = block(level_round(5, 0), message(1));
-    let join = [2, 3].map(|byte| Member { fingerprint: Fingerprint([byte; 32]), ..Member::default() });
+    let join = [2, 3].map(|byte| Member {
+        fingerprint: Fingerprint([byte; 32]),
+        ..Member::default()
+    });
 
     vec![
         Action::Command(OperatorCommand::Format { format: FORMAT }),
         Action::Command(OperatorCommand::Enroll(Box::new(enrollment))),
         Action::Advance(advance.clone()),
-        Action::Record(Record { advance: advance.clone(), signature: signature(1) }),
+        Action::Record(Record {
+            advance: advance.clone(),
+            signature: signature(1),
+        }),
         Action::Advance(advance),
-        Action::Permit(PermitRequest { key, digest: message(2), subject: reveal }),
+        Action::Permit(PermitRequest {
+            key,
+            digest: message(2),
+            subject: reveal,
+        }),
         Action::Command(OperatorCommand::Disable { key, generation: 1 }),
         Action::Command(OperatorCommand::Enable { key, generation: 2 }),
-        Action::Command(OperatorCommand::Edit { key, generation: 3, edit: Box::new(authorize("AB")) }),
+        Action::Command(OperatorCommand::Edit {
+            key,
+            generation: 3,
+            edit: Box::new(authorize("AB")),
+        }),
         request("A att 6.0 X"),
-        Action::AdvanceDeterministic { baker: Some(baker('A').hash()), advance: block(level_round(7, 0), message(1)) },
+        Action::AdvanceDeterministic {
+            baker: Some(baker('A').hash()),
+            advance: block(level_round(7, 0), message(1)),
+        },
         Action::Command(OperatorCommand::RaiseWatermark {
             key,
             generation: 4,
@@ -55,7 +79,10 @@ fn accepted_actions() -> Vec<Action> {
             kind: None,
             level: level(8),
         }),
-        Action::Command(OperatorCommand::ChangeNodes { join: join.into(), leave: [].into() }),
+        Action::Command(OperatorCommand::ChangeNodes {
+            join: join.into(),
+            leave: [].into(),
+        }),
         Action::Command(OperatorCommand::BackedUp { entry: 7 }),
         Action::Command(OperatorCommand::LostCluster {
             id: ID,
@@ -67,7 +94,9 @@ fn accepted_actions() -> Vec<Action> {
 
 fn is_same_kind(left: &Action, right: &Action) -> bool {
     match (left, right) {
-        (Action::Command(left), Action::Command(right)) => discriminant(left) == discriminant(right),
+        (Action::Command(left), Action::Command(right)) => {
+            discriminant(left) == discriminant(right)
+        }
         _ => discriminant(left) == discriminant(right),
     }
 }
@@ -79,7 +108,9 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
     // Most of the golden proposals don't fit this state, so they cover refusals.
     for (name, golden) in one_of_each() {
         assert!(
-            actions[..accepted].iter().any(|action| is_same_kind(action, &golden)),
+            actions[..accepted]
+                .iter()
+                .any(|action| is_same_kind(action, &golden)),
             "add {name} to accepted_actions"
         );
         actions.push(golden);
@@ -89,9 +120,14 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
     let machine = StateMachine::open(log.clone()).unwrap();
     let reader = machine.reader();
     let members = BTreeMap::from([(1, Member::default())]);
-    let raft = Raft::new(1, Arc::new(Config::default()), NoPeers, log, machine).await.unwrap();
+    let raft = Raft::new(1, Arc::new(Config::default()), NoPeers, log, machine)
+        .await
+        .unwrap();
     raft.initialize(members.clone()).await.unwrap();
-    raft.wait(Some(Duration::from_secs(60))).applied_index_at_least(Some(1), "the election").await.unwrap();
+    raft.wait(Some(Duration::from_secs(60)))
+        .applied_index_at_least(Some(1), "the election")
+        .await
+        .unwrap();
 
     let mut state = State::default();
     rules::apply_membership(&mut state, &[[1].into()], &members);
@@ -99,7 +135,10 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
         let proposal = Proposal { at_s, action };
         let expected = rules::apply(&mut state, &proposal);
         if position < accepted {
-            assert!(!matches!(expected, ApplyOutcome::Refused(_)), "{proposal}: {expected:?}");
+            assert!(
+                !matches!(expected, ApplyOutcome::Refused(_)),
+                "{proposal}: {expected:?}"
+            );
         }
 
         let decoded: Proposal = codec::decode(&codec::encode(&proposal).unwrap()).unwrap();
@@ -121,8 +160,16 @@ fn a_snapshot_restores_the_state_and_its_hash_after_every_kind_of_command() {
         let (_, mut restored) = with(Vec::new());
         install(&mut restored, &meta, &bytes).unwrap();
 
-        assert_eq!(*restored.reader().state(), *original.reader().state(), "{action:?}");
-        assert_eq!(restored.reader().state().hash(), original.reader().state().hash(), "{action:?}");
+        assert_eq!(
+            *restored.reader().state(),
+            *original.reader().state(),
+            "{action:?}"
+        );
+        assert_eq!(
+            restored.reader().state().hash(),
+            original.reader().state().hash(),
+            "{action:?}"
+        );
     }
 }
 
@@ -148,7 +195,11 @@ impl RaftNetworkV2<Types> for NoPeers {
         unreachable!()
     }
 
-    async fn vote(&mut self, _: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn vote(
+        &mut self,
+        _: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         unreachable!()
     }
 

@@ -38,11 +38,16 @@ impl AuditSink for Notes {
             AuditEvent::Vote { term, candidate } => format!("vote {term} for {candidate}"),
             AuditEvent::BecameLeader { term } => format!("leads {term}"),
             AuditEvent::Durable { entry, watermark } => {
-                let level_round = watermark.map_or_else(String::new, |it| format!(" {}", it.level_round));
+                let level_round =
+                    watermark.map_or_else(String::new, |it| format!(" {}", it.level_round));
                 format!("durable {entry}{level_round}")
             }
             AuditEvent::Truncated { from } => format!("undone from {from}"),
-            AuditEvent::Applied { entry, watermark, recorded } => {
+            AuditEvent::Applied {
+                entry,
+                watermark,
+                recorded,
+            } => {
                 let state = match recorded {
                     _ if watermark.digest.is_empty() => "closed",
                     Some(_) => "recorded",
@@ -126,7 +131,10 @@ async fn a_vote_is_reported_once_it_is_durable() {
     let mut log = open(&path).open_store(&auditor).unwrap();
     notes.take();
     log.save_vote(&vote(3, 1)).await.unwrap();
-    assert!(notes.take().is_empty(), "a vote for another is seen when its reply leaves");
+    assert!(
+        notes.take().is_empty(),
+        "a vote for another is seen when its reply leaves"
+    );
     log.save_vote(&vote(4, 2)).await.unwrap();
     assert_eq!(notes.take(), ["2: vote 4 for 2"]);
     let lead = Vote::new_committed(4, 2);
@@ -143,11 +151,16 @@ async fn durable_and_truncated_entries_are_reported_in_order() {
     let mut log = open(&path).open_store(&auditor).unwrap();
     notes.take();
     let asked = Action::Advance(advance(key.public_key(), 7));
-    log.blocking_append([entries::entry(1, 0), entry(1, asked)]).await.unwrap();
+    log.blocking_append([entries::entry(1, 0), entry(1, asked)])
+        .await
+        .unwrap();
     let level_round = level_round(7);
     assert_eq!(
         notes.take(),
-        ["2: durable 1/0".to_owned(), format!("2: durable 1/1 {level_round}")],
+        [
+            "2: durable 1/0".to_owned(),
+            format!("2: durable 1/1 {level_round}")
+        ],
         "before the append is acknowledged"
     );
     log.truncate_after(Some(id(1, 0))).await.unwrap();
@@ -183,7 +196,9 @@ async fn a_start_reports_entries_after_the_rollback_guard() {
 
 fn machine(auditor: &Auditor) -> StateMachine {
     let log = MemoryDisk::new().open_store().unwrap();
-    StateMachine::open(log).unwrap().with_auditor(auditor.clone())
+    StateMachine::open(log)
+        .unwrap()
+        .with_auditor(auditor.clone())
 }
 
 fn apply(machine: &mut StateMachine, entries: Vec<Entry>) {
@@ -198,7 +213,10 @@ fn only_changed_watermarks_are_reported() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let key = secret.public_key();
     let mut machine = machine(&auditor);
-    let record = Record { advance: advance(key, 5), signature: secret.sign(b"whatever") };
+    let record = Record {
+        advance: advance(key, 5),
+        signature: secret.sign(b"whatever"),
+    };
     let raise = OperatorCommand::RaiseWatermark {
         key: key.hash(),
         generation: 1,
@@ -215,9 +233,14 @@ fn only_changed_watermarks_are_reported() {
         Action::Record(record),
         Action::Command(raise),
     ];
-    let entries = (1..).zip(actions).map(|(index, action)| entry(index, action));
+    let entries = (1..)
+        .zip(actions)
+        .map(|(index, action)| entry(index, action));
     apply(&mut machine, entries.collect());
-    let (five, nine) = (level_round(5), LevelRound::new(Level::new(9).unwrap(), Round::MAX));
+    let (five, nine) = (
+        level_round(5),
+        LevelRound::new(Level::new(9).unwrap(), Round::MAX),
+    );
     assert_eq!(
         notes.take(),
         [
@@ -233,7 +256,10 @@ fn the_watermarks_of_a_snapshot_are_reported() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let key = secret.public_key();
     let actions = [enroll(key), Action::Advance(advance(key, 5))];
-    let entries: Vec<Entry> = (1..).zip(actions).map(|(index, action)| entry(index, action)).collect();
+    let entries: Vec<Entry> = (1..)
+        .zip(actions)
+        .map(|(index, action)| entry(index, action))
+        .collect();
     let mut leader = machine(&Auditor::default());
     apply(&mut leader, entries);
     let built = async { leader.get_snapshot_builder().await.build_snapshot().await };
@@ -245,5 +271,8 @@ fn the_watermarks_of_a_snapshot_are_reported() {
         let installed = late.install_snapshot(&snapshot.meta, snapshot.snapshot.clone());
         installed.now_or_never().unwrap().unwrap();
     }
-    assert_eq!(notes.take(), [format!("2: applied 1/2 {} granted", level_round(5))]);
+    assert_eq!(
+        notes.take(),
+        [format!("2: applied 1/2 {} granted", level_round(5))]
+    );
 }

@@ -32,7 +32,9 @@ async fn a_million_advances_need_limited_space() {
     let mut largest = 0;
     for start in (0..ADVANCES).step_by(usize::try_from(GROUP).unwrap()) {
         let last = start + GROUP - 1;
-        log.blocking_append((start..=last).map(|index| entry(1, index))).await.unwrap();
+        log.blocking_append((start..=last).map(|index| entry(1, index)))
+            .await
+            .unwrap();
         log.save_committed(Some(id(1, last))).await.unwrap();
         if (last + 1).is_multiple_of(SNAPSHOT_EVERY) {
             log.publish_snapshot(&meta(1, last), &[7; 1000]).unwrap();

@@ -3,37 +3,58 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use proptest::prelude::*;
 use raft_store::codec::{self, CodecError, MAX_FRAME, Request, Response, SerdeForm};
 use raft_store::rollback_guard::RollbackGuard;
-use raft_store::types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use raft_store::types::{
+    Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
+};
 use rules::member::{Fingerprint, Member};
 
 use crate::entries::{entry, id, vote};
 
 fn member(number: u8) -> Member {
-    Member { address: format!("n{number}:7101").parse().unwrap(), fingerprint: Fingerprint([number; 32]) }
+    Member {
+        address: format!("n{number}:7101").parse().unwrap(),
+        fingerprint: Fingerprint([number; 32]),
+    }
 }
 
 fn membership() -> Membership {
     let configs = vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])];
-    let nodes: BTreeMap<u64, Member> = [(1, member(1)), (2, member(2)), (3, member(3)), (4, member(4))].into();
+    let nodes: BTreeMap<u64, Member> = [
+        (1, member(1)),
+        (2, member(2)),
+        (3, member(3)),
+        (4, member(4)),
+    ]
+    .into();
     Membership::new(configs, nodes).unwrap()
 }
 
 fn meta() -> SnapshotMeta {
-    SnapshotMeta { last_log_id: Some(id(3, 300)), last_membership: StoredMembership::new(Some(id(2, 4)), membership()) }
+    SnapshotMeta {
+        last_log_id: Some(id(3, 300)),
+        last_membership: StoredMembership::new(Some(id(2, 4)), membership()),
+    }
 }
 
 fn blank(term: u64, index: u64) -> Entry {
-    Entry { log_id: id(term, index), payload: EntryPayload::Blank }
+    Entry {
+        log_id: id(term, index),
+        payload: EntryPayload::Blank,
+    }
 }
 
 fn requests() -> Vec<Request> {
-    let ask = VoteRequest { vote: Vote::new(5, 2), last_log_id: Some(id(4, 40)), leadership_transfer: true };
+    let ask = VoteRequest {
+        vote: Vote::new(5, 2),
+        last_log_id: Some(id(4, 40)),
+        leadership_transfer: true,
+    };
     vec![
         Request::Append(AppendEntriesRequest {
             vote: vote(3, 1),
@@ -43,14 +64,24 @@ fn requests() -> Vec<Request> {
         }),
         Request::Vote(ask.clone()),
         Request::PreVote(ask),
-        Request::Snapshot { vote: vote(3, 1), meta: meta(), data: b"state".to_vec() },
+        Request::Snapshot {
+            vote: vote(3, 1),
+            meta: meta(),
+            data: b"state".to_vec(),
+        },
         Request::TransferLeader(TransferLeaderRequest::new(vote(3, 1), 2, Some(id(3, 8)))),
     ]
 }
 
 fn responses() -> Vec<Response> {
-    let changed = TransferLeaderError::VoteChanged { expected: vote(3, 1), actual: vote(4, 2) };
-    let lagging = TransferLeaderError::LogNotFlushed { expected: Some(id(3, 8)), actual: None };
+    let changed = TransferLeaderError::VoteChanged {
+        expected: vote(3, 1),
+        actual: vote(4, 2),
+    };
+    let lagging = TransferLeaderError::LogNotFlushed {
+        expected: Some(id(3, 8)),
+        actual: None,
+    };
     vec![
         Response::Append(AppendEntriesResponse::Success),
         Response::Append(AppendEntriesResponse::PartialSuccess(Some(id(3, 7)))),
@@ -94,7 +125,10 @@ fn the_bytes_of_stored_types_never_change_r34() {
     text += &golden("no membership", &StoredMembership::default());
     text += &golden("entry blank", &blank(1, 0));
     text += &golden("entry command", &entry(2, 9));
-    let change = Entry { log_id: id(2, 4), payload: EntryPayload::Membership(membership()) };
+    let change = Entry {
+        log_id: id(2, 4),
+        payload: EntryPayload::Membership(membership()),
+    };
     text += &golden("entry membership", &change);
     text += &golden("snapshot meta", &meta());
     for (number, request) in requests().iter().enumerate() {
@@ -107,7 +141,10 @@ fn the_bytes_of_stored_types_never_change_r34() {
     assert_eq!(codec::decode::<RollbackGuard>(&frame), Ok(guard()));
     text += &format!("guard {}\n", hex::encode(frame));
     let held = include_str!("codec.golden");
-    assert!(text == held, "the bytes changed; if that is meant, change FORMAT too\n{text}");
+    assert!(
+        text == held,
+        "the bytes changed; if that is meant, change FORMAT too\n{text}"
+    );
 }
 
 #[test]
@@ -115,8 +152,13 @@ fn a_vote_and_a_pre_vote_have_different_bytes() {
     let requests = requests();
     let senders: Vec<u64> = requests.iter().map(Request::sender).collect();
     assert_eq!(senders, [1, 2, 2, 1, 1]);
-    let [_, ask, pre, ..] = &requests[..] else { panic!("five requests") };
-    assert_ne!(codec::encode_form(ask).unwrap(), codec::encode_form(pre).unwrap());
+    let [_, ask, pre, ..] = &requests[..] else {
+        panic!("five requests")
+    };
+    assert_ne!(
+        codec::encode_form(ask).unwrap(),
+        codec::encode_form(pre).unwrap()
+    );
 }
 
 #[test]
@@ -142,9 +184,15 @@ fn bytes_after_a_value_are_refused() {
 #[test]
 fn the_size_of_a_frame_is_limited() {
     let large = serde_bytes::ByteBuf::from(vec![0; MAX_FRAME]);
-    assert!(matches!(codec::encode(&large), Err(CodecError::TooLarge(_))));
+    assert!(matches!(
+        codec::encode(&large),
+        Err(CodecError::TooLarge(_))
+    ));
     let frame = vec![codec::FORMAT; MAX_FRAME + 1];
-    assert_eq!(codec::decode::<u8>(&frame), Err(CodecError::TooLarge(MAX_FRAME + 1)));
+    assert_eq!(
+        codec::decode::<u8>(&frame),
+        Err(CodecError::TooLarge(MAX_FRAME + 1))
+    );
 }
 
 #[test]
@@ -153,7 +201,10 @@ fn a_wrong_length_allocates_nothing() {
     let body = [&[253][..], &(1u64 << 60).to_le_bytes()].concat();
     let sum = crc32c::crc32c_append(crc32c::crc32c(&[codec::FORMAT]), &body).to_le_bytes();
     let frame = [&[codec::FORMAT][..], &sum, &body].concat();
-    assert!(matches!(codec::decode::<Vec<u64>>(&frame), Err(CodecError::Body(_))));
+    assert!(matches!(
+        codec::decode::<Vec<u64>>(&frame),
+        Err(CodecError::Body(_))
+    ));
 }
 
 proptest! {

@@ -20,7 +20,11 @@ async fn a_power_cut_drops_unsynced_writes() {
     drop(start_append(&mut log, 0).await);
     disk.hold_syncs(true);
     let waiting = start_append(&mut log, 1).await;
-    assert_eq!(read(&mut log).await, [0, 1], "readable before it is durable");
+    assert_eq!(
+        read(&mut log).await,
+        [0, 1],
+        "readable before it is durable"
+    );
     disk.power_cut(0);
     disk.hold_syncs(false);
     waiting.await.unwrap_err();
@@ -39,7 +43,11 @@ async fn a_start_syncs_what_a_crash_left() {
     waiting.await.unwrap_err();
     let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
-    assert_eq!(disk.unsynced(), 0, "nothing read at open may count before it is synced");
+    assert_eq!(
+        disk.unsynced(),
+        0,
+        "nothing read at open may count before it is synced"
+    );
     disk.power_cut(0);
     let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);

@@ -80,7 +80,10 @@ async fn a_disk_is_used_by_one_process() {
     assert_eq!(third.boot().counter, 3);
     drop(second);
     let locked = disk.open_node([2; 16]).unwrap_err();
-    assert!(matches!(locked, DataDirError::Locked { .. }), "the dead hold nothing");
+    assert!(
+        matches!(locked, DataDirError::Locked { .. }),
+        "the dead hold nothing"
+    );
 }
 
 #[tokio::test]
@@ -101,7 +104,10 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
     saving.await.unwrap().unwrap();
     first.await.unwrap().unwrap();
     second.try_recv().unwrap_err();
-    assert_eq!((log.durable().last, log.durable().vote), (Some(id(1, 0)), Some(vote(1, 1))));
+    assert_eq!(
+        (log.durable().last, log.durable().vote),
+        (Some(id(1, 0)), Some(vote(1, 1)))
+    );
     assert_eq!(disk.durable_log(), [id(1, 0)]);
     assert_eq!(notes.durable.lock().unwrap().len(), 2);
     let late = disk.begin_sync();
@@ -150,16 +156,23 @@ async fn a_log_older_than_its_guard_is_refused() {
     disk.set_image(before.with_files_of(&newer));
     let dir = disk.open_node([2; 16]).unwrap();
     let behind = dir.open_store(&Auditor::default()).unwrap_err();
-    assert!(matches!(behind, DataDirError::RolledBack { .. }), "{behind}");
+    assert!(
+        matches!(behind, DataDirError::RolledBack { .. }),
+        "{behind}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn power_cut_tears_only_a_guard_write_that_is_in_progress_r8() {
     let during = Duration::from_millis(1);
     let after = rollback_guard::INTERVAL / 2;
-    for (delay, survivors, port) in
-        [(during, 0, 1), (during, 20, 1), (during, 4095, 1), (during, 4096, 2), (after, 20, 2)]
-    {
+    for (delay, survivors, port) in [
+        (during, 0, 1),
+        (during, 20, 1),
+        (during, 4095, 1),
+        (during, 4096, 2),
+        (after, 20, 2),
+    ] {
         let disk = made();
         let (dir, _log) = open(&disk);
         sleep(delay).await;
@@ -171,6 +184,10 @@ async fn power_cut_tears_only_a_guard_write_that_is_in_progress_r8() {
         disk.power_cut(0);
         assert_eq!(disk.tear_overwrite(|_length| survivors), delay == during);
         let (restarted, _log) = open(&disk);
-        assert_eq!(restarted.peer_records().address(2).unwrap().port(), port, "{survivors} bytes after {delay:?}");
+        assert_eq!(
+            restarted.peer_records().address(2).unwrap().port(),
+            port,
+            "{survivors} bytes after {delay:?}"
+        );
     }
 }

@@ -10,14 +10,20 @@ use rules::member::Fingerprint;
 use rules::member::{DiskHealth, Power};
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: term.into(), index }
+    LogId {
+        leader_id: term.into(),
+        index,
+    }
 }
 
 fn hello() -> Hello {
     Hello {
         cluster: [1; 16],
         fingerprint: Fingerprint([2; 32]),
-        boot: Boot { counter: 5, nonce: [3; 16] },
+        boot: Boot {
+            counter: 5,
+            nonce: [3; 16],
+        },
         committed: Some(id(2, 100)),
         durable: Some(id(2, 105)),
         applied: Some(100),
@@ -46,7 +52,9 @@ fn check(change: impl FnOnce(&mut Hello)) -> Result<(), PeerCheckError> {
     change(&mut changed);
     let result = memory.check(&changed);
     if result.is_err() {
-        memory.check(&changed).expect_err("a suspect does not become credible by repetition");
+        memory
+            .check(&changed)
+            .expect_err("a suspect does not become credible by repetition");
         memory.check(&hello()).expect("the record stays");
     }
     result
@@ -55,7 +63,10 @@ fn check(change: impl FnOnce(&mut Hello)) -> Result<(), PeerCheckError> {
 #[test]
 fn a_restarted_peer_is_trusted() {
     check(|hello| {
-        hello.boot = Boot { counter: 6, nonce: [4; 16] };
+        hello.boot = Boot {
+            counter: 6,
+            nonce: [4; 16],
+        };
         hello.durable = Some(id(3, 130));
         hello.committed = Some(id(3, 120));
         hello.vote = Some(Vote::new_committed(3, 2));
@@ -77,7 +88,10 @@ fn a_peer_may_report_a_lower_committed_id_r11() {
 #[test]
 fn a_wiped_peer_has_another_key_r10() {
     let result = check(|hello| hello.fingerprint = Fingerprint([9; 32]));
-    assert!(matches!(result, Err(PeerCheckError::OtherKey { .. })), "{result:?}");
+    assert!(
+        matches!(result, Err(PeerCheckError::OtherKey { .. })),
+        "{result:?}"
+    );
 }
 
 #[test]
@@ -94,9 +108,17 @@ fn a_cloned_peer_is_not_trusted_r11() {
 
 #[test]
 fn a_peer_with_an_older_vote_is_not_trusted_r11() {
-    for vote in [None, Some(Vote::new_committed(1, 1)), Some(Vote::new(2, 1)), Some(Vote::new(2, 3))] {
+    for vote in [
+        None,
+        Some(Vote::new_committed(1, 1)),
+        Some(Vote::new(2, 1)),
+        Some(Vote::new(2, 3)),
+    ] {
         let result = check(|hello| hello.vote = vote);
-        assert!(matches!(result, Err(PeerCheckError::OlderVote { .. })), "{vote:?}: {result:?}");
+        assert!(
+            matches!(result, Err(PeerCheckError::OlderVote { .. })),
+            "{vote:?}: {result:?}"
+        );
     }
 }
 
@@ -106,7 +128,10 @@ fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
     // log is shorter.
     for durable in [None, Some(id(2, 99)), Some(id(1, 200)), Some(id(7, 60))] {
         let result = check(|hello| hello.durable = durable);
-        assert!(matches!(result, Err(PeerCheckError::ShorterLog { .. })), "{durable:?}: {result:?}");
+        assert!(
+            matches!(result, Err(PeerCheckError::ShorterLog { .. })),
+            "{durable:?}: {result:?}"
+        );
     }
 }
 
@@ -114,6 +139,16 @@ fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
 fn a_lower_committed_id_does_not_lower_the_record() {
     let mut memory = PeerRecord::default();
     memory.check(&hello()).unwrap();
-    memory.check(&Hello { committed: None, ..hello() }).unwrap();
-    memory.check(&Hello { durable: Some(id(2, 99)), ..hello() }).unwrap_err();
+    memory
+        .check(&Hello {
+            committed: None,
+            ..hello()
+        })
+        .unwrap();
+    memory
+        .check(&Hello {
+            durable: Some(id(2, 99)),
+            ..hello()
+        })
+        .unwrap_err();
 }

@@ -30,14 +30,29 @@ fn the_data_of_every_released_version_is_whole_r34() {
             assert_eq!(state, converted);
             let place = format!("{}, node {id}", release.display());
             let voters = state.nodes.values().map(|node| node.status);
-            assert_eq!(voters.collect::<Vec<_>>(), [NodeStatus::Voter; 3], "{place}");
+            assert_eq!(
+                voters.collect::<Vec<_>>(),
+                [NodeStatus::Voter; 3],
+                "{place}"
+            );
             let curves: BTreeSet<_> = state.keys.keys().map(|key| key.curve()).collect();
-            assert_eq!(curves, BTreeSet::from_iter(Curve::ALL.iter().copied()), "{place}");
+            assert_eq!(
+                curves,
+                BTreeSet::from_iter(Curve::ALL.iter().copied()),
+                "{place}"
+            );
             for (hash, key) in &state.keys {
                 let highest = key.highest(CHAIN).unwrap();
-                assert!(highest.level >= Level::new(20).unwrap(), "{place}: {hash} {highest}");
+                assert!(
+                    highest.level >= Level::new(20).unwrap(),
+                    "{place}: {hash} {highest}"
+                );
                 let may_vote = key.policy.ballots == BTreeSet::from([Ballot::Yay]);
-                assert_eq!(may_vote, hash.curve() == Curve::Secp256k1, "{place}: {key:?}");
+                assert_eq!(
+                    may_vote,
+                    hash.curve() == Curve::Secp256k1,
+                    "{place}: {key:?}"
+                );
             }
             let is_oldest = release.ends_with("5d0fd31");
             let pins = data_dir.join("rejected-pins/1d4feb09176aeaa88dd62848.json");
@@ -67,7 +82,10 @@ async fn a_converted_node_has_a_snapshot_instead_of_old_entries_r34() {
     let mut log = node.open_store(&Auditor::default()).unwrap();
     let applied = log.snapshot().unwrap().unwrap().0.last_log_id;
     assert!(applied.is_some());
-    assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, applied);
+    assert_eq!(
+        log.get_log_state().await.unwrap().last_purged_log_id,
+        applied
+    );
 }
 
 #[test]
@@ -78,6 +96,9 @@ fn an_old_directory_that_lost_writes_is_not_converted_r11() {
     guard.write(&path.join("guard")).unwrap();
     let identity = fs::read(path.join("identity")).unwrap();
     let error = DataDir::open(&path, None).unwrap_err();
-    assert!(error.to_string().contains("its last write is number"), "{error}");
+    assert!(
+        error.to_string().contains("its last write is number"),
+        "{error}"
+    );
     assert_eq!(fs::read(path.join("identity")).unwrap(), identity);
 }

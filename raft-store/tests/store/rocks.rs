@@ -34,7 +34,8 @@ async fn after(change: impl FnOnce(&DB)) -> String {
 }
 
 fn put(db: &DB, family: &str, key: &[u8], value: &[u8]) {
-    db.put_cf(db.cf_handle(family).unwrap(), key, value).unwrap();
+    db.put_cf(db.cf_handle(family).unwrap(), key, value)
+        .unwrap();
 }
 
 #[tokio::test]
@@ -43,7 +44,10 @@ async fn a_restart_finds_everything_written() {
     let mut log = test_dir.open().unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
     assert_eq!(indexes(&mut log).await, (0..10).collect::<Vec<_>>());
-    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(1, 9)));
+    assert_eq!(
+        log.get_log_state().await.unwrap().last_log_id,
+        Some(id(1, 9))
+    );
     assert_eq!(log.durable().last, Some(id(1, 9)));
     assert_eq!(log.snapshot().unwrap().unwrap().0, meta(1, 7));
 }
@@ -52,7 +56,10 @@ async fn a_restart_finds_everything_written() {
 async fn open_creates_no_database() {
     let dir = tempfile::tempdir().unwrap();
     let error = crate::entries::open(dir.path()).unwrap_err();
-    assert!(error.to_string().ends_with(": the database is missing"), "{error}");
+    assert!(
+        error.to_string().ends_with(": the database is missing"),
+        "{error}"
+    );
     assert!(!dir.path().join("db").exists());
     rocks::create(&dir.path().join("db")).unwrap();
     let again = rocks::create(&dir.path().join("db")).unwrap_err();
@@ -72,7 +79,10 @@ async fn a_missing_file_of_the_database_is_damage_r8() {
 
 #[tokio::test]
 async fn a_hole_in_the_log_is_refused_by_its_entry() {
-    let text = after(|db| db.delete_cf(db.cf_handle("log").unwrap(), 4u64.to_be_bytes()).unwrap());
+    let text = after(|db| {
+        db.delete_cf(db.cf_handle("log").unwrap(), 4u64.to_be_bytes())
+            .unwrap()
+    });
     assert!(text.await.contains("log entry 5"));
 }
 
@@ -133,7 +143,12 @@ async fn a_purged_log_without_its_snapshot_is_refused_r8() {
     std::fs::remove_file(test_dir.snapshot()).unwrap();
     let error = test_dir.open().unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
-    assert!(error.to_string().contains("`snapshot` beside it is missing"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("`snapshot` beside it is missing"),
+        "{error}"
+    );
 }
 
 /// More than the log keeps in memory, so each read has to join two parts.
@@ -175,7 +190,9 @@ async fn purged_entries_cannot_be_read() {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
-    log.blocking_append((0..3000).map(|index| entry(1, index))).await.unwrap();
+    log.blocking_append((0..3000).map(|index| entry(1, index)))
+        .await
+        .unwrap();
     log.publish_snapshot(&meta(1, 2999), b"the state").unwrap();
     for upto in [10, 500, 1500, 1600] {
         log.purge(id(1, upto)).await.unwrap();
@@ -185,7 +202,10 @@ async fn purged_entries_cannot_be_read() {
     let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, (1601..3000).collect::<Vec<_>>());
     log.purge(id(1, 2999)).await.unwrap();
-    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(1, 2999)));
+    assert_eq!(
+        log.get_log_state().await.unwrap().last_log_id,
+        Some(id(1, 2999))
+    );
     append(&mut log, 1, 3000, 3002).await;
     drop(log);
     let mut log = test_dir.open().unwrap();
@@ -197,10 +217,16 @@ async fn a_read_for_replication_stays_below_a_message() {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();
     let count = 100_000;
-    log.blocking_append((0..count).map(|index| entry(1, index))).await.unwrap();
+    log.blocking_append((0..count).map(|index| entry(1, index)))
+        .await
+        .unwrap();
     let read = log.limited_get_log_entries(5, count).await.unwrap();
     let bytes = codec::encode_form(&read).unwrap().len();
-    assert!(read.len() > 1000 && bytes < codec::MAX_FRAME, "{} in {bytes}", read.len());
+    assert!(
+        read.len() > 1000 && bytes < codec::MAX_FRAME,
+        "{} in {bytes}",
+        read.len()
+    );
     assert_eq!(read[0].log_id, id(1, 5));
     assert_eq!(log.limited_get_log_entries(7, 9).await.unwrap().len(), 2);
 }
@@ -209,11 +235,19 @@ async fn a_read_for_replication_stays_below_a_message() {
 async fn a_log_reports_only_durable_committed_entries() {
     let test_dir = filled().await;
     let mut log = test_dir.open().unwrap();
-    assert_eq!(log.durable().committed, None, "durable, and not known to be committed");
+    assert_eq!(
+        log.durable().committed,
+        None,
+        "durable, and not known to be committed"
+    );
     log.save_committed(Some(id(1, 4))).await.unwrap();
     assert_eq!(log.durable().committed, Some(id(1, 4)));
     log.save_committed(Some(id(1, 15))).await.unwrap();
-    assert_eq!(log.durable().committed, Some(id(1, 9)), "committed by others, and not durable here");
+    assert_eq!(
+        log.durable().committed,
+        Some(id(1, 9)),
+        "committed by others, and not durable here"
+    );
 }
 
 #[tokio::test]
@@ -221,9 +255,13 @@ async fn a_snapshot_is_never_replaced_by_an_older_one() {
     let test_dir = filled().await;
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 8), b"newer").unwrap();
-    log.publish_snapshot(&meta(1, 5), b"older, built late").unwrap();
+    log.publish_snapshot(&meta(1, 5), b"older, built late")
+        .unwrap();
     let (found, bytes) = log.snapshot().unwrap().unwrap();
-    assert_eq!((found.last_log_id, bytes.as_slice()), (Some(id(1, 8)), &b"newer"[..]));
+    assert_eq!(
+        (found.last_log_id, bytes.as_slice()),
+        (Some(id(1, 8)), &b"newer"[..])
+    );
 }
 
 #[tokio::test]
@@ -243,7 +281,10 @@ async fn a_damaged_snapshot_file_is_refused_by_name_r8() {
     for bytes in damaged {
         std::fs::write(test_dir.snapshot(), &bytes).unwrap();
         let text = test_dir.open().unwrap_err().to_string();
-        assert!(text.contains(test_dir.snapshot().to_str().unwrap()), "{text}");
+        assert!(
+            text.contains(test_dir.snapshot().to_str().unwrap()),
+            "{text}"
+        );
     }
     std::fs::write(test_dir.snapshot(), &whole).unwrap();
     test_dir.open().unwrap();

@@ -71,7 +71,8 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
         wait_for_flush(&path);
     }
     if !two_logs {
-        log.publish_snapshot(&meta(1, APPLIED), b"the rows").unwrap();
+        log.publish_snapshot(&meta(1, APPLIED), b"the rows")
+            .unwrap();
         log.purge(id(1, PURGED)).await.unwrap();
     }
     log.save_vote(&vote(2, 3)).await.unwrap();
@@ -100,15 +101,19 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
 fn wait_for_flush(dir: &Path) {
     let db = dir.join("db");
     let check = || {
-        let is_flushed = logs(dir).len() == 2 && !files(&db, |name| name.ends_with(".sst")).is_empty();
-        is_flushed.then_some(()).ok_or_else(|| format!("{:?}", files(&db, |_| true)))
+        let is_flushed =
+            logs(dir).len() == 2 && !files(&db, |name| name.ends_with(".sst")).is_empty();
+        is_flushed
+            .then_some(())
+            .ok_or_else(|| format!("{:?}", files(&db, |_| true)))
     };
     wait_for_blocking("RocksDB to flush", Duration::from_secs(5), check).unwrap();
 }
 
 /// Opens a data directory and compares its contents with what was acknowledged.
 async fn outcome(path: &Path) -> Outcome {
-    let opened = DataDir::open(path, None).and_then(|dir| Ok((dir.open_store(&Auditor::default())?, dir)));
+    let opened =
+        DataDir::open(path, None).and_then(|dir| Ok((dir.open_store(&Auditor::default())?, dir)));
     let (mut log, _folder) = match opened {
         Ok(opened) => opened,
         Err(error) => {
@@ -117,7 +122,11 @@ async fn outcome(path: &Path) -> Outcome {
         }
     };
     let indexes = indexes(&mut log).await;
-    let first = if log.snapshot().unwrap().is_some() { PURGED + 1 } else { 0 };
+    let first = if log.snapshot().unwrap().is_some() {
+        PURGED + 1
+    } else {
+        0
+    };
     let count = first + u64::try_from(indexes.len()).unwrap();
     assert_eq!(indexes, (first..count).collect::<Vec<_>>(), "a prefix");
     for entry in log.try_get_log_entries(0..).await.unwrap() {
@@ -129,8 +138,14 @@ async fn outcome(path: &Path) -> Outcome {
         assert_eq!(vote, Some(crate::entries::vote(2, 3)));
         return Outcome::Exact;
     }
-    assert!(count > GUARDED, "{count} entries are left, the guard covers {GUARDED}");
-    assert!(vote >= Some(crate::entries::vote(1, 1)), "the guard covers a vote");
+    assert!(
+        count > GUARDED,
+        "{count} entries are left, the guard covers {GUARDED}"
+    );
+    assert!(
+        vote >= Some(crate::entries::vote(1, 1)),
+        "the guard covers a vote"
+    );
     Outcome::Cut(count)
 }
 
@@ -145,11 +160,16 @@ fn flip(path: &Path, at: usize) {
 }
 
 fn cut(path: &Path, bytes: usize) {
-    edit(path, |whole| whole.truncate(whole.len().saturating_sub(bytes)));
+    edit(path, |whole| {
+        whole.truncate(whole.len().saturating_sub(bytes))
+    });
 }
 
 fn names_a_file(text: &str, path: &Path) {
-    assert!(text.contains(path.to_str().unwrap()), "no file is named: {text}");
+    assert!(
+        text.contains(path.to_str().unwrap()),
+        "no file is named: {text}"
+    );
 }
 
 /// Damage to one write-ahead log.
@@ -240,12 +260,19 @@ fn harm(dir: &Path, log: Log, harm: Harm) {
 async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
     let keep = tempfile::tempdir().unwrap();
     let image = image(keep.path(), true).await;
-    let guard: RollbackGuard = codec::decode(&fs::read(image.join("rollback-guard")).unwrap()).unwrap();
+    let guard: RollbackGuard =
+        codec::decode(&fs::read(image.join("rollback-guard")).unwrap()).unwrap();
     let (vote, reached) = (None, None);
-    let guard = RollbackGuard { vote, committed: reached, ..guard };
+    let guard = RollbackGuard {
+        vote,
+        committed: reached,
+        ..guard
+    };
     guard.write(&image.join("rollback-guard")).unwrap();
 
-    let cases = MATRIX.into_iter().filter(|(_, what, _)| !matches!(what, Harm::Empty | Harm::Delete));
+    let cases = MATRIX
+        .into_iter()
+        .filter(|(_, what, _)| !matches!(what, Harm::Empty | Harm::Delete));
     check_matrix(&image, cases).await;
 }
 
@@ -288,10 +315,23 @@ async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (Log, Harm, 
 async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
     let keep = tempfile::tempdir().unwrap();
     let killed = image(keep.path(), false).await;
-    drop(DataDir::open(&killed, None).unwrap().open_store(&Auditor::default()).unwrap()); // so that there are tables too
-    let names = files(&killed, |name| name != "db").into_iter().chain(files(&killed.join("db"), |_| true));
-    let relative: Vec<PathBuf> = names.map(|path| path.strip_prefix(&killed).unwrap().to_owned()).collect();
-    assert!(relative.iter().any(|name| name.extension().is_some_and(|end| end == "sst")));
+    drop(
+        DataDir::open(&killed, None)
+            .unwrap()
+            .open_store(&Auditor::default())
+            .unwrap(),
+    ); // so that there are tables too
+    let names = files(&killed, |name| name != "db")
+        .into_iter()
+        .chain(files(&killed.join("db"), |_| true));
+    let relative: Vec<PathBuf> = names
+        .map(|path| path.strip_prefix(&killed).unwrap().to_owned())
+        .collect();
+    assert!(
+        relative
+            .iter()
+            .any(|name| name.extension().is_some_and(|end| end == "sst"))
+    );
     let (mut cuts, mut exact, mut refused) = (0, 0, 0);
     let damaged = keep.path().join("damaged");
     let places = env::var(PLACES).map_or(3, |places| places.parse().unwrap());
@@ -333,6 +373,12 @@ async fn a_refused_database_stays_refused() {
     for _attempt in 0..3 {
         let dir = DataDir::open(&image, None).unwrap();
         let error = dir.open_store(&Auditor::default()).unwrap_err();
-        assert!(matches!(error, DataDirError::RolledBack { .. } | DataDirError::Store(_)), "{error}");
+        assert!(
+            matches!(
+                error,
+                DataDirError::RolledBack { .. } | DataDirError::Store(_)
+            ),
+            "{error}"
+        );
     }
 }

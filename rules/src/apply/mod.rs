@@ -14,9 +14,13 @@ use std::collections::BTreeSet;
 
 use tezos::{ChainId, Curve, Kind, Level, LevelRound};
 
-use crate::command::{Action, Advance, ApplyOutcome, PermitRequest, PermitSubject, Proposal, Record, Refusal};
+use crate::command::{
+    Action, Advance, ApplyOutcome, PermitRequest, PermitSubject, Proposal, Record, Refusal,
+};
 use crate::mutant::{self, Mutant};
-use crate::state::{CHAINS_MAX, Chains, EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState};
+use crate::state::{
+    CHAINS_MAX, Chains, EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState,
+};
 
 pub use nodes::{SIZES, apply_membership};
 
@@ -33,10 +37,13 @@ const CLOCKS_APART_SECONDS: u64 = 10;
 pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
     let at_s = proposal.at_s;
     let outcome = match &proposal.action {
-        _ if proposal.format() > state.format.max(1) => {
-            Err(Refusal::FormatNotAgreed { format: proposal.format(), agreed: state.format })
+        _ if proposal.format() > state.format.max(1) => Err(Refusal::FormatNotAgreed {
+            format: proposal.format(),
+            agreed: state.format,
+        }),
+        Action::Advance(request) => {
+            bakers::advance_for(state, None, request, SignatureMode::Recorded, at_s)
         }
-        Action::Advance(request) => bakers::advance_for(state, None, request, SignatureMode::Recorded, at_s),
         Action::AdvanceFor { baker, advance } => {
             bakers::advance_for(state, Some(*baker), advance, SignatureMode::Recorded, at_s)
         }
@@ -61,39 +68,59 @@ fn advance(
     proposed: SignatureMode,
     at_s: u64,
 ) -> Result<ApplyOutcome, Refusal> {
-    let Advance { chain, kind, level_round, digest, .. } = *request;
+    let Advance {
+        chain,
+        kind,
+        level_round,
+        digest,
+        ..
+    } = *request;
     let limit = match format {
         0 => limit_one_rise,
         _ => limit_rise,
     };
     let watermark = key.watermarks.get(&(chain, kind));
     // What was signed before may be returned again, also for a disabled key.
-    if let Some(signature) = watermark.and_then(|watermark| watermark.signature_for(level_round, digest)) {
+    if let Some(signature) =
+        watermark.and_then(|watermark| watermark.signature_for(level_round, digest))
+    {
         let signature = signature.clone();
         return Ok(ApplyOutcome::Replayed { digest, signature });
     }
     check_policy(key, request)?;
 
     let policy = key.policy.signatures;
-    let granted = |state: &WatermarkState| ApplyOutcome::Granted { digest, signatures: granted_mode(policy, state) };
-    let proposed_state = match policy == SignatureMode::Auto && proposed == SignatureMode::Deterministic {
-        true => WatermarkState::GrantedDeterministic { digest },
-        false => WatermarkState::Granted { digest, signature: None },
+    let granted = |state: &WatermarkState| ApplyOutcome::Granted {
+        digest,
+        signatures: granted_mode(policy, state),
     };
+    let proposed_state =
+        match policy == SignatureMode::Auto && proposed == SignatureMode::Deterministic {
+            true => WatermarkState::GrantedDeterministic { digest },
+            false => WatermarkState::Granted {
+                digest,
+                signature: None,
+            },
+        };
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
-        Some((Ordering::Less, watermark)) => {
-            Err(Refusal::BelowWatermark { requested: level_round, watermark: watermark.level_round })
-        }
+        Some((Ordering::Less, watermark)) => Err(Refusal::BelowWatermark {
+            requested: level_round,
+            watermark: watermark.level_round,
+        }),
         Some((Ordering::Equal, watermark)) => match &watermark.state {
             WatermarkState::Closed => Err(Refusal::Closed { level_round }),
-            WatermarkState::Granted { digest: other, .. } | WatermarkState::GrantedDeterministic { digest: other }
+            WatermarkState::Granted { digest: other, .. }
+            | WatermarkState::GrantedDeterministic { digest: other }
                 if *other != digest && !mutant::active(Mutant::TwoDigestsForOneLevelRound) =>
             {
                 Err(Refusal::Conflict { level_round })
             }
             _ if mutant::active(Mutant::LastEntryDecidesMode) => {
                 let outcome = granted(&proposed_state);
-                let watermark = HighWatermark { state: proposed_state, ..*watermark };
+                let watermark = HighWatermark {
+                    state: proposed_state,
+                    ..*watermark
+                };
                 key.watermarks.insert((chain, kind), watermark);
                 Ok(outcome)
             }
@@ -105,7 +132,14 @@ fn advance(
             let raised_at_s = limit(key, request, at_s)?;
             limit_chains(key, chain)?;
             let outcome = granted(&proposed_state);
-            key.watermarks.insert((chain, kind), HighWatermark { level_round, state: proposed_state, raised_at_s });
+            key.watermarks.insert(
+                (chain, kind),
+                HighWatermark {
+                    level_round,
+                    state: proposed_state,
+                    raised_at_s,
+                },
+            );
             Ok(outcome)
         }
     }
@@ -124,13 +158,17 @@ const fn granted_mode(policy: SignatureMode, state: &WatermarkState) -> Signatur
 /// Records a signature. The first one wins, and there is none once the high watermark has risen.
 fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
     let request = &record.advance;
-    let key = state.keys.get_mut(&request.key).ok_or(Refusal::UnknownKey)?;
+    let key = state
+        .keys
+        .get_mut(&request.key)
+        .ok_or(Refusal::UnknownKey)?;
     if !mutant::active(Mutant::RecordNotGated) {
         check_policy(key, request)?;
     }
     check_last(key, request)?;
     let watermark = key.watermarks.get_mut(&(request.chain, request.kind));
-    let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state) else {
+    let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state)
+    else {
         let level_round = request.level_round;
         return Err(Refusal::NeverGranted { level_round });
     };
@@ -138,7 +176,10 @@ fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
         *signature = None;
     }
     let first = signature.get_or_insert_with(|| record.signature.clone());
-    Ok(ApplyOutcome::Recorded { digest: *digest, signature: first.clone() })
+    Ok(ApplyOutcome::Recorded {
+        digest: *digest,
+        signature: first.clone(),
+    })
 }
 
 /// Checks that a key may still sign a message that was granted.
@@ -153,9 +194,10 @@ fn check_last(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
     let level_round = request.level_round;
     let watermark = key.watermarks.get(&(request.chain, request.kind));
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
-        Some((Ordering::Less, watermark)) => {
-            Err(Refusal::Overtaken { requested: level_round, watermark: watermark.level_round })
-        }
+        Some((Ordering::Less, watermark)) => Err(Refusal::Overtaken {
+            requested: level_round,
+            watermark: watermark.level_round,
+        }),
         Some((Ordering::Greater, _)) | None => Err(Refusal::NeverGranted { level_round }),
         Some((Ordering::Equal, watermark)) => match watermark.granted().0 {
             None => Err(Refusal::Closed { level_round }),
@@ -170,7 +212,9 @@ fn permit(state: &State, request: &PermitRequest) -> Result<ApplyOutcome, Refusa
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
     check_enabled(key)?;
     check_subject(key, &request.subject)?;
-    Ok(ApplyOutcome::Permitted { digest: request.digest })
+    Ok(ApplyOutcome::Permitted {
+        digest: request.digest,
+    })
 }
 
 /// Checks that the policy of a key allows this subject.
@@ -199,7 +243,10 @@ fn check_policy(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
         return Err(Refusal::KindNotAllowed { kind });
     }
     if requested.level < first_level && !mutant::active(Mutant::FirstLevelIgnored) {
-        return Err(Refusal::BelowFirstLevel { requested, first_level });
+        return Err(Refusal::BelowFirstLevel {
+            requested,
+            first_level,
+        });
     }
     Ok(())
 }
@@ -258,7 +305,11 @@ fn check_rise(request: &Advance, level: Level, limit: u64) -> Result<u64, Refusa
     let rise = u64::from(requested.level.get().saturating_sub(level.get()));
     match rise <= limit {
         true => Ok(rise),
-        false => Err(Refusal::TooFarAhead { requested, watermark: level, limit }),
+        false => Err(Refusal::TooFarAhead {
+            requested,
+            watermark: level,
+            limit,
+        }),
     }
 }
 
@@ -268,8 +319,10 @@ fn check_rise(request: &Advance, level: Level, limit: u64) -> Result<u64, Refusa
 /// **Invariant:** this never changes. After an upgrade, each node applies other entries that the old
 /// version has committed, and all must come to the same state.
 fn limit_one_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
-    let watermark =
-        key.watermarks.get(&(request.chain, request.kind)).map(|found| (found.level_round.level, found.raised_at_s));
+    let watermark = key
+        .watermarks
+        .get(&(request.chain, request.kind))
+        .map(|found| (found.level_round.level, found.raised_at_s));
     let first_level = first_level_set(key, request.chain);
     let Some((level, raised_at_s)) = watermark.max(first_level) else {
         return Ok(at_s);
@@ -287,17 +340,31 @@ fn limit_chains(key: &EnrolledKey, chain: ChainId) -> Result<(), Refusal> {
         return Ok(());
     }
     let chains: BTreeSet<ChainId> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
-    if chains.len() < CHAINS_MAX { Ok(()) } else { Err(Refusal::TooManyChains { limit: CHAINS_MAX }) }
+    if chains.len() < CHAINS_MAX {
+        Ok(())
+    } else {
+        Err(Refusal::TooManyChains { limit: CHAINS_MAX })
+    }
 }
 
 /// Closes everything up to and including `level_round`, unless the high watermark is above it.
-fn close_up_to(key: &mut EnrolledKey, chain: ChainId, kind: Kind, level_round: LevelRound, at_s: u64) {
+fn close_up_to(
+    key: &mut EnrolledKey,
+    chain: ChainId,
+    kind: Kind,
+    level_round: LevelRound,
+    at_s: u64,
+) {
     let is_closed = key.watermarks.get(&(chain, kind)).is_some_and(|watermark| {
         watermark.level_round > level_round
             || (watermark.level_round == level_round && watermark.state == WatermarkState::Closed)
     });
     if !is_closed {
-        let closed = HighWatermark { level_round, state: WatermarkState::Closed, raised_at_s: at_s };
+        let closed = HighWatermark {
+            level_round,
+            state: WatermarkState::Closed,
+            raised_at_s: at_s,
+        };
         key.watermarks.insert((chain, kind), closed);
     }
 }

@@ -15,7 +15,11 @@ pub const SIZES: [usize; 3] = [1, 3, 5];
 
 /// Adds and removes nodes. Nodes that are in the requested state already are left as they are, so
 /// that a repeated or late command changes nothing.
-pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) -> Result<ApplyOutcome, Refusal> {
+pub(super) fn change(
+    state: &mut State,
+    join: &[Member],
+    leave: &BTreeSet<u64>,
+) -> Result<ApplyOutcome, Refusal> {
     let mut nodes = state.nodes.clone();
     for member in join {
         let mut known = nodes.iter();
@@ -31,7 +35,10 @@ pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) 
                     let removed = known.find(|(_, node)| node.status == NodeStatus::Removed);
                     last = removed.map_or(last, |(id, _)| id.saturating_sub(1));
                 }
-                let joining = NodeRecord { member: member.clone(), status: NodeStatus::Joining };
+                let joining = NodeRecord {
+                    member: member.clone(),
+                    status: NodeStatus::Joining,
+                };
                 nodes.insert(last.saturating_add(1), joining);
             }
         }
@@ -43,8 +50,12 @@ pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) 
     let stay = nodes.values().filter(|node| node.status.stays());
     let size = stay.count();
     if nodes != state.nodes && !SIZES.contains(&size) {
-        let joining =
-            state.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Joining).map(|(id, _)| *id).collect();
+        let joining = state
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.status == NodeStatus::Joining)
+            .map(|(id, _)| *id)
+            .collect();
         return Err(Refusal::ClusterSize { size, joining });
     }
     state.nodes = nodes;
@@ -53,13 +64,20 @@ pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) 
 
 /// Updates the records of the nodes after a change of the membership. While that has two sets of
 /// voters, the change is not complete.
-pub fn apply_membership(state: &mut State, voters: &[BTreeSet<u64>], members: &BTreeMap<u64, Member>) {
+pub fn apply_membership(
+    state: &mut State,
+    voters: &[BTreeSet<u64>],
+    members: &BTreeMap<u64, Member>,
+) {
     let [voters] = voters else {
         return;
     };
     for (id, member) in members {
         // Only the first membership has nodes without a record.
-        state.nodes.entry(*id).or_insert_with(|| NodeRecord { member: member.clone(), status: NodeStatus::Voter });
+        state.nodes.entry(*id).or_insert_with(|| NodeRecord {
+            member: member.clone(),
+            status: NodeStatus::Voter,
+        });
     }
     for (id, node) in &mut state.nodes {
         match node.status {
@@ -67,7 +85,8 @@ pub fn apply_membership(state: &mut State, voters: &[BTreeSet<u64>], members: &B
             NodeStatus::Leaving if !members.contains_key(id) => {
                 node.status = NodeStatus::Removed;
             }
-            NodeStatus::Joining | NodeStatus::Voter | NodeStatus::Leaving | NodeStatus::Removed => {}
+            NodeStatus::Joining | NodeStatus::Voter | NodeStatus::Leaving | NodeStatus::Removed => {
+            }
         }
     }
 }

@@ -6,13 +6,22 @@ use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
 use super::{bakers, close_up_to, first_level, nodes};
 use crate::command::{
-    AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, IMPORTS_MAX, LimitedItem, OperatorCommand, Refusal,
+    AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, IMPORTS_MAX, LimitedItem, OperatorCommand,
+    Refusal,
 };
 use crate::mutant::{self, Mutant};
-use crate::state::{Backup, CHAINS_MAX, Chains, EnrolledKey, KEYS_MAX, KeyRole, Policy, SignatureMode, State};
+use crate::state::{
+    Backup, CHAINS_MAX, Chains, EnrolledKey, KEYS_MAX, KeyRole, Policy, SignatureMode, State,
+};
 
-pub(super) fn apply(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyOutcome, Refusal> {
-    let only = command.key().and_then(|key| state.keys.get(&key)?.policy.only_client());
+pub(super) fn apply(
+    state: &mut State,
+    command: &OperatorCommand,
+    at_s: u64,
+) -> Result<ApplyOutcome, Refusal> {
+    let only = command
+        .key()
+        .and_then(|key| state.keys.get(&key)?.policy.only_client());
     let outcome = run(state, command, at_s)?;
     if let Some(key) = command.key() {
         bakers::follow_policy(state, key, only);
@@ -23,25 +32,35 @@ pub(super) fn apply(state: &mut State, command: &OperatorCommand, at_s: u64) -> 
 fn run(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyOutcome, Refusal> {
     match command {
         OperatorCommand::Enroll(enrollment) => enroll(state, enrollment, at_s),
-        OperatorCommand::Edit { key, generation, edit } => {
-            change(state, *key, *generation, |key| self::edit(key, edit, at_s))
-        }
-        OperatorCommand::Disable { key, generation } | OperatorCommand::Enable { key, generation } => {
-            change(state, *key, *generation, |key| {
-                key.enabled = matches!(command, OperatorCommand::Enable { .. });
-                Ok(())
-            })
-        }
-        OperatorCommand::RaiseWatermark { key, generation, chain, kind, level } => {
-            change(state, *key, *generation, |key| raise(key, *chain, *kind, *level, at_s))
-        }
+        OperatorCommand::Edit {
+            key,
+            generation,
+            edit,
+        } => change(state, *key, *generation, |key| self::edit(key, edit, at_s)),
+        OperatorCommand::Disable { key, generation }
+        | OperatorCommand::Enable { key, generation } => change(state, *key, *generation, |key| {
+            key.enabled = matches!(command, OperatorCommand::Enable { .. });
+            Ok(())
+        }),
+        OperatorCommand::RaiseWatermark {
+            key,
+            generation,
+            chain,
+            kind,
+            level,
+        } => change(state, *key, *generation, |key| {
+            raise(key, *chain, *kind, *level, at_s)
+        }),
         OperatorCommand::Format { format } => {
             state.format = state.format.max(*format);
             Ok(ApplyOutcome::Applied { generation: 0 })
         }
         OperatorCommand::ChangeNodes { join, leave } => nodes::change(state, join, leave),
         OperatorCommand::BackedUp { entry } => {
-            state.backup = Some(Backup { at_s, entry: *entry });
+            state.backup = Some(Backup {
+                at_s,
+                entry: *entry,
+            });
             Ok(ApplyOutcome::Applied { generation: 0 })
         }
         OperatorCommand::LostCluster { id, add, signed } => {
@@ -70,7 +89,9 @@ fn change(
     apply(&mut changed)?;
     changed.generation = changed.generation.saturating_add(1);
     *key = changed;
-    Ok(ApplyOutcome::Applied { generation: key.generation })
+    Ok(ApplyOutcome::Applied {
+        generation: key.generation,
+    })
 }
 
 fn check_generation(expected: u64, actual: u64) -> Result<(), Refusal> {
@@ -91,7 +112,11 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
         None => {
             let count = state.keys.len().saturating_add(1);
             check_limit(LimitedItem::Keys, count, KEYS_MAX)?;
-            EnrolledKey::new(enrollment.public_key.clone(), enrollment.policy.clone(), at_s)
+            EnrolledKey::new(
+                enrollment.public_key.clone(),
+                enrollment.policy.clone(),
+                at_s,
+            )
         }
         Some(key) if key.enabled && enrollment.imports.is_empty() => {
             return Err(Refusal::AlreadyEnrolled);
@@ -102,7 +127,10 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
     change_signature_mode(&mut key, enrollment.policy.signatures, at_s)?;
     let chains = higher_first_levels(&key.policy.chains, &enrollment.policy.chains);
     change_chains(&mut key, chains.clone(), at_s)?;
-    key.policy = Policy { chains, ..enrollment.policy.clone() };
+    key.policy = Policy {
+        chains,
+        ..enrollment.policy.clone()
+    };
     check_new_policy(&key)?;
     import_watermarks(&mut key, enrollment, at_s)?;
     key.enabled = true;
@@ -126,14 +154,20 @@ fn higher_first_levels(old: &Chains, new: &Chains) -> Chains {
                 Chains::Listed(old) => old.values().copied().max(),
                 Chains::Any { first_level: old } => Some(*old),
             };
-            Chains::Any { first_level: old.unwrap_or(*first_level).max(*first_level) }
+            Chains::Any {
+                first_level: old.unwrap_or(*first_level).max(*first_level),
+            }
         }
     }
 }
 
 /// Closes every imported level and round, whatever was granted there: another signer has signed it,
 /// and its message is unknown.
-fn import_watermarks(key: &mut EnrolledKey, enrollment: &Enrollment, at_s: u64) -> Result<(), Refusal> {
+fn import_watermarks(
+    key: &mut EnrolledKey,
+    enrollment: &Enrollment,
+    at_s: u64,
+) -> Result<(), Refusal> {
     check_limit(LimitedItem::Imports, enrollment.imports.len(), IMPORTS_MAX)?;
     for import in &enrollment.imports {
         if mutant::active(Mutant::ImportNotClosed) {
@@ -162,13 +196,20 @@ fn edit(key: &mut EnrolledKey, edit: &Edit, at_s: u64) -> Result<(), Refusal> {
 
 /// Closes one more level above each high watermark. Grants of the old mode may still be signed and
 /// released, so nothing that they are for may be granted again in the new one.
-fn change_signature_mode(key: &mut EnrolledKey, signatures: SignatureMode, at_s: u64) -> Result<(), Refusal> {
+fn change_signature_mode(
+    key: &mut EnrolledKey,
+    signatures: SignatureMode,
+    at_s: u64,
+) -> Result<(), Refusal> {
     if signatures == key.policy.signatures {
         return Ok(());
     }
     key.policy.signatures = signatures;
-    let watermarks: Vec<_> =
-        key.watermarks.iter().map(|(chain_and_kind, watermark)| (*chain_and_kind, watermark.level_round)).collect();
+    let watermarks: Vec<_> = key
+        .watermarks
+        .iter()
+        .map(|(chain_and_kind, watermark)| (*chain_and_kind, watermark.level_round))
+        .collect();
     for ((chain, kind), watermark) in watermarks {
         let level = watermark.level.next();
         let level = level.ok_or(Refusal::NoLevelAbove { watermark })?;
@@ -181,11 +222,16 @@ fn change_signature_mode(key: &mut EnrolledKey, signatures: SignatureMode, at_s:
 fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal> {
     for chain in known_chains(key) {
         let old = key.policy.chains.first_level(chain);
-        if let (Some(first_level), Some(watermark)) = (chains.first_level(chain), key.highest(chain))
+        if let (Some(first_level), Some(watermark)) =
+            (chains.first_level(chain), key.highest(chain))
             && old.is_some_and(|old| first_level < old)
             && first_level <= watermark.level
         {
-            return Err(Refusal::FirstLevelTooLow { chain, first_level, watermark });
+            return Err(Refusal::FirstLevelTooLow {
+                chain,
+                first_level,
+                watermark,
+            });
         }
     }
     Ok(())
@@ -195,7 +241,10 @@ fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal>
 /// removing a chain and adding it again opens nothing.
 fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(), Refusal> {
     for chain in known_chains(key) {
-        let (Some(first_level), None) = (key.policy.chains.first_level(chain), chains.first_level(chain)) else {
+        let (Some(first_level), None) = (
+            key.policy.chains.first_level(chain),
+            chains.first_level(chain),
+        ) else {
             continue;
         };
         let Some(below) = first_level.get().checked_sub(1).and_then(Level::new) else {
@@ -213,7 +262,13 @@ fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(),
 }
 
 /// Closes every level up to `level`.
-fn raise(key: &mut EnrolledKey, chain: ChainId, kind: Option<Kind>, level: Level, at_s: u64) -> Result<(), Refusal> {
+fn raise(
+    key: &mut EnrolledKey,
+    chain: ChainId,
+    kind: Option<Kind>,
+    level: Level,
+    at_s: u64,
+) -> Result<(), Refusal> {
     first_level(key, chain)?;
     let last = LevelRound::new(level, Round::MAX);
     let watermark = |kind| Some(key.watermarks.get(&(chain, kind))?.level_round);
@@ -256,12 +311,18 @@ const fn check_limit(item: LimitedItem, count: usize, limit: usize) -> Result<()
 fn check_new_policy(key: &EnrolledKey) -> Result<(), Refusal> {
     let count = key.policy.authorized_keys.len();
     check_limit(LimitedItem::AuthorizedKeys, count, AUTHORIZED_KEYS_MAX)?;
-    let attestations_only = key.policy.kinds.iter().all(|kind| *kind == Kind::Attestation)
+    let attestations_only = key
+        .policy
+        .kinds
+        .iter()
+        .all(|kind| *kind == Kind::Attestation)
         && key.policy.operations.is_empty()
         && key.policy.ballots.is_empty();
     match key.policy.role {
         KeyRole::Baker | KeyRole::Consensus => Ok(()),
-        KeyRole::Companion if attestations_only && key.public_key.curve() == Curve::Bls12_381 => Ok(()),
+        KeyRole::Companion if attestations_only && key.public_key.curve() == Curve::Bls12_381 => {
+            Ok(())
+        }
         KeyRole::Companion => Err(Refusal::CompanionPolicy),
     }
 }

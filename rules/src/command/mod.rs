@@ -11,7 +11,10 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tezos::message::ConsensusMessage;
-use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Signature};
+use tezos::{
+    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash,
+    Signature,
+};
 
 pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
@@ -200,9 +203,9 @@ impl Action {
     /// Returns its request to raise a high watermark, if it is one.
     pub const fn advance(&self) -> Option<&Advance> {
         match self {
-            Self::Advance(advance) | Self::AdvanceFor { advance, .. } | Self::AdvanceDeterministic { advance, .. } => {
-                Some(advance)
-            }
+            Self::Advance(advance)
+            | Self::AdvanceFor { advance, .. }
+            | Self::AdvanceDeterministic { advance, .. } => Some(advance),
             Self::Record(_) | Self::Permit(_) | Self::Command(_) => None,
         }
     }
@@ -212,7 +215,9 @@ impl OperatorCommand {
     /// Returns the oldest format that can express this command.
     pub fn format(&self) -> u16 {
         match self {
-            Self::Enroll(enrollment) if enrollment.policy.signatures == SignatureMode::Auto => AUTO_FORMAT,
+            Self::Enroll(enrollment) if enrollment.policy.signatures == SignatureMode::Auto => {
+                AUTO_FORMAT
+            }
             Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto) => AUTO_FORMAT,
             Self::LostCluster { .. } => 2,
             Self::Enroll(_)
@@ -234,7 +239,10 @@ impl OperatorCommand {
             | Self::Disable { key, .. }
             | Self::Enable { key, .. }
             | Self::RaiseWatermark { key, .. } => Some(*key),
-            Self::Format { .. } | Self::ChangeNodes { .. } | Self::BackedUp { .. } | Self::LostCluster { .. } => None,
+            Self::Format { .. }
+            | Self::ChangeNodes { .. }
+            | Self::BackedUp { .. }
+            | Self::LostCluster { .. } => None,
         }
     }
 }
@@ -266,8 +274,13 @@ impl fmt::Display for OperatorCommand {
             Self::Edit { key, .. } => write!(out, "edit {key}"),
             Self::Disable { key, .. } => write!(out, "disable {key}"),
             Self::Enable { key, .. } => write!(out, "enable {key}"),
-            Self::RaiseWatermark { key, chain, level, .. } => {
-                write!(out, "raise the watermarks of {key} on {chain} to level {level}")
+            Self::RaiseWatermark {
+                key, chain, level, ..
+            } => {
+                write!(
+                    out,
+                    "raise the watermarks of {key} on {chain} to level {level}"
+                )
             }
             Self::Format { format } => write!(out, "use format {format}"),
             Self::ChangeNodes { join, leave } => {
@@ -276,9 +289,16 @@ impl fmt::Display for OperatorCommand {
             }
             Self::BackedUp { entry } => write!(out, "remember a backup up to entry {entry}"),
             Self::LostCluster { id, add, .. } => {
-                let nodes: Vec<_> = add.nodes.values().map(|node| &node.member.address).collect();
+                let nodes: Vec<_> = add
+                    .nodes
+                    .values()
+                    .map(|node| &node.member.address)
+                    .collect();
                 let (id, orders) = (hex::encode(id), add.orders.len());
-                write!(out, "remember the nodes {nodes:?} and {orders} signed orders to stop the lost cluster {id}")
+                write!(
+                    out,
+                    "remember the nodes {nodes:?} and {orders} signed orders to stop the lost cluster {id}"
+                )
             }
         }
     }

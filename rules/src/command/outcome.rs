@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tezos::printed::read_line;
-use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKeyHash, Signature};
+use tezos::{
+    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKeyHash, Signature,
+};
 
 use crate::state::SignatureMode;
 
@@ -71,10 +73,16 @@ pub enum Refusal {
     KindNotAllowed { kind: Kind },
     /// The level is below the first one that the key may sign.
     #[error("{requested} is below the first level, {first_level}")]
-    BelowFirstLevel { requested: LevelRound, first_level: Level },
+    BelowFirstLevel {
+        requested: LevelRound,
+        first_level: Level,
+    },
     /// The level and round are below the high watermark.
     #[error("{requested} is below the high watermark, {watermark}")]
-    BelowWatermark { requested: LevelRound, watermark: LevelRound },
+    BelowWatermark {
+        requested: LevelRound,
+        watermark: LevelRound,
+    },
     /// Another message was granted for this level and round.
     #[error("another message was granted for {level_round}")]
     Conflict { level_round: LevelRound },
@@ -82,7 +90,9 @@ pub enum Refusal {
     #[error("{level_round} is closed")]
     Closed { level_round: LevelRound },
     /// The level is too far above the high watermark.
-    #[error("{requested} is more than {limit} levels above level {watermark}; the limit rises by one each second")]
+    #[error(
+        "{requested} is more than {limit} levels above level {watermark}; the limit rises by one each second"
+    )]
     TooFarAhead {
         requested: LevelRound,
         /// The highest level of any kind on this chain, or the first level.
@@ -92,7 +102,10 @@ pub enum Refusal {
     },
     /// A later message was granted before the signature was recorded.
     #[error("{requested} is below the high watermark, {watermark}, which rose in the meantime")]
-    Overtaken { requested: LevelRound, watermark: LevelRound },
+    Overtaken {
+        requested: LevelRound,
+        watermark: LevelRound,
+    },
     /// The signature is for a message that was never granted.
     #[error("{level_round} was never granted")]
     NeverGranted { level_round: LevelRound },
@@ -115,7 +128,9 @@ pub enum Refusal {
     #[error("the key is enabled, so watermarks cannot be imported")]
     ImportIntoEnabled,
     /// The first level is not above the high watermark.
-    #[error("first level {first_level} on chain {chain} is not above the high watermark, {watermark}")]
+    #[error(
+        "first level {first_level} on chain {chain} is not above the high watermark, {watermark}"
+    )]
     FirstLevelTooLow {
         chain: ChainId,
         first_level: Level,
@@ -136,7 +151,11 @@ pub enum Refusal {
     CompanionPolicy,
     /// A command has too many items, or the cluster too many keys.
     #[error("{count} {item} are more than the maximum, {limit}")]
-    TooMany { item: LimitedItem, count: usize, limit: usize },
+    TooMany {
+        item: LimitedItem,
+        count: usize,
+        limit: usize,
+    },
     /// The nodes have not agreed on the entry's format yet.
     #[error("format {format} is not agreed yet, the cluster uses {agreed}")]
     FormatNotAgreed { format: u16, agreed: u16 },
@@ -195,7 +214,10 @@ pub enum Refusal {
     },
     /// Another baker of the key may be locked, and has not asked for this preattestation.
     #[error("{level_round} waits for baker {baker}")]
-    WaitsForBaker { level_round: LevelRound, baker: PublicKeyHash },
+    WaitsForBaker {
+        level_round: LevelRound,
+        baker: PublicKeyHash,
+    },
 }
 
 /// An item whose number is limited.

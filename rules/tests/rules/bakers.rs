@@ -23,20 +23,36 @@ fn play(table: &[(&str, &str)]) {
             let outcome = match text.split_once(' ').unwrap() {
                 ("authorize", names) => agreed.edit(authorize(names)),
                 ("disable", _) => agreed.disable(),
-                ("close", level) => agreed.raise(Some(Kind::Preattestation), level.parse().unwrap()),
+                ("close", level) => {
+                    agreed.raise(Some(Kind::Preattestation), level.parse().unwrap())
+                }
                 _ => agreed.action(request(text)),
             };
             if records && matches!(outcome, ApplyOutcome::Granted { .. }) {
                 let advance = request(text).advance().unwrap().clone();
-                agreed.action(Action::Record(Record { advance, signature: signature(1) }));
+                agreed.action(Action::Record(Record {
+                    advance,
+                    signature: signature(1),
+                }));
             }
             let found = match outcome {
                 ApplyOutcome::Refused(Refusal::WaitsForBaker { baker: other, .. }) => {
-                    format!("waits for {}", "ABC".chars().find(|name| baker(*name).hash() == other).unwrap())
+                    format!(
+                        "waits for {}",
+                        "ABC"
+                            .chars()
+                            .find(|name| baker(*name).hash() == other)
+                            .unwrap()
+                    )
                 }
-                ApplyOutcome::Refused(Refusal::OtherBaker { is_same_round: true, .. }) => "taken".to_owned(),
+                ApplyOutcome::Refused(Refusal::OtherBaker {
+                    is_same_round: true,
+                    ..
+                }) => "taken".to_owned(),
                 ApplyOutcome::Refused(Refusal::OtherBaker { .. }) => "late".to_owned(),
-                ApplyOutcome::Refused(other) => format!("{other:?}").split(' ').next().unwrap().to_owned(),
+                ApplyOutcome::Refused(other) => {
+                    format!("{other:?}").split(' ').next().unwrap().to_owned()
+                }
                 _ => String::new(),
             };
             assert_eq!(found, expected, "{name}: {step}");
@@ -49,53 +65,122 @@ fn play(table: &[(&str, &str)]) {
 fn each_trace_of_the_model_is_refused_r47() {
     play(&[
         ("no rule", "B pre 1.1 Y, A att 1.0 X: late"),
-        ("first come, with repeats", "A pre 1.0 X, A att 1.0 X, A pre 1.1 Y, B att 1.0 X: late"),
-        ("repeat not noted", "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B"),
-        ("late attestation given", "A att 1.0 X, A pre 1.1 Y, A att 1.0 X, B att 1.0 X: late"),
-        ("any bytes consent", "A att 1.0 X, B att 1.1 Y, A pre 1.1 X: waits for B, B pre 1.1 Y: waits for A"),
-        ("one consent is enough", "A att 1.0 X, B att 1.1 Y, B pre 1.1 Y: waits for A"),
-        ("later level ignored", "A att 1.0 X, A att 2.0 X, B pre 1.1 Y: waits for A"),
-        ("fork without a rule", "A pre 1.0 X, A att 1.0 X, B pre 1.1 Y: waits for A, B att 1.1 Y"),
-        ("fork with repeats", "A pre 1.0 X, A att 1.0 X, A pre 1.1 Y, B att 1.0 X: late, A att 1.1 Y"),
+        (
+            "first come, with repeats",
+            "A pre 1.0 X, A att 1.0 X, A pre 1.1 Y, B att 1.0 X: late",
+        ),
+        (
+            "repeat not noted",
+            "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B",
+        ),
+        (
+            "late attestation given",
+            "A att 1.0 X, A pre 1.1 Y, A att 1.0 X, B att 1.0 X: late",
+        ),
+        (
+            "any bytes consent",
+            "A att 1.0 X, B att 1.1 Y, A pre 1.1 X: waits for B, B pre 1.1 Y: waits for A",
+        ),
+        (
+            "one consent is enough",
+            "A att 1.0 X, B att 1.1 Y, B pre 1.1 Y: waits for A",
+        ),
+        (
+            "later level ignored",
+            "A att 1.0 X, A att 2.0 X, B pre 1.1 Y: waits for A",
+        ),
+        (
+            "fork without a rule",
+            "A pre 1.0 X, A att 1.0 X, B pre 1.1 Y: waits for A, B att 1.1 Y",
+        ),
+        (
+            "fork with repeats",
+            "A pre 1.0 X, A att 1.0 X, A pre 1.1 Y, B att 1.0 X: late, A att 1.1 Y",
+        ),
     ]);
 }
 
 #[test]
 fn bakers_that_agree_get_every_vote() {
     play(&[
-        ("first round", "A pre 1.0 X, A att 1.0 X, B pre 1.0 X, B att 1.0 X"),
+        (
+            "first round",
+            "A pre 1.0 X, A att 1.0 X, B pre 1.0 X, B att 1.0 X",
+        ),
         ("lost preattestation", "A att 1.0 X, B pre 1.0 X"),
-        ("first proposal", "A att 1.0 X, B att 1.0 X, A pre 2.3 X, A att 2.3 X, B pre 2.3 X, B att 2.3 X"),
-        ("second round", "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, A att 1.1 Y, B pre 1.1 Y, A pre 1.1 Y"),
-        ("dead baker", "A att 1.0 X, B pre 1.1 Y: waits for A, B att 1.1 Y, B att 2.0 X, B pre 2.1 Y"),
-        ("delay", "A att 1.0 X, B att 1.0 X, A pre 1.2 Y: waits for B, A pre 1.1 X: waits for B, B pre 1.2 Y"),
+        (
+            "first proposal",
+            "A att 1.0 X, B att 1.0 X, A pre 2.3 X, A att 2.3 X, B pre 2.3 X, B att 2.3 X",
+        ),
+        (
+            "second round",
+            "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, A att 1.1 Y, B pre 1.1 Y, A pre 1.1 Y",
+        ),
+        (
+            "dead baker",
+            "A att 1.0 X, B pre 1.1 Y: waits for A, B att 1.1 Y, B att 2.0 X, B pre 2.1 Y",
+        ),
+        (
+            "delay",
+            "A att 1.0 X, B att 1.0 X, A pre 1.2 Y: waits for B, A pre 1.1 X: waits for B, B pre 1.2 Y",
+        ),
         (
             "three",
             "authorize ABC, A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, C pre 1.1 Y: waits for B, B pre 1.1 Y",
         ),
-        ("closed preattestations", "close 9, A att 1.0 X, B att 1.0 X, B pre 1.1 X: BelowWatermark"),
+        (
+            "closed preattestations",
+            "close 9, A att 1.0 X, B att 1.0 X, B pre 1.1 X: BelowWatermark",
+        ),
     ]);
 }
 
 #[test]
 fn only_a_baker_itself_conflicts() {
     play(&[
-        ("blocks", "A block 1.0 X, B block 1.0 Y: taken, A block 1.0 Y: Conflict, A block 2.0 X, B block 1.1 Y: late"),
-        ("DAL bits", "A att 1.0 X, B att 1.0 Y: taken, B att 1.0 X, B att 1.0 Y: Conflict"),
-        ("old request", "A att 2.0 X, B att 2.0 X, A att 1.0 X: BelowWatermark"),
-        ("disabled", "A att 1.0 X, A pre 1.1 X, disable it, B pre 1.2 Y: Disabled, B att 1.0 X: Disabled"),
+        (
+            "blocks",
+            "A block 1.0 X, B block 1.0 Y: taken, A block 1.0 Y: Conflict, A block 2.0 X, B block 1.1 Y: late",
+        ),
+        (
+            "DAL bits",
+            "A att 1.0 X, B att 1.0 Y: taken, B att 1.0 X, B att 1.0 Y: Conflict",
+        ),
+        (
+            "old request",
+            "A att 2.0 X, B att 2.0 X, A att 1.0 X: BelowWatermark",
+        ),
+        (
+            "disabled",
+            "A att 1.0 X, A pre 1.1 X, disable it, B pre 1.2 Y: Disabled, B att 1.0 X: Disabled",
+        ),
     ]);
 }
 
 #[test]
 fn the_rule_follows_the_authorized_keys() {
     play(&[
-        ("added", "authorize A, - att 1.0 X, - pre 1.1 X, authorize AB, B pre 1.2 Y: waits for A, B att 1.0 X: late"),
+        (
+            "added",
+            "authorize A, - att 1.0 X, - pre 1.1 X, authorize AB, B pre 1.2 Y: waits for A, B att 1.0 X: late",
+        ),
         ("added during a request", "- att 1.0 X: NotAuthenticated"),
-        ("removed", "A att 1.0 X, authorize BC, B pre 1.1 Y, A att 1.1 Y: BadAuthentication"),
-        ("forgotten with its key", "B pre 1.1 Y, A att 1.0 X: late, authorize A, - att 1.0 X"),
-        ("one is left", "A att 1.0 X, authorize B, B pre 1.1 Y, - pre 1.2 Y"),
-        ("one key twice", "authorize AA, - block 1.0 X, A block 1.0 Y: Conflict"),
+        (
+            "removed",
+            "A att 1.0 X, authorize BC, B pre 1.1 Y, A att 1.1 Y: BadAuthentication",
+        ),
+        (
+            "forgotten with its key",
+            "B pre 1.1 Y, A att 1.0 X: late, authorize A, - att 1.0 X",
+        ),
+        (
+            "one is left",
+            "A att 1.0 X, authorize B, B pre 1.1 Y, - pre 1.2 Y",
+        ),
+        (
+            "one key twice",
+            "authorize AA, - block 1.0 X, A block 1.0 Y: Conflict",
+        ),
     ]);
 }
 
@@ -105,10 +190,19 @@ fn format_2_keeps_its_rule_and_its_rows_r36() {
     agreed.command(OperatorCommand::Format { format: 2 });
     for (names, text) in [("A", "- att 1.0 X"), ("AB", "- pre 1.1 Y")] {
         agreed.edit(authorize(names));
-        assert!(matches!(agreed.action(request(text)), ApplyOutcome::Granted { .. }));
+        assert!(matches!(
+            agreed.action(request(text)),
+            ApplyOutcome::Granted { .. }
+        ));
     }
-    let refusal = Refusal::FormatNotAgreed { format: 3, agreed: 2 };
-    assert_eq!(agreed.action(request("A att 2.0 X")), ApplyOutcome::Refused(refusal));
+    let refusal = Refusal::FormatNotAgreed {
+        format: 3,
+        agreed: 2,
+    };
+    assert_eq!(
+        agreed.action(request("A att 2.0 X")),
+        ApplyOutcome::Refused(refusal)
+    );
     assert!(agreed.state.keys[&hash()].bakers.is_empty());
 }
 
@@ -119,7 +213,10 @@ fn a_preattestation_that_was_already_granted_needs_no_new_consent() {
 
 #[test]
 fn consent_applies_only_to_the_round_it_was_given_for_r47() {
-    play(&[("next round", "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, B pre 1.2 Y: waits for A")]);
+    play(&[(
+        "next round",
+        "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, B pre 1.2 Y: waits for A",
+    )]);
 }
 
 proptest! {

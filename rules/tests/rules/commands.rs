@@ -28,22 +28,50 @@ fn a_new_key_defaults_to_the_consensus_messages_of_its_role() {
     let baker = enrollment().policy;
     assert_eq!(Edit::default().of_new_key(baker.chains.clone()), baker);
 
-    let companion = Edit { role: Some(KeyRole::Companion), ..Edit::default() };
-    assert_eq!(companion.of_new_key(baker.chains).kinds, [Kind::Attestation].into());
+    let companion = Edit {
+        role: Some(KeyRole::Companion),
+        ..Edit::default()
+    };
+    assert_eq!(
+        companion.of_new_key(baker.chains).kinds,
+        [Kind::Attestation].into()
+    );
 }
 
 #[test]
 fn a_logged_command_says_what_it_changes() {
     let key = hash();
-    let command = OperatorCommand::RaiseWatermark { key, generation: 1, chain: CHAIN, kind: None, level: level(8) };
-    assert_eq!(command.to_string(), format!("raise the watermarks of {key} on {CHAIN} to level 8"));
+    let command = OperatorCommand::RaiseWatermark {
+        key,
+        generation: 1,
+        chain: CHAIN,
+        kind: None,
+        level: level(8),
+    };
+    assert_eq!(
+        command.to_string(),
+        format!("raise the watermarks of {key} on {CHAIN} to level 8")
+    );
 
-    let proposal = Proposal { at_s: 0, action: Action::Command(command) };
-    assert!(proposal.to_string().contains("RaiseWatermark"), "{proposal}");
+    let proposal = Proposal {
+        at_s: 0,
+        action: Action::Command(command),
+    };
+    assert!(
+        proposal.to_string().contains("RaiseWatermark"),
+        "{proposal}"
+    );
 }
 
 #[test]
 fn the_refusal_of_an_oversized_command_names_the_limited_item() {
-    let refusal = Refusal::TooMany { item: LimitedItem::AuthorizedKeys, count: 65, limit: 64 };
-    assert!(refusal.to_string().contains("65 authorized keys"), "{refusal}");
+    let refusal = Refusal::TooMany {
+        item: LimitedItem::AuthorizedKeys,
+        count: 65,
+        limit: 64,
+    };
+    assert!(
+        refusal.to_string().contains("65 authorized keys"),
+        "{refusal}"
+    );
 }

@@ -58,7 +58,10 @@ impl Seen {
         let (chain_kind, at) = ((advance.chain, advance.kind), advance.level_round);
         let before = agreed.state.clone();
         match agreed.action(action) {
-            ApplyOutcome::Granted { digest, signatures: release } => {
+            ApplyOutcome::Granted {
+                digest,
+                signatures: release,
+            } => {
                 let key = &before.keys[&hash()];
                 assert!(key.enabled, "granted with a disabled key");
                 assert_eq!(digest, advance.digest, "granted another message");
@@ -66,8 +69,14 @@ impl Seen {
                     Some(at.level) >= key.policy.chains.first_level(advance.chain),
                     "granted below the first level"
                 );
-                assert!(self.highest.get(&chain_kind) <= Some(&at), "granted below an earlier grant");
-                assert!(self.closed.get(&chain_kind) < Some(&at), "granted a closed level and round");
+                assert!(
+                    self.highest.get(&chain_kind) <= Some(&at),
+                    "granted below an earlier grant"
+                );
+                assert!(
+                    self.closed.get(&chain_kind) < Some(&at),
+                    "granted a closed level and round"
+                );
                 let first = *self.granted.entry((chain_kind, at)).or_insert(digest);
                 assert_eq!(first, digest, "granted two messages for {at}");
                 let first_mode = *self.modes.entry((chain_kind, at)).or_insert(release);
@@ -76,7 +85,11 @@ impl Seen {
                 self.in_hand.push((advance, release));
             }
             ApplyOutcome::Replayed { digest, signature } => {
-                assert_eq!(self.granted.get(&(chain_kind, at)), Some(&digest), "replayed what was never granted");
+                assert_eq!(
+                    self.granted.get(&(chain_kind, at)),
+                    Some(&digest),
+                    "replayed what was never granted"
+                );
                 self.release(&advance, &signature);
                 assert_eq!(agreed.state, before, "a replay changed the state");
             }
@@ -104,7 +117,10 @@ impl Seen {
 
     fn record(&mut self, agreed: &mut Agreed, advance: Advance, ours: Signature) {
         let before = agreed.state.clone();
-        match agreed.action(Action::Record(Record { advance: advance.clone(), signature: ours })) {
+        match agreed.action(Action::Record(Record {
+            advance: advance.clone(),
+            signature: ours,
+        })) {
             ApplyOutcome::Recorded { digest, signature } => {
                 assert!(before.keys[&hash()].enabled, "recorded with a disabled key");
                 assert_eq!(digest, advance.digest, "recorded for another message");
@@ -119,9 +135,17 @@ impl Seen {
 
     fn release(&mut self, advance: &Advance, signature: &Signature) {
         let chain_kind = (advance.chain, advance.kind);
-        let released = self.released.entry((chain_kind, advance.level_round)).or_default();
+        let released = self
+            .released
+            .entry((chain_kind, advance.level_round))
+            .or_default();
         released.insert(signature.as_raw().to_vec());
-        assert_eq!(released.len(), 1, "two signatures released for {}", advance.level_round);
+        assert_eq!(
+            released.len(),
+            1,
+            "two signatures released for {}",
+            advance.level_round
+        );
     }
 
     fn command(&mut self, agreed: &mut Agreed, stale: bool, command: &Command) {
@@ -147,7 +171,11 @@ impl Seen {
                 .iter()
                 .map(|import| {
                     let round = import.round.map_or(MOST, |round| round.get());
-                    (import.chain, import.kind, level_round(import.level.get(), round))
+                    (
+                        import.chain,
+                        import.kind,
+                        level_round(import.level.get(), round),
+                    )
                 })
                 .collect(),
             Command::Raise { chain, kind, level } => {
@@ -156,7 +184,10 @@ impl Seen {
             Command::Edit { .. } | Command::Disable | Command::Enable => Vec::new(),
         };
         for (chain, one, at) in closed {
-            for kind in Kind::ALL.iter().filter(|kind| one.is_none_or(|one| one == **kind)) {
+            for kind in Kind::ALL
+                .iter()
+                .filter(|kind| one.is_none_or(|one| one == **kind))
+            {
                 let highest = self.closed.entry((chain, *kind)).or_insert(at);
                 *highest = at.max(*highest);
             }

@@ -8,12 +8,22 @@ use crate::requests::bakers::authorize;
 use crate::requests::{Agreed, enrollment, hash};
 
 fn needed_by_edit(agreed: &Agreed, edit: Edit) -> u16 {
-    needed_by_command(&agreed.state, &OperatorCommand::Edit { key: hash(), generation: 1, edit: Box::new(edit) })
+    needed_by_command(
+        &agreed.state,
+        &OperatorCommand::Edit {
+            key: hash(),
+            generation: 1,
+            edit: Box::new(edit),
+        },
+    )
 }
 
 #[test]
 fn a_command_needs_only_the_format_of_its_features_r36() {
-    let auto = |edit| Edit { signatures: Some(SignatureMode::Auto), ..edit };
+    let auto = |edit| Edit {
+        signatures: Some(SignatureMode::Auto),
+        ..edit
+    };
     let cases = [
         (Edit::default(), 1),
         (authorize("A"), 1),
@@ -24,12 +34,20 @@ fn a_command_needs_only_the_format_of_its_features_r36() {
     ];
 
     for (edit, format) in cases {
-        assert_eq!(needed_by_edit(&Agreed::with(enrollment()), edit.clone()), format, "{edit:?}");
+        assert_eq!(
+            needed_by_edit(&Agreed::with(enrollment()), edit.clone()),
+            format,
+            "{edit:?}"
+        );
 
         let mut enrollment = enrollment();
         enrollment.policy = edit.applied_to(enrollment.policy);
         let enroll = OperatorCommand::Enroll(Box::new(enrollment));
-        assert_eq!(needed_by_command(&Agreed::empty().state, &enroll), format, "{enroll:?}");
+        assert_eq!(
+            needed_by_command(&Agreed::empty().state, &enroll),
+            format,
+            "{enroll:?}"
+        );
     }
 }
 
@@ -37,8 +55,19 @@ fn a_command_needs_only_the_format_of_its_features_r36() {
 fn a_command_is_tried_with_the_format_that_it_needs() {
     let agreed = Agreed::with(enrollment());
     let refusal = |generation| {
-        let edit = Box::new(Edit { signatures: Some(SignatureMode::Auto), ..Edit::default() });
-        refusal_after_activation(&agreed.state, &OperatorCommand::Edit { key: hash(), generation, edit }, 0)
+        let edit = Box::new(Edit {
+            signatures: Some(SignatureMode::Auto),
+            ..Edit::default()
+        });
+        refusal_after_activation(
+            &agreed.state,
+            &OperatorCommand::Edit {
+                key: hash(),
+                generation,
+                edit,
+            },
+            0,
+        )
     };
 
     assert_eq!(refusal(1), None);
@@ -63,6 +92,9 @@ fn an_upgraded_state_needs_format_3_only_for_several_bakers_r36() {
     assert_eq!(needed_by_state(&agreed.state), 3);
 
     // Enabling the key must not open a window without the protection.
-    agreed.command(OperatorCommand::Disable { key: hash(), generation: agreed.generation() });
+    agreed.command(OperatorCommand::Disable {
+        key: hash(),
+        generation: agreed.generation(),
+    });
     assert_eq!(needed_by_state(&agreed.state), 3);
 }

@@ -12,8 +12,14 @@ use crate::requests::{Agreed, CHAIN, OTHER_CHAIN, enrollment, granted, hash, lev
 #[test]
 fn a_lost_cluster_needs_format_2_r36() {
     let mut agreed = Agreed::empty();
-    let refused = Refusal::FormatNotAgreed { format: 2, agreed: 1 };
-    assert_eq!(agreed.command(remember(lost_cluster())), ApplyOutcome::Refused(refused));
+    let refused = Refusal::FormatNotAgreed {
+        format: 2,
+        agreed: 1,
+    };
+    assert_eq!(
+        agreed.command(remember(lost_cluster())),
+        ApplyOutcome::Refused(refused)
+    );
     agreed.command(OperatorCommand::Format { format: 2 });
     agreed.command(remember(lost_cluster()));
     assert_eq!(agreed.state.lost_clusters[&ID], lost_cluster());
@@ -59,7 +65,10 @@ fn only_a_key_of_the_old_cluster_can_stop_it() {
 #[test]
 fn an_order_is_signed_only_for_a_cluster_that_was_replaced() {
     let mut agreed = Agreed::with(enrollment());
-    let request = StopRequest { key: hash(), cluster: ID };
+    let request = StopRequest {
+        key: hash(),
+        cluster: ID,
+    };
     let allowed = |agreed: &Agreed| {
         let decision = allow_stop_order(&agreed.state, &request);
         matches!(decision, PolicyDecision::Other(_))
@@ -78,7 +87,10 @@ fn levels_that_an_old_node_has_signed_are_closed() {
     let stopped = |level_: u32| OperatorCommand::LostCluster {
         id: ID,
         add: Box::new(knows(1, true, 6)),
-        signed: vec![(hash(), CHAIN, level(level_)), (hash(), OTHER_CHAIN, level(99))],
+        signed: vec![
+            (hash(), CHAIN, level(level_)),
+            (hash(), OTHER_CHAIN, level(99)),
+        ],
     };
     agreed.command(stopped(12));
     assert_ne!(agreed.ask((12, 3), 2), granted(2));

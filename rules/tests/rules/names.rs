@@ -15,19 +15,37 @@ fn an_address_needs_a_valid_host_and_port() {
     for text in ["node_1.example-a:1", "10.0.0.1:65535", "[fd00::1]:7101"] {
         assert_eq!(address(text).to_string(), text);
     }
-    for text in ["n1", "n1:", ":1", "n1:0", "n1:+1", "n1:65536", "-n1:1", "a b:1", "$HOST:1", "fd00::1:7101"] {
+    for text in [
+        "n1",
+        "n1:",
+        ":1",
+        "n1:0",
+        "n1:+1",
+        "n1:65536",
+        "-n1:1",
+        "a b:1",
+        "$HOST:1",
+        "fd00::1:7101",
+    ] {
         assert!(text.parse::<Address>().is_err(), "{text}");
     }
 }
 
 #[test]
 fn a_typed_address_is_normalized_but_cannot_have_a_path() {
-    for (typed, expected) in
-        [("n1", "n1:7"), ("http://n1:80/", "n1:80"), ("root@10.0.0.1,", "10.0.0.1:7"), ("fd00::1/64", "[fd00::1]:7")]
-    {
+    for (typed, expected) in [
+        ("n1", "n1:7"),
+        ("http://n1:80/", "n1:80"),
+        ("root@10.0.0.1,", "10.0.0.1:7"),
+        ("fd00::1/64", "[fd00::1]:7"),
+    ] {
         assert_eq!(Address::typed(typed, 7).as_deref(), Ok(expected));
     }
-    assert!(Address::typed("n1/status", 7).unwrap_err().contains("has a path"));
+    assert!(
+        Address::typed("n1/status", 7)
+            .unwrap_err()
+            .contains("has a path")
+    );
 }
 
 #[test]
@@ -62,11 +80,25 @@ fn an_invalid_address_is_tolerated_in_stored_data_but_not_in_json() {
     for (stored, expected) in [("n1:7101", "n1:7101"), ("not an address", "invalid:1")] {
         let bytes = encode_to_vec((stored, fingerprint), standard()).unwrap();
         let (member, _): (Member, _) = decode_from_slice(&bytes, standard()).unwrap();
-        assert_eq!(member, Member { address: address(expected), fingerprint });
+        assert_eq!(
+            member,
+            Member {
+                address: address(expected),
+                fingerprint
+            }
+        );
     }
 
-    let from_json = |text| serde_json::from_value::<Member>(json!({ "address": text, "fingerprint": fingerprint }));
-    assert_eq!(from_json("n1:7101").unwrap(), Member { address: address("n1:7101"), fingerprint });
+    let from_json = |text| {
+        serde_json::from_value::<Member>(json!({ "address": text, "fingerprint": fingerprint }))
+    };
+    assert_eq!(
+        from_json("n1:7101").unwrap(),
+        Member {
+            address: address("n1:7101"),
+            fingerprint
+        }
+    );
     assert!(from_json("not an address").is_err());
 }
 

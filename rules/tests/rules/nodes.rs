@@ -11,13 +11,19 @@ use crate::requests::refused;
 const DONE: ApplyOutcome = ApplyOutcome::Applied { generation: 0 };
 
 fn member(key: u8) -> Member {
-    Member { address: format!("n{key}:7101").parse().unwrap(), fingerprint: Fingerprint([key; 32]) }
+    Member {
+        address: format!("n{key}:7101").parse().unwrap(),
+        fingerprint: Fingerprint([key; 32]),
+    }
 }
 
 /// Applies a membership with these voters, in which `listed` are all nodes.
 fn membership(state: &mut State, voters: &[&[u64]], listed: &[u64]) {
     let sets = voters.iter().map(|set| set.iter().copied().collect());
-    let nodes: BTreeMap<_, _> = listed.iter().map(|id| (*id, member(u8::try_from(*id).unwrap()))).collect();
+    let nodes: BTreeMap<_, _> = listed
+        .iter()
+        .map(|id| (*id, member(u8::try_from(*id).unwrap())))
+        .collect();
     rules::apply_membership(state, &sets.collect::<Vec<_>>(), &nodes);
 }
 
@@ -63,7 +69,11 @@ fn a_replaced_node_is_removed_for_good_r10() {
     let removed = refused(Refusal::NodeRemoved { id: 3 });
     assert_eq!(change(&mut state, &[3], &[2]), removed);
     assert_eq!(change(&mut state, &[5], &[1]), DONE);
-    assert_eq!(statuses(&state)[4], (5, Joining), "ids are never used again");
+    assert_eq!(
+        statuses(&state)[4],
+        (5, Joining),
+        "ids are never used again"
+    );
 }
 
 #[test]
@@ -75,12 +85,23 @@ fn a_cluster_has_1_3_or_5_nodes_r38() {
     };
     assert_eq!(change(&mut state, &[4], &[]), size(4, &[]));
     assert_eq!(change(&mut state, &[], &[1]), size(2, &[]));
-    assert_eq!(change(&mut state, &[4, 4], &[]), size(4, &[]), "the same key");
-    assert_eq!(change(&mut state, &[], &[9]), refused(Refusal::UnknownNode { id: 9 }));
+    assert_eq!(
+        change(&mut state, &[4, 4], &[]),
+        size(4, &[]),
+        "the same key"
+    );
+    assert_eq!(
+        change(&mut state, &[], &[9]),
+        refused(Refusal::UnknownNode { id: 9 })
+    );
     assert_eq!(statuses(&state).len(), 3, "nothing has changed");
 
     assert_eq!(change(&mut state, &[4], &[3]), DONE);
-    assert_eq!(change(&mut state, &[5], &[3]), size(4, &[4]), "node 4 is joining");
+    assert_eq!(
+        change(&mut state, &[5], &[3]),
+        size(4, &[4]),
+        "node 4 is joining"
+    );
     assert_eq!(change(&mut state, &[5], &[4]), DONE, "it is replaced too");
     assert_eq!(change(&mut state, &[6, 7], &[]), DONE);
     assert_eq!(change(&mut state, &[], &[1, 2, 5, 6]), DONE);
@@ -93,8 +114,16 @@ fn a_node_changes_status_only_once_the_membership_reflects_it() {
     change(&mut state, &[4], &[3]);
 
     membership(&mut state, &[&[1, 2, 3]], &[1, 2, 3, 4]);
-    assert_eq!(statuses(&state)[2..], [(3, Leaving), (4, Joining)], "node 4 is only a learner");
+    assert_eq!(
+        statuses(&state)[2..],
+        [(3, Leaving), (4, Joining)],
+        "node 4 is only a learner"
+    );
 
     membership(&mut state, &[&[1, 2, 4]], &[1, 2, 3, 4]);
-    assert_eq!(statuses(&state)[2..], [(3, Leaving), (4, Voter)], "node 3 is still a learner");
+    assert_eq!(
+        statuses(&state)[2..],
+        [(3, Leaving), (4, Voter)],
+        "node 3 is still a learner"
+    );
 }

@@ -8,9 +8,18 @@ use crate::requests::{Agreed, block, enrollment, granted, level, level_round, me
 #[test]
 fn a_level_may_be_a_thousand_above_the_watermark() {
     let mut agreed = Agreed::with(enrollment());
-    assert_eq!(agreed.ask((5_000_000, 0), 1), granted(1), "with first level zero any first request is granted");
-    let jump =
-        |to, limit| refused(Refusal::TooFarAhead { requested: level_round(to, 0), watermark: level(5_000_000), limit });
+    assert_eq!(
+        agreed.ask((5_000_000, 0), 1),
+        granted(1),
+        "with first level zero any first request is granted"
+    );
+    let jump = |to, limit| {
+        refused(Refusal::TooFarAhead {
+            requested: level_round(to, 0),
+            watermark: level(5_000_000),
+            limit,
+        })
+    };
     assert_eq!(agreed.ask((5_001_001, 0), 2), jump(5_001_001, 1000));
     agreed.now += 2_000;
     assert_eq!(agreed.ask((5_003_001, 0), 2), jump(5_003_001, 3000));
@@ -41,7 +50,11 @@ fn a_converted_state_keeps_its_earlier_limit_r34() {
     agreed.ask((100, 0), 1);
     for level in [1100, 2100, 3100, 4100] {
         assert_eq!(agreed.ask((level, 0), 1), granted(1), "level {level}");
-        assert_ne!(agreed.ask((level + 1001, 0), 1), granted(1), "level {level}");
+        assert_ne!(
+            agreed.ask((level + 1001, 0), 1),
+            granted(1),
+            "level {level}"
+        );
     }
     agreed.command(OperatorCommand::Format { format: 1 });
     assert_eq!(agreed.ask((5100, 0), 1), granted(1));
@@ -66,10 +79,21 @@ fn a_key_that_follows_its_chain_saves_no_levels() {
         agreed.now += 6;
         assert_eq!(agreed.ask((level, 0), 1), granted(1), "level {level}");
     }
-    let jump = Refusal::TooFarAhead { requested: level_round(11_100, 0), watermark: level(10_099), limit: 1000 };
+    let jump = Refusal::TooFarAhead {
+        requested: level_round(11_100, 0),
+        watermark: level(10_099),
+        limit: 1000,
+    };
     assert_eq!(agreed.ask((11_100, 0), 1), refused(jump.clone()));
-    let first_vote = Advance { kind: Kind::Attestation, ..block(level_round(11_100, 0), message(1)) };
-    assert_eq!(agreed.advance(first_vote), refused(jump), "a kind that was idle");
+    let first_vote = Advance {
+        kind: Kind::Attestation,
+        ..block(level_round(11_100, 0), message(1))
+    };
+    assert_eq!(
+        agreed.advance(first_vote),
+        refused(jump),
+        "a kind that was idle"
+    );
 }
 
 #[test]
@@ -78,11 +102,18 @@ fn a_clock_that_goes_back_allows_nothing_r16() {
     agreed.ask((100, 0), 1);
     agreed.now = 0;
     let limit = 1000;
-    let jump = Refusal::TooFarAhead { requested: level_round(1_101, 0), watermark: level(100), limit };
+    let jump = Refusal::TooFarAhead {
+        requested: level_round(1_101, 0),
+        watermark: level(100),
+        limit,
+    };
     assert_eq!(agreed.ask((1_101, 0), 2), refused(jump));
     assert_eq!(agreed.ask((1_100, 0), 2), granted(2));
     agreed.now = u64::MAX;
-    let below = Refusal::BelowWatermark { requested: level_round(99, 0), watermark: level_round(1_100, 0) };
+    let below = Refusal::BelowWatermark {
+        requested: level_round(99, 0),
+        watermark: level_round(1_100, 0),
+    };
     assert_eq!(agreed.ask((99, 0), 3), refused(below));
 }
 
@@ -109,9 +140,17 @@ fn clock_skew_of_up_to_ten_seconds_does_not_reset_the_limit_r16() {
     assert_eq!(agreed.ask((1_100, 0), 1), granted(1));
 
     agreed.now -= 10;
-    let exhausted = Refusal::TooFarAhead { requested: level_round(1_101, 0), watermark: level(1_100), limit: 0 };
+    let exhausted = Refusal::TooFarAhead {
+        requested: level_round(1_101, 0),
+        watermark: level(1_100),
+        limit: 0,
+    };
     assert_eq!(agreed.ask((1_101, 0), 1), refused(exhausted));
 
     agreed.now -= 1;
-    assert_eq!(agreed.ask((1_101, 0), 1), granted(1), "a larger step counts as a clock correction");
+    assert_eq!(
+        agreed.ask((1_101, 0), 1),
+        granted(1),
+        "a larger step counts as a clock correction"
+    );
 }

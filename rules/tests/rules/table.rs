@@ -7,47 +7,87 @@ use rules::state::{CHAINS_MAX, Chains, Policy, SignatureMode};
 use tezos::{Ballot, ChainId, Kind, Level, OperationName};
 
 use crate::requests::{
-    Agreed, MOST, OTHER_CHAIN, block, bls_key, enrollment, granted, hash, level_round, message, recorded, refused,
-    replayed,
+    Agreed, MOST, OTHER_CHAIN, block, bls_key, enrollment, granted, hash, level_round, message,
+    recorded, refused, replayed,
 };
 
 #[test]
 fn a_key_that_is_not_enrolled_is_refused() {
-    assert_eq!(Agreed::empty().ask((10, 0), 1), refused(Refusal::UnknownKey));
-    assert_eq!(Agreed::empty().record((10, 0), 1, 1), refused(Refusal::UnknownKey));
+    assert_eq!(
+        Agreed::empty().ask((10, 0), 1),
+        refused(Refusal::UnknownKey)
+    );
+    assert_eq!(
+        Agreed::empty().record((10, 0), 1, 1),
+        refused(Refusal::UnknownKey)
+    );
 }
 
 #[test]
 fn only_the_first_message_is_granted_r1() {
     let mut agreed = Agreed::with(enrollment());
     assert_eq!(agreed.ask((10, 0), 1), granted(1));
-    assert_eq!(agreed.ask((10, 0), 2), refused(Refusal::Conflict { level_round: level_round(10, 0) }));
-    assert_eq!(agreed.ask((10, 0), 1), granted(1), "the same message is granted again");
+    assert_eq!(
+        agreed.ask((10, 0), 2),
+        refused(Refusal::Conflict {
+            level_round: level_round(10, 0)
+        })
+    );
+    assert_eq!(
+        agreed.ask((10, 0), 1),
+        granted(1),
+        "the same message is granted again"
+    );
 }
 
 #[test]
 fn anything_below_the_watermark_is_refused_r2() {
     let mut agreed = Agreed::with(enrollment());
     for at in [(10, 0), (10, 1), (11, 0)] {
-        assert_eq!(agreed.ask(at, 1), granted(1), "{at:?} is above the watermark");
+        assert_eq!(
+            agreed.ask(at, 1),
+            granted(1),
+            "{at:?} is above the watermark"
+        );
     }
     let watermark = level_round(11, 0);
     for (level, round) in [(10, 0), (10, 1), (10, 7), (0, 0), (10, MOST)] {
         let requested = level_round(level, round);
-        assert_eq!(agreed.ask((level, round), 1), refused(Refusal::BelowWatermark { requested, watermark }));
+        assert_eq!(
+            agreed.ask((level, round), 1),
+            refused(Refusal::BelowWatermark {
+                requested,
+                watermark
+            })
+        );
     }
 }
 
 #[test]
 fn every_chain_and_kind_has_its_own_watermark() {
     let mut agreed = Agreed::with(enrollment());
-    agreed.edit(Edit { chains: Some(Chains::Any { first_level: Level::ZERO }), ..Edit::default() });
+    agreed.edit(Edit {
+        chains: Some(Chains::Any {
+            first_level: Level::ZERO,
+        }),
+        ..Edit::default()
+    });
     assert_eq!(agreed.ask((10, 0), 1), granted(1));
     for kind in [Kind::Preattestation, Kind::Attestation] {
-        let low = Advance { kind, ..block(level_round(5, 0), message(2)) };
-        assert_eq!(agreed.advance(low), granted(2), "{kind} starts from its own watermark");
+        let low = Advance {
+            kind,
+            ..block(level_round(5, 0), message(2))
+        };
+        assert_eq!(
+            agreed.advance(low),
+            granted(2),
+            "{kind} starts from its own watermark"
+        );
     }
-    let elsewhere = Advance { chain: OTHER_CHAIN, ..block(level_round(5, 0), message(3)) };
+    let elsewhere = Advance {
+        chain: OTHER_CHAIN,
+        ..block(level_round(5, 0), message(3))
+    };
     assert_eq!(agreed.advance(elsewhere), granted(3));
 }
 
@@ -56,9 +96,18 @@ fn the_first_recorded_signature_is_replayed_r14() {
     let mut agreed = Agreed::with(enrollment());
     agreed.ask((10, 0), 1);
     assert_eq!(agreed.record((10, 0), 1, 7), recorded(1, 7));
-    assert_eq!(agreed.record((10, 0), 1, 8), recorded(1, 7), "the second request gets the digest of the first");
+    assert_eq!(
+        agreed.record((10, 0), 1, 8),
+        recorded(1, 7),
+        "the second request gets the digest of the first"
+    );
     assert_eq!(agreed.ask((10, 0), 1), replayed(1, 7));
-    assert_eq!(agreed.ask((10, 0), 2), refused(Refusal::Conflict { level_round: level_round(10, 0) }));
+    assert_eq!(
+        agreed.ask((10, 0), 2),
+        refused(Refusal::Conflict {
+            level_round: level_round(10, 0)
+        })
+    );
 }
 
 #[test]
@@ -67,20 +116,38 @@ fn an_overtaken_signature_is_not_recorded_r14() {
     agreed.ask((10, 0), 1);
     agreed.ask((10, 1), 2);
     let (requested, watermark) = (level_round(10, 0), level_round(10, 1));
-    assert_eq!(agreed.record((10, 0), 1, 7), refused(Refusal::Overtaken { requested, watermark }));
+    assert_eq!(
+        agreed.record((10, 0), 1, 7),
+        refused(Refusal::Overtaken {
+            requested,
+            watermark
+        })
+    );
     assert_eq!(agreed.record((10, 1), 2, 8), recorded(2, 8));
 }
 
 #[test]
 fn a_signature_without_a_grant_is_not_recorded() {
     let mut agreed = Agreed::with(enrollment());
-    let never = refused(Refusal::NeverGranted { level_round: level_round(10, 0) });
+    let never = refused(Refusal::NeverGranted {
+        level_round: level_round(10, 0),
+    });
     assert_eq!(agreed.record((10, 0), 1, 7), never, "there is no watermark");
     agreed.ask((9, 0), 1);
-    assert_eq!(agreed.record((10, 0), 1, 7), never, "the watermark is below");
+    assert_eq!(
+        agreed.record((10, 0), 1, 7),
+        never,
+        "the watermark is below"
+    );
     agreed.ask((10, 0), 1);
-    let conflict = refused(Refusal::Conflict { level_round: level_round(10, 0) });
-    assert_eq!(agreed.record((10, 0), 2, 7), conflict, "the watermark has another message");
+    let conflict = refused(Refusal::Conflict {
+        level_round: level_round(10, 0),
+    });
+    assert_eq!(
+        agreed.record((10, 0), 2, 7),
+        conflict,
+        "the watermark has another message"
+    );
 }
 
 #[test]
@@ -93,37 +160,68 @@ fn a_disabled_key_gets_only_recorded_signatures_r25() {
     let disabled = refused(Refusal::Disabled);
     assert_eq!(agreed.ask((11, 0), 2), disabled);
     assert_eq!(agreed.ask((12, 0), 3), disabled);
-    assert_eq!(agreed.record((11, 0), 2, 8), disabled, "a signature on its way stays inside");
+    assert_eq!(
+        agreed.record((11, 0), 2, 8),
+        disabled,
+        "a signature on its way stays inside"
+    );
     assert_eq!(agreed.enable(), ApplyOutcome::Applied { generation: 3 });
     assert_eq!(agreed.record((11, 0), 2, 8), recorded(2, 8));
     agreed.disable();
-    assert_eq!(agreed.ask((11, 0), 2), replayed(2, 8), "that signature is out already");
+    assert_eq!(
+        agreed.ask((11, 0), 2),
+        replayed(2, 8),
+        "that signature is out already"
+    );
 }
 
 #[test]
 fn another_chain_or_kind_is_refused_r27() {
     let mut agreed = Agreed::with(enrollment());
-    let elsewhere = Advance { chain: OTHER_CHAIN, ..block(level_round(10, 0), message(1)) };
+    let elsewhere = Advance {
+        chain: OTHER_CHAIN,
+        ..block(level_round(10, 0), message(1))
+    };
     let not_allowed = refused(Refusal::ChainNotAllowed { chain: OTHER_CHAIN });
     assert_eq!(agreed.advance(elsewhere), not_allowed);
-    agreed.edit(Edit { kinds: Some([Kind::Block].into()), ..Edit::default() });
+    agreed.edit(Edit {
+        kinds: Some([Kind::Block].into()),
+        ..Edit::default()
+    });
     let kind = Kind::Attestation;
-    let vote = Advance { kind, ..block(level_round(10, 0), message(1)) };
-    assert_eq!(agreed.advance(vote), refused(Refusal::KindNotAllowed { kind }));
+    let vote = Advance {
+        kind,
+        ..block(level_round(10, 0), message(1))
+    };
+    assert_eq!(
+        agreed.advance(vote),
+        refused(Refusal::KindNotAllowed { kind })
+    );
 }
 
 #[test]
 fn the_lowest_and_highest_levels_can_be_signed_r35() {
     let mut agreed = Agreed::with(enrollment());
     assert_eq!(agreed.ask((0, 0), 1), granted(1));
-    assert_eq!(agreed.ask((0, 0), 2), refused(Refusal::Conflict { level_round: level_round(0, 0) }));
+    assert_eq!(
+        agreed.ask((0, 0), 2),
+        refused(Refusal::Conflict {
+            level_round: level_round(0, 0)
+        })
+    );
     assert_eq!(agreed.ask((0, MOST), 2), granted(2));
     agreed.now += u64::from(MOST);
     assert_eq!(agreed.ask((MOST, 0), 3), granted(3));
     assert_eq!(agreed.ask((MOST, MOST), 4), granted(4));
     let top = level_round(MOST, MOST);
-    assert_eq!(agreed.ask((MOST, MOST), 5), refused(Refusal::Conflict { level_round: top }));
-    let below = Refusal::BelowWatermark { requested: level_round(0, 0), watermark: top };
+    assert_eq!(
+        agreed.ask((MOST, MOST), 5),
+        refused(Refusal::Conflict { level_round: top })
+    );
+    let below = Refusal::BelowWatermark {
+        requested: level_round(0, 0),
+        watermark: top,
+    };
     assert_eq!(agreed.ask((0, 0), 1), refused(below));
 }
 
@@ -139,17 +237,38 @@ fn a_repeated_grant_does_not_change_the_watermark() {
 #[test]
 fn the_number_of_chains_with_watermarks_is_limited() {
     let mut agreed = Agreed::with(enrollment());
-    agreed.edit(Edit { chains: Some(Chains::Any { first_level: Level::ZERO }), ..Edit::default() });
-    let on =
-        |number: u32, of| Advance { chain: ChainId(number.to_be_bytes()), ..block(level_round(10, 0), message(of)) };
+    agreed.edit(Edit {
+        chains: Some(Chains::Any {
+            first_level: Level::ZERO,
+        }),
+        ..Edit::default()
+    });
+    let on = |number: u32, of| Advance {
+        chain: ChainId(number.to_be_bytes()),
+        ..block(level_round(10, 0), message(of))
+    };
     let limit = CHAINS_MAX;
     for number in 0..u32::try_from(limit).unwrap() {
         assert_eq!(agreed.advance(on(number, 1)), granted(1));
     }
-    assert_eq!(agreed.advance(on(u32::MAX, 1)), refused(Refusal::TooManyChains { limit }));
-    let known = Advance { kind: Kind::Attestation, ..on(7, 2) };
-    assert_eq!(agreed.advance(known), granted(2), "a chain with a watermark continues");
-    assert_eq!(agreed.advance(on(u32::MAX, 1)), refused(Refusal::TooManyChains { limit }), "the limit still applies");
+    assert_eq!(
+        agreed.advance(on(u32::MAX, 1)),
+        refused(Refusal::TooManyChains { limit })
+    );
+    let known = Advance {
+        kind: Kind::Attestation,
+        ..on(7, 2)
+    };
+    assert_eq!(
+        agreed.advance(known),
+        granted(2),
+        "a chain with a watermark continues"
+    );
+    assert_eq!(
+        agreed.advance(on(u32::MAX, 1)),
+        refused(Refusal::TooManyChains { limit }),
+        "the limit still applies"
+    );
 }
 
 #[test]
@@ -168,14 +287,22 @@ fn every_operation_in_a_message_must_be_allowed() {
         ..Edit::default()
     });
     let permitted = ApplyOutcome::Permitted { digest: message(1) };
-    assert_eq!(agreed.permit(hash(), asked(&[reveal, ballot], &[Ballot::Yay])), permitted);
-    let no = refused(Refusal::BallotNotAllowed { ballot: Ballot::Nay });
+    assert_eq!(
+        agreed.permit(hash(), asked(&[reveal, ballot], &[Ballot::Yay])),
+        permitted
+    );
+    let no = refused(Refusal::BallotNotAllowed {
+        ballot: Ballot::Nay,
+    });
     assert_eq!(agreed.permit(hash(), asked(&[ballot], &[Ballot::Nay])), no);
     let name = OperationName::Transaction;
     let both = agreed.permit(hash(), asked(&[reveal, name], &[]));
     assert_eq!(both, refused(Refusal::OperationNotAllowed { name }));
     agreed.disable();
-    assert_eq!(agreed.permit(hash(), asked(&[reveal], &[])), refused(Refusal::Disabled));
+    assert_eq!(
+        agreed.permit(hash(), asked(&[reveal], &[])),
+        refused(Refusal::Disabled)
+    );
 }
 
 #[test]
@@ -186,7 +313,10 @@ fn only_a_bls_key_can_prove_possession() {
     let bls = bls_key();
     let mut agreed = Agreed::with(rules::command::Enrollment {
         public_key: bls.clone(),
-        policy: Policy { signatures: SignatureMode::Deterministic, ..enrollment().policy },
+        policy: Policy {
+            signatures: SignatureMode::Deterministic,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     let yes = ApplyOutcome::Permitted { digest: message(1) };
@@ -196,10 +326,19 @@ fn only_a_bls_key_can_prove_possession() {
 #[test]
 fn a_permit_changes_no_watermark() {
     let mut agreed = Agreed::with(enrollment());
-    agreed.edit(Edit { operations: Some([OperationName::Reveal].into()), ..Edit::default() });
+    agreed.edit(Edit {
+        operations: Some([OperationName::Reveal].into()),
+        ..Edit::default()
+    });
     let before = agreed.state.clone();
     let names = BTreeSet::from([OperationName::Reveal]);
-    agreed.permit(hash(), PermitSubject::Operation { names, ballots: BTreeSet::new() });
+    agreed.permit(
+        hash(),
+        PermitSubject::Operation {
+            names,
+            ballots: BTreeSet::new(),
+        },
+    );
     assert_eq!(agreed.state, before);
     assert_eq!(agreed.watermark(Kind::Block), None);
 }
@@ -207,12 +346,25 @@ fn a_permit_changes_no_watermark() {
 #[test]
 fn the_chain_limit_counts_chains_rather_than_watermarks() {
     let mut agreed = Agreed::with(enrollment());
-    agreed.edit(Edit { chains: Some(Chains::Any { first_level: Level::ZERO }), ..Edit::default() });
+    agreed.edit(Edit {
+        chains: Some(Chains::Any {
+            first_level: Level::ZERO,
+        }),
+        ..Edit::default()
+    });
     let template = block(level_round(10, 0), message(1));
     for number in 0..=u32::try_from(CHAINS_MAX / 2).unwrap() {
         let chain = ChainId(number.to_be_bytes());
         for kind in [Kind::Block, Kind::Attestation] {
-            assert_eq!(agreed.advance(Advance { chain, kind, ..template }), granted(1), "chain {number}");
+            assert_eq!(
+                agreed.advance(Advance {
+                    chain,
+                    kind,
+                    ..template
+                }),
+                granted(1),
+                "chain {number}"
+            );
         }
     }
 }
@@ -220,20 +372,38 @@ fn the_chain_limit_counts_chains_rather_than_watermarks() {
 #[test]
 fn a_grant_is_valid_until_it_is_overtaken_or_its_key_is_disabled() {
     let requested = level_round(10, 0);
-    let check = |agreed: &Agreed, digest| rules::check_granted(&agreed.state, &block(requested, message(digest)));
+    let check = |agreed: &Agreed, digest| {
+        rules::check_granted(&agreed.state, &block(requested, message(digest)))
+    };
     assert_eq!(check(&Agreed::empty(), 1), Err(Refusal::UnknownKey));
 
     let mut agreed = Agreed::with(enrollment());
-    assert_eq!(check(&agreed, 1), Err(Refusal::NeverGranted { level_round: requested }));
+    assert_eq!(
+        check(&agreed, 1),
+        Err(Refusal::NeverGranted {
+            level_round: requested
+        })
+    );
 
     agreed.ask((10, 0), 1);
     assert_eq!(check(&agreed, 1), Ok(()));
-    assert_eq!(check(&agreed, 2), Err(Refusal::Conflict { level_round: requested }));
+    assert_eq!(
+        check(&agreed, 2),
+        Err(Refusal::Conflict {
+            level_round: requested
+        })
+    );
 
     agreed.disable();
     assert_eq!(check(&agreed, 1), Err(Refusal::Disabled));
 
     agreed.enable();
     agreed.ask((10, 1), 1);
-    assert_eq!(check(&agreed, 1), Err(Refusal::Overtaken { requested, watermark: level_round(10, 1) }));
+    assert_eq!(
+        check(&agreed, 1),
+        Err(Refusal::Overtaken {
+            requested,
+            watermark: level_round(10, 1)
+        })
+    );
 }

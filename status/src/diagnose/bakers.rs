@@ -25,23 +25,31 @@ pub(crate) enum Pace {
 pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
     let first = key.bakers.values().max().map_or(0, |level| level.get());
     let age_s = key.signed_s().unwrap_or(u64::MAX);
-    let bakers = key.bakers.iter().filter(|_| key.enabled && key.bakers.len() > 1).map(|(baker, level)| {
-        // One baker is always the first to ask for a level, however far that is from the last one.
-        let had_time = age_s > LEVEL_S || key.attested.iter().filter(|it| *it > level).count() > 1;
-        let pace = match first.saturating_sub(level.get()) {
-            levels @ 1.. if had_time => Pace::Behind(levels),
-            _ if age_s < 60 => Pace::Asks,
-            _ => Pace::Idle,
-        };
-        (*baker, pace)
-    });
+    let bakers = key
+        .bakers
+        .iter()
+        .filter(|_| key.enabled && key.bakers.len() > 1)
+        .map(|(baker, level)| {
+            // One baker is always the first to ask for a level, however far that is from the last one.
+            let had_time =
+                age_s > LEVEL_S || key.attested.iter().filter(|it| *it > level).count() > 1;
+            let pace = match first.saturating_sub(level.get()) {
+                levels @ 1.. if had_time => Pace::Behind(levels),
+                _ if age_s < 60 => Pace::Asks,
+                _ => Pace::Idle,
+            };
+            (*baker, pace)
+        });
     bakers.collect()
 }
 
 /// Returns the end of the line of a key.
 pub(crate) fn summary(key: &KeyFacts) -> String {
     let paces = paces(key);
-    let asking = match (paces.iter().filter(|(_, pace)| *pace == Pace::Asks).count(), paces.len()) {
+    let asking = match (
+        paces.iter().filter(|(_, pace)| *pace == Pace::Asks).count(),
+        paces.len(),
+    ) {
         (_, 0) => String::new(),
         (0, all) => format!("; {all} bakers"),
         (1, all) => format!("; 1 of {all} bakers asks"),
@@ -67,7 +75,10 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
                 && levels > BEHIND_MAX
             {
                 let this = (key.policy.role != KeyRole::Companion, levels, key.hash);
-                stopped.entry(baker).and_modify(|worst| *worst = this.max(*worst)).or_insert(this);
+                stopped
+                    .entry(baker)
+                    .and_modify(|worst| *worst = this.max(*worst))
+                    .or_insert(this);
             }
         }
     }
@@ -93,18 +104,32 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
 /// Returns the command that takes a baker away from each key that has another one.
 fn removal(facts: &Facts, baker: PublicKeyHash) -> String {
     let has_other = |key: &&KeyFacts| {
-        key.bakers.iter().any(|(other, level)| *other != baker && Some(level) > key.bakers.get(&baker))
+        key.bakers
+            .iter()
+            .any(|(other, level)| *other != baker && Some(level) > key.bakers.get(&baker))
     };
-    let keys = facts.enrolled.values().filter(|key| key.policy.clients().contains(&baker)).filter(has_other);
+    let keys = facts
+        .enrolled
+        .values()
+        .filter(|key| key.policy.clients().contains(&baker))
+        .filter(has_other);
     let commands = keys.map(|key| {
-        let others = key.policy.authorized_keys.iter().filter(|it| it.hash() != baker);
+        let others = key
+            .policy
+            .authorized_keys
+            .iter()
+            .filter(|it| it.hash() != baker);
         format!("quorate key edit {} {}", key.hash, authorizing(others))
     });
     Vec::from_iter(commands).join(" && ")
 }
 
 fn shared(key: &KeyFacts) -> Problem {
-    let what = format!("{} is shared, and has signed for the bakers {}", key.hash, and(key.bakers.keys()));
+    let what = format!(
+        "{} is shared, and has signed for the bakers {}",
+        key.hash,
+        and(key.bakers.keys())
+    );
     Problem::new(Code::SharedBakers, Cost::Soon, what).about(key.hash).run(
         "With two bakers, one hacked node can get two blocks signed. Stop one, and run with the request key of the other",
         format!("quorate key edit {} --authorized-key PUBLIC_KEY", key.hash),

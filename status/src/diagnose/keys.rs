@@ -8,7 +8,10 @@ use tezos::{ChainId, Kind, Level, OperationName, PublicKeyHash};
 
 use super::nodes::can_sign;
 use crate::words::{capital, count, duration};
-use crate::{BakerKey, Code, Cost, Facts, Fault, KeyFacts, LEVEL_S, Problem, Reason, Rival, Unsigned, Verdict};
+use crate::{
+    BakerKey, Code, Cost, Facts, Fault, KeyFacts, LEVEL_S, Problem, Reason, Rival, Unsigned,
+    Verdict,
+};
 
 /// A baker that is on needs a signature within this number of minutes, unless it had no turn.
 const QUIET_MINUTES: u64 = 5;
@@ -21,7 +24,12 @@ const MANY: u32 = 15;
 
 /// The keys in `found` have a cause already.
 pub(super) fn diagnose(facts: &Facts, found: &[PublicKeyHash]) -> Vec<Problem> {
-    let keys = || facts.enrolled.values().filter(|key| !found.contains(&key.hash));
+    let keys = || {
+        facts
+            .enrolled
+            .values()
+            .filter(|key| !found.contains(&key.hash))
+    };
     if !facts.enrolled.values().any(|key| key.enabled) {
         return Vec::from_iter(found.is_empty().then(|| no_key(facts)));
     }
@@ -29,46 +37,78 @@ pub(super) fn diagnose(facts: &Facts, found: &[PublicKeyHash]) -> Vec<Problem> {
     if facts.own().is_some_and(|own| own.facts.stuck.is_some()) {
         return Vec::new();
     }
-    let mut all: Vec<_> = keys().filter_map(|key| Some(cause(facts, key)?.about(key.hash))).collect();
+    let mut all: Vec<_> = keys()
+        .filter_map(|key| Some(cause(facts, key)?.about(key.hash)))
+        .collect();
     let explained: BTreeSet<_> = all.iter().filter_map(|problem| problem.key).collect();
     let enrolled = |hash| facts.enrolled.get(&hash).map(|it| (it.enabled, &it.policy));
     // A manager key that only votes says nothing about where its baker signs.
-    let in_use =
-        keys().filter(|key| key.bakes() || key.pending().is_some() || key.signed.contains_key(&Kind::Attestation));
+    let in_use = keys().filter(|key| {
+        key.bakes() || key.pending().is_some() || key.signed.contains_key(&Kind::Attestation)
+    });
     let bakers = in_use
         .filter(|key| key.enabled && !key.policy.kinds.is_empty())
         .filter_map(|key| key.baker.as_ref().zip(key.chain));
-    let needed = bakers.flat_map(|(baker, chain)| needed_keys(&baker.keys, chain, enrolled, &facts.rivals));
-    let needed: Vec<_> = needed.filter(|it| it.key.is_some_and(|key| !found.contains(&key))).collect();
+    let needed =
+        bakers.flat_map(|(baker, chain)| needed_keys(&baker.keys, chain, enrolled, &facts.rivals));
+    let needed: Vec<_> = needed
+        .filter(|it| it.key.is_some_and(|key| !found.contains(&key)))
+        .collect();
     let is_needed = |key| needed.iter().any(|problem| problem.key == key);
-    let unknown = facts.unsigned().filter(|it| it.generation.is_none() && !is_needed(Some(it.asked)));
+    let unknown = facts
+        .unsigned()
+        .filter(|it| it.generation.is_none() && !is_needed(Some(it.asked)));
     let unknown = unknown.filter(|it| facts.rivals.iter().all(|rival| rival.key != it.asked));
     all.retain(|problem| !is_needed(problem.key));
     all.extend(unknown.filter_map(|it| refused(facts, it)));
     all.extend(needed);
-    let is_unused =
-        |key: &KeyFacts| key.signed.is_empty() && !explained.contains(&key.hash) && waits(facts, key).is_none();
-    if all.is_empty() && keys().all(|key| !key.enabled || is_unused(key)) && keys().any(KeyFacts::bakes) {
-        let problem = Problem::new(Code::NotAsked, Cost::Little, "Your baker has not asked for a signature yet");
-        all.push(problem.run("Check that it runs and uses this cluster. On its machine, run", "quorate check"));
+    let is_unused = |key: &KeyFacts| {
+        key.signed.is_empty() && !explained.contains(&key.hash) && waits(facts, key).is_none()
+    };
+    if all.is_empty()
+        && keys().all(|key| !key.enabled || is_unused(key))
+        && keys().any(KeyFacts::bakes)
+    {
+        let problem = Problem::new(
+            Code::NotAsked,
+            Cost::Little,
+            "Your baker has not asked for a signature yet",
+        );
+        all.push(problem.run(
+            "Check that it runs and uses this cluster. On its machine, run",
+            "quorate check",
+        ));
     }
     all.extend(keys().find_map(new_protocol));
     // Most devices sign no operations.
-    all.extend(keys().filter(|key| key.enabled && !facts.is_in_device(&key.hash)).filter_map(|key| {
-        let command = voting_command(key.hash, &key.policy)?;
-        let problem = Problem::new(Code::CannotVote, Cost::Little, format!("Your baker {} cannot vote", key.hash));
-        Some(problem.run("To allow that and staking, run", command))
-    }));
+    all.extend(
+        keys()
+            .filter(|key| key.enabled && !facts.is_in_device(&key.hash))
+            .filter_map(|key| {
+                let command = voting_command(key.hash, &key.policy)?;
+                let problem = Problem::new(
+                    Code::CannotVote,
+                    Cost::Little,
+                    format!("Your baker {} cannot vote", key.hash),
+                );
+                Some(problem.run("To allow that and staking, run", command))
+            }),
+    );
     all
 }
 
 fn no_key(facts: &Facts) -> Problem {
     let problem = Problem::new(Code::NoKey, Cost::Now, "No key is enrolled");
-    match facts.enrolled.values().min_by_key(|key| key.signed_s().unwrap_or(u64::MAX)) {
+    match facts
+        .enrolled
+        .values()
+        .min_by_key(|key| key.signed_s().unwrap_or(u64::MAX))
+    {
         Some(key) => disabled(key.hash, Cost::Now),
-        None if facts.connect.is_some() => {
-            problem.run("To continue the setup, run on the first machine", "quorate setup")
-        }
+        None if facts.connect.is_some() => problem.run(
+            "To continue the setup, run on the first machine",
+            "quorate setup",
+        ),
         None => problem.run(
             "For the keys of a lost cluster, see `quorate cluster recover --help`. Otherwise run",
             "quorate key add",
@@ -78,22 +118,38 @@ fn no_key(facts: &Facts) -> Problem {
 
 fn disabled(key: PublicKeyHash, cost: Cost) -> Problem {
     let problem = Problem::new(Code::KeyDisabled, cost, format!("{key} is disabled")).about(key);
-    problem.run("If no other signer has it, run", format!("quorate key enable {key}"))
+    problem.run(
+        "If no other signer has it, run",
+        format!("quorate key enable {key}"),
+    )
 }
 
 /// Returns the first reason why a key loses rewards.
 fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let hash = key.hash;
     let requests = facts.unsigned().filter(|it| it.asked == hash);
-    let refused = requests.filter_map(|it| refused(facts, it)).min_by_key(|problem| (problem.cost, problem.code));
+    let refused = requests
+        .filter_map(|it| refused(facts, it))
+        .min_by_key(|problem| (problem.cost, problem.code));
     if !key.enabled {
         let is_asked = refused.is_some_and(|problem| problem.stops_baking());
-        let was_used = key.signed_s().is_some_and(|age_s| age_s < facts.minutes(60));
+        let was_used = key
+            .signed_s()
+            .is_some_and(|age_s| age_s < facts.minutes(60));
         // Nobody asks the chain about a disabled key, so what it has said may be old.
         let is_replaced = key.baker.as_ref().is_some_and(|baker| {
-            let is_its =
-                |other: &&KeyFacts| other.bakes() && other.baker.as_ref().is_some_and(|it| it.address == baker.address);
-            let mut ages = facts.enrolled.values().filter(is_its).filter_map(|it| it.signed.get(&Kind::Attestation));
+            let is_its = |other: &&KeyFacts| {
+                other.bakes()
+                    && other
+                        .baker
+                        .as_ref()
+                        .is_some_and(|it| it.address == baker.address)
+            };
+            let mut ages = facts
+                .enrolled
+                .values()
+                .filter(is_its)
+                .filter_map(|it| it.signed.get(&Kind::Attestation));
             !baker.signs_with(hash) || ages.any(|(_, age_s)| Some(*age_s) < key.signed_s())
         });
         let has_moved = facts.rivals.iter().any(|rival| rival.key == hash);
@@ -101,9 +157,18 @@ fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         return ((is_asked || was_used && !is_replaced) && !has_moved).then_some(problem);
     }
     if !can_sign(facts, hash) {
-        let problem = Problem::new(Code::KeyMissing, Cost::Now, format!("No node can sign with {hash}"));
+        let problem = Problem::new(
+            Code::KeyMissing,
+            Cost::Now,
+            format!("No node can sign with {hash}"),
+        );
         let says = facts.answering().filter_map(|node| {
-            let fault = node.facts.note.faults.iter().find(|fault| matches!(fault, Fault::Keystore { .. }))?;
+            let fault = node
+                .facts
+                .note
+                .faults
+                .iter()
+                .find(|fault| matches!(fault, Fault::Keystore { .. }))?;
             Some(format!("{} says: {fault}", node.name))
         });
         return Some(match says.reduce(|all, one| format!("{all}. {one}")) {
@@ -116,32 +181,62 @@ fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         });
     }
     if let Some(baker) = key.baker.as_ref().filter(|baker| baker.is_deactivated) {
-        let what = format!("The chain has deactivated your baker {}, so it gets no rights", baker.address);
-        let command =
-            format!("octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {} as delegate", baker.address);
-        return Some(Problem::new(Code::Deactivated, Cost::Now, what).run("Where its manager key is, run", command));
+        let what = format!(
+            "The chain has deactivated your baker {}, so it gets no rights",
+            baker.address
+        );
+        let command = format!(
+            "octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {} as delegate",
+            baker.address
+        );
+        return Some(
+            Problem::new(Code::Deactivated, Cost::Now, what)
+                .run("Where its manager key is, run", command),
+        );
     }
     if key.policy.role == KeyRole::Companion
-        && !facts.enrolled.values().any(|it| it.enabled && it.policy.role != key.policy.role)
+        && !facts
+            .enrolled
+            .values()
+            .any(|it| it.enabled && it.policy.role != key.policy.role)
     {
         let what = format!("{hash} is a companion key, and its consensus key is not enabled");
-        return Some(Problem::new(Code::NoKey, Cost::Now, what).run("To see your keys, run", "quorate key list"));
+        return Some(
+            Problem::new(Code::NoKey, Cost::Now, what)
+                .run("To see your keys, run", "quorate key list"),
+        );
     }
-    refused.into_iter().chain(missing(facts, key)).min_by_key(|problem| problem.cost)
+    refused
+        .into_iter()
+        .chain(missing(facts, key))
+        .min_by_key(|problem| problem.cost)
 }
 
 /// Judges the requests of one kind that got no signature for one reason.
 fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
-    let Unsigned { last, asked, kind, in_a_row, .. } = unsigned;
+    let Unsigned {
+        last,
+        asked,
+        kind,
+        in_a_row,
+        ..
+    } = unsigned;
     use Reason::{BadAuthentication, ChainNotAllowed, NotAuthenticated, UnknownKey};
     // Such a request may be that of a stranger, or of a test. Then the key signs other things.
-    let is_foreign = matches!(last.reason, UnknownKey | NotAuthenticated | BadAuthentication | ChainNotAllowed);
+    let is_foreign = matches!(
+        last.reason,
+        UnknownKey | NotAuthenticated | BadAuthentication | ChainNotAllowed
+    );
     let is_repeated = *in_a_row >= FEW.into();
     let is_many = is_repeated || *kind == Some(Kind::Block) && !is_foreign;
-    let signed_s = facts.enrolled.get(asked).zip(*kind).and_then(|(key, kind)| match is_foreign {
-        true => key.signed_s(),
-        false => key.signed.get(&kind).map(|(_, age_s)| *age_s),
-    });
+    let signed_s = facts
+        .enrolled
+        .get(asked)
+        .zip(*kind)
+        .and_then(|(key, kind)| match is_foreign {
+            true => key.signed_s(),
+            false => key.signed.get(&kind).map(|(_, age_s)| *age_s),
+        });
     // A failure can come after its own grant, so only a later one mends it. The next block may be hours away.
     let is_failing = last.reason.is_failure() && is_repeated && *kind != Some(Kind::Block);
     // Both ages are rounded.
@@ -192,7 +287,10 @@ fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
 
 /// Returns the seconds since a key has attested. One that never has may only make blocks.
 fn silent_s(key: &KeyFacts) -> Option<u64> {
-    key.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s).or_else(|| key.signed_s())
+    key.signed
+        .get(&Kind::Attestation)
+        .map(|(_, age_s)| *age_s)
+        .or_else(|| key.signed_s())
 }
 
 /// Says that the baker asks for no attestations, or that the chain does not get them.
@@ -200,13 +298,20 @@ fn missing(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let (hash, age_s) = (key.hash, silent_s(key).unwrap_or(key.enrolled_s));
     // The chain needs some levels to count the last attestation as missed.
     let had_turn = match key.missed {
-        Some(_) => key.missed_s.is_some_and(|missed_s| missed_s.saturating_add(facts.minutes(1) / 4) < age_s),
+        Some(_) => key
+            .missed_s
+            .is_some_and(|missed_s| missed_s.saturating_add(facts.minutes(1) / 4) < age_s),
         None => !key.signed.is_empty(),
     };
     // Without the chain: it had a turn at almost each of its last 30 levels.
     let last = key.attested.last().map_or(0, |level| level.get());
-    let is_busy =
-        key.missed.is_none() && key.attested.iter().rev().nth(26).is_some_and(|it| it.get() > last.saturating_sub(30));
+    let is_busy = key.missed.is_none()
+        && key
+            .attested
+            .iter()
+            .rev()
+            .nth(26)
+            .is_some_and(|it| it.get() > last.saturating_sub(30));
     let cost = match age_s {
         _ if !key.bakes() => return None,
         _ if had_turn && age_s >= facts.minutes(QUIET_MINUTES) => Cost::Now,
@@ -223,11 +328,18 @@ fn missing(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         _ if is_busy || had_turn && key.missed.is_some() => Cost::Later,
         _ => return None,
     };
-    let missed = if key.missed.is_some() { ", and the chain counts them as missed" } else { "" };
+    let missed = if key.missed.is_some() {
+        ", and the chain counts them as missed"
+    } else {
+        ""
+    };
     let problem = Problem::new(
         Code::BakerSilent,
         cost,
-        format!("{hash} has signed no attestations for {}{missed}", duration(age_s)),
+        format!(
+            "{hash} has signed no attestations for {}{missed}",
+            duration(age_s)
+        ),
     );
     Some(match waits(facts, key) {
         Some(waits) => problem.next(format!("It {waits}.")),
@@ -248,25 +360,43 @@ pub(crate) fn waits(facts: &Facts, key: &KeyFacts) -> Option<String> {
         return Some(format!("is active from cycle {cycle}"));
     }
     let first = key.first_level.filter(|_| key.enabled)?;
-    let others = facts.enrolled.values().filter(|it| it.chain == key.chain).flat_map(|it| it.signed.values().copied());
-    let early = facts.unsigned().filter(|it| it.asked == key.hash && it.last.reason == Reason::BelowFirstLevel);
+    let others = facts
+        .enrolled
+        .values()
+        .filter(|it| it.chain == key.chain)
+        .flat_map(|it| it.signed.values().copied());
+    let early = facts
+        .unsigned()
+        .filter(|it| it.asked == key.hash && it.last.reason == Reason::BelowFirstLevel);
     let early = early.filter_map(|it| Some((*it.levels.last()?, it.last.age_s)));
     let Some((head, age_s)) = others.chain(early).chain(key.head).max() else {
-        let is_new = matches!(key.policy.chains, Chains::Listed(_)) && key.enrolled_s < facts.minutes(QUIET_MINUTES);
+        let is_new = matches!(key.policy.chains, Chains::Listed(_))
+            && key.enrolled_s < facts.minutes(QUIET_MINUTES);
         return is_new.then(|| format!("signs from level {first}"));
     };
-    let levels = first.get().checked_sub(head.get()).filter(|levels| *levels > 0)?;
-    let left_s = u64::from(levels).saturating_mul(LEVEL_S).saturating_sub(age_s);
+    let levels = first
+        .get()
+        .checked_sub(head.get())
+        .filter(|levels| *levels > 0)?;
+    let left_s = u64::from(levels)
+        .saturating_mul(LEVEL_S)
+        .saturating_sub(age_s);
     let more = match levels {
-        ..=WATCHED if facts.not_watched.is_none() && key.policy.kinds.contains(&Kind::Preattestation) => {
+        ..=WATCHED
+            if facts.not_watched.is_none() && key.policy.kinds.contains(&Kind::Preattestation) =>
+        {
             "; no other signer seen so far"
         }
         FAR.. => "; if that level is wrong, lower it with `quorate key edit`",
         _ => "",
     };
     // Without an octez-node, the estimate is all that is known.
-    (left_s > 0 || key.head.is_some())
-        .then(|| format!("signs from level {first}, in about {}{more}", count(left_s.div_ceil(60).max(1), "minute")))
+    (left_s > 0 || key.head.is_some()).then(|| {
+        format!(
+            "signs from level {first}, in about {}{more}",
+            count(left_s.div_ceil(60).max(1), "minute")
+        )
+    })
 }
 
 /// Names the keys that the chain lists for a baker, and that cannot sign. `enrolled` returns whether a key is enabled,
@@ -278,7 +408,9 @@ pub fn needed_keys<'a>(
     rivals: &[Rival],
 ) -> Vec<Problem> {
     let has = |is_pending| {
-        keys.iter().any(|key| key.pending.is_some() == is_pending && enrolled(key.hash).is_some_and(|it| it.0))
+        keys.iter().any(|key| {
+            key.pending.is_some() == is_pending && enrolled(key.hash).is_some_and(|it| it.0)
+        })
     };
     // While the baker moves here, its old signer still has the active keys.
     let is_moving_in = has(true) && !has(false);
@@ -319,8 +451,13 @@ pub fn needed_keys<'a>(
 }
 
 fn new_protocol(key: &KeyFacts) -> Option<Problem> {
-    let (protocol, first) = key.adoption.as_ref().filter(|(hash, _)| key.enabled && !is_known_protocol(hash))?;
-    let levels = first.get().saturating_sub(key.head.map_or(Level::ZERO, |(head, _)| head).get());
+    let (protocol, first) = key
+        .adoption
+        .as_ref()
+        .filter(|(hash, _)| key.enabled && !is_known_protocol(hash))?;
+    let levels = first
+        .get()
+        .saturating_sub(key.head.map_or(Level::ZERO, |(head, _)| head).get());
     let left = duration(u64::from(levels).saturating_mul(LEVEL_S));
     let what = format!(
         "The protocol {protocol:.8} starts at level {first}, in about {left}, and this version does not know it"
@@ -331,12 +468,24 @@ fn new_protocol(key: &KeyFacts) -> Option<Problem> {
 
 /// Returns the command that lets the manager key of a baker vote and stake, unless it may vote.
 pub fn voting_command(key: PublicKeyHash, policy: &Policy) -> Option<String> {
-    use OperationName::{Ballot, FinalizeUnstake, Proposals, SetDelegateParameters, Stake, Unstake};
+    use OperationName::{
+        Ballot, FinalizeUnstake, Proposals, SetDelegateParameters, Stake, Unstake,
+    };
     let mut operations = policy.operations.clone();
     if policy.role != KeyRole::Baker || operations.contains(&Ballot) {
         return None;
     }
-    operations.extend([Ballot, Proposals, Stake, Unstake, FinalizeUnstake, SetDelegateParameters]);
+    operations.extend([
+        Ballot,
+        Proposals,
+        Stake,
+        Unstake,
+        FinalizeUnstake,
+        SetDelegateParameters,
+    ]);
     let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
-    Some(format!("quorate key edit {key} --operation {} --ballot yay,nay,pass", names.join(",")))
+    Some(format!(
+        "quorate key edit {key} --operation {} --ballot yay,nay,pass",
+        names.join(",")
+    ))
 }

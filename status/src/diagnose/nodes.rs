@@ -15,7 +15,8 @@ const CHECKS_MIN: u32 = 10;
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let storing = || facts.answering().filter(|node| node.facts.stuck.is_none());
-    let works = storing().any(|node| node.role == Role::Leader) && storing().count() > facts.voters().count() / 2;
+    let works = storing().any(|node| node.role == Role::Leader)
+        && storing().count() > facts.voters().count() / 2;
     let cost = match works {
         false => Cost::Now,
         true if facts.has_no_spare() => Cost::Soon,
@@ -26,7 +27,11 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     }
     let (mut all, mut well) = (Vec::new(), Vec::new());
     // A node that leaves needs no repair.
-    for node in facts.nodes.iter().filter(|node| node.status.stays() && !facts.is_connecting) {
+    for node in facts
+        .nodes
+        .iter()
+        .filter(|node| node.status.stays() && !facts.is_connecting)
+    {
         match cause(facts, node, cost) {
             Some(problem) => all.push(problem),
             None if node.votes && !node.draining => well.push(node),
@@ -34,8 +39,15 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         }
     }
     if all.is_empty() && !works {
-        let problem = Problem::new(Code::NoLeader, cost, "The nodes answer, but have no leader that stores entries");
-        all.push(problem.run("An election takes a second. If this stays, run on each node", "journalctl -u quorate"));
+        let problem = Problem::new(
+            Code::NoLeader,
+            cost,
+            "The nodes answer, but have no leader that stores entries",
+        );
+        all.push(problem.run(
+            "An election takes a second. If this stays, run on each node",
+            "journalctl -u quorate",
+        ));
     } else if all.is_empty() && facts.has_no_spare() && !facts.settling && has_signers(facts) {
         let problem = Problem::new(Code::NoSpare, cost, "No node may fail");
         all.push(match *Vec::from_iter(facts.voters().filter(|node| !node.votes_only)) {
@@ -54,11 +66,17 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
 
 /// Returns whether each enabled key has a node that can sign with it. The others have their own problem.
 fn has_signers(facts: &Facts) -> bool {
-    facts.enrolled.values().all(|key| !key.enabled || can_sign(facts, key.hash))
+    facts
+        .enrolled
+        .values()
+        .all(|key| !key.enabled || can_sign(facts, key.hash))
 }
 
 pub(super) fn can_sign(facts: &Facts, key: tezos::PublicKeyHash) -> bool {
-    facts.settling || facts.answering().any(|node| node.can_sign.get(&key) != Some(&false))
+    facts.settling
+        || facts
+            .answering()
+            .any(|node| node.can_sign.get(&key) != Some(&false))
 }
 
 /// Says why this node reaches no majority.
@@ -66,8 +84,14 @@ fn alone(facts: &Facts) -> Problem {
     if let Some(moved) = facts.own().and_then(|own| moved(own, Cost::Now)) {
         return moved;
     }
-    let silent: Vec<_> = facts.voters().filter(|node| !node.answers() || node.untrusted_because.is_some()).collect();
-    let old: Vec<_> = silent.iter().filter(|node| node.silence == Some(Silence::OtherVersion)).collect();
+    let silent: Vec<_> = facts
+        .voters()
+        .filter(|node| !node.answers() || node.untrusted_because.is_some())
+        .collect();
+    let old: Vec<_> = silent
+        .iter()
+        .filter(|node| node.silence == Some(Silence::OtherVersion))
+        .collect();
     if !old.is_empty() {
         let what = format!(
             "The version on {} cannot talk to that on {}",
@@ -77,8 +101,11 @@ fn alone(facts: &Facts) -> Problem {
         let next = "Stop all nodes, install the newest version on each, and start them all. Nothing is lost.";
         return Problem::new(Code::OtherVersion, Cost::Now, what).next(next);
     }
-    let what =
-        format!("{} reaches no majority: {} are missing", facts.own_name(), and(silent.iter().map(|it| it.describe())));
+    let what = format!(
+        "{} reaches no majority: {} are missing",
+        facts.own_name(),
+        and(silent.iter().map(|it| it.describe()))
+    );
     let problem = Problem::new(Code::NoMajority, Cost::Now, what);
 
     // The remedies go from the safest to the most dangerous. A recovery is never offered as the command to copy.
@@ -96,51 +123,83 @@ fn alone(facts: &Facts) -> Problem {
 }
 
 fn moved(node: &NodeReport, cost: Cost) -> Option<Problem> {
-    let what = format!("{} has a new address, and the others still call {}", node.name, node.address.short());
-    let problem = Problem::new(Code::NewAddress, cost, what).run(format!("On {}, run", node.name), "quorate setup");
-    node.facts.note.faults.contains(&Fault::AddressGone).then_some(problem)
+    let what = format!(
+        "{} has a new address, and the others still call {}",
+        node.name,
+        node.address.short()
+    );
+    let problem = Problem::new(Code::NewAddress, cost, what)
+        .run(format!("On {}, run", node.name), "quorate setup");
+    node.facts
+        .note
+        .faults
+        .contains(&Fault::AddressGone)
+        .then_some(problem)
 }
 
 /// Returns the first reason why a node would not help if another one failed.
 fn cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
     let name = &node.name;
-    let problem = |code, what: &str| Problem::new(code, cost, format!("{} {what}", node.describe()));
+    let problem =
+        |code, what: &str| Problem::new(code, cost, format!("{} {what}", node.describe()));
     let keep = "Keep the other nodes running.";
     let by_peers = facts.nodes.iter().filter(|_| facts.me == Some(node.id));
-    let distrust = by_peers.filter(|it| it.answers()).find_map(|it| it.facts.distrusts_us.as_ref());
+    let distrust = by_peers
+        .filter(|it| it.answers())
+        .find_map(|it| it.facts.distrusts_us.as_ref());
     if let Some(why) = node.untrusted_because.as_ref().or(distrust) {
         let problem = problem(Code::NotTrusted, &format!("is not trusted: {why}"));
-        return Some(problem.run(format!("{keep} If this stays, run on {name}"), "quorate check"));
+        return Some(problem.run(
+            format!("{keep} If this stays, run on {name}"),
+            "quorate check",
+        ));
     }
     if !node.answers() {
         return Some(silent(facts, node, cost));
     }
-    let cut = facts.answering().filter(|from| node.votes && from.facts.unreachable.contains(&node.id));
+    let cut = facts
+        .answering()
+        .filter(|from| node.votes && from.facts.unreachable.contains(&node.id));
     let cut = and(cut.map(|from| &from.name));
     let lacks = node.lacks().filter(|key| can_sign(facts, *key)).count();
-    let is_outdated = facts.answering().any(|other| other.formats.iter().max() > node.formats.iter().max());
+    let is_outdated = facts
+        .answering()
+        .any(|other| other.formats.iter().max() > node.formats.iter().max());
     Some(match node.facts.stuck.filter(|_| node.votes) {
         _ if let Some(moved) = moved(node, cost) => moved,
-        Some(Stuck::Disk) => problem(Code::DiskHangs, "answers, but its disk or its audit file hangs")
-            .run(format!("{keep} On {name}, run"), "dmesg"),
+        Some(Stuck::Disk) => problem(
+            Code::DiskHangs,
+            "answers, but its disk or its audit file hangs",
+        )
+        .run(format!("{keep} On {name}, run"), "dmesg"),
         _ if !cut.is_empty() => {
-            let what = format!("{cut} cannot reach {name} at {}, although it runs", node.address);
+            let what = format!(
+                "{cut} cannot reach {name} at {}, although it runs",
+                node.address
+            );
             Problem::new(Code::LinkCut, cost, what).next(format!(
                 "{keep} Check the firewalls for this port, and the MTU. If {name} has a new address, run `quorate setup` there."
             ))
         }
-        Some(Stuck::Behind) if node.role != Role::Leader && is_outdated => {
-            problem(Code::NodeBehind, "is behind, and runs an older version that may be unable to read the log")
-                .next(format!("{keep} Upgrade {name} to the version that they run."))
-        }
+        Some(Stuck::Behind) if node.role != Role::Leader && is_outdated => problem(
+            Code::NodeBehind,
+            "is behind, and runs an older version that may be unable to read the log",
+        )
+        .next(format!(
+            "{keep} Upgrade {name} to the version that they run."
+        )),
         // A leader is behind if the others are.
         Some(Stuck::Behind) if node.role != Role::Leader => {
-            problem(Code::NodeBehind, "answers, but is behind with its entries")
-                .run(format!("{keep} If it does not catch up, run on {name}"), "journalctl -u quorate")
+            problem(Code::NodeBehind, "answers, but is behind with its entries").run(
+                format!("{keep} If it does not catch up, run on {name}"),
+                "journalctl -u quorate",
+            )
         }
         _ if lacks > 0 => {
-            let problem =
-                problem(Code::KeyMissing, &format!("cannot sign with {lacks} of {} keys", node.can_sign.len()));
+            let problem = problem(
+                Code::KeyMissing,
+                &format!("cannot sign with {lacks} of {} keys", node.can_sign.len()),
+            );
             match node.facts.note.faults.iter().find(|fault| matches!(fault, Fault::Keystore { .. })) {
                 Some(fault) => problem.next(format!("It says: {fault}")),
                 None if node.lacks().any(|key| node.device_keys.contains(&key)) => {
@@ -162,26 +221,45 @@ fn cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
 fn silent(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
     let name = &node.name;
     let problem = |code, what| Problem::new(code, cost, format!("{} {what}", node.describe()));
-    let invite = if node.votes { "quorate invite".to_owned() } else { format!("quorate invite {name}") };
+    let invite = if node.votes {
+        "quorate invite".to_owned()
+    } else {
+        format!("quorate invite {name}")
+    };
     match node.silence {
         // Its last hello has said so, and it cannot start at the old address.
         None if let Some(moved) = moved(node, cost) => {
-            let next = format!("If it is lost for good, run `{invite}` on a node that works. {}", moved.next);
+            let next = format!(
+                "If it is lost for good, run `{invite}` on a node that works. {}",
+                moved.next
+            );
             moved.next(next)
         }
-        Some(Silence::OtherVersion) => problem(Code::OtherVersion, "runs a version that cannot talk to the others")
-            .next("Install the newest version there, and restart it."),
+        Some(Silence::OtherVersion) => problem(
+            Code::OtherVersion,
+            "runs a version that cannot talk to the others",
+        )
+        .next("Install the newest version there, and restart it."),
         Some(Silence::Stranger) if node.status == NodeStatus::Joining => {
             problem(Code::NodeSilent, "does not know this cluster").next(unknown_to(facts, node))
         }
-        Some(Silence::Stranger | Silence::OtherNode) => {
-            problem(Code::NodeSilent, "does not answer; another node has its address")
-                .run(format!("If {name} was installed again, it must be replaced. On a node that works, run"), invite)
-        }
+        Some(Silence::Stranger | Silence::OtherNode) => problem(
+            Code::NodeSilent,
+            "does not answer; another node has its address",
+        )
+        .run(
+            format!(
+                "If {name} was installed again, it must be replaced. On a node that works, run"
+            ),
+            invite,
+        ),
         None => {
-            let why = node.error.as_ref().map(|error| format!("The last call failed: {error}.\n")).unwrap_or_default();
-            let next =
-                "Start its machine, and run `quorate check` there. If it is lost for good, run on a node that works";
+            let why = node
+                .error
+                .as_ref()
+                .map(|error| format!("The last call failed: {error}.\n"))
+                .unwrap_or_default();
+            let next = "Start its machine, and run `quorate check` there. If it is lost for good, run on a node that works";
             problem(Code::NodeSilent, "does not answer").run(format!("{why}{next}"), invite)
         }
     }
@@ -199,16 +277,25 @@ pub fn unknown_to(facts: &Facts, node: &NodeReport) -> String {
 /// Returns each host that regularly sends health checks, with the IDs of the nodes that receive them.
 pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<u64>> {
     let checked_by = |host: &IpAddr| {
-        nodes.iter().filter(|node| node.facts.note.checks.contains_key(host)).map(|node| node.id).collect()
+        nodes
+            .iter()
+            .filter(|node| node.facts.note.checks.contains_key(host))
+            .map(|node| node.id)
+            .collect()
     };
     let checks = nodes.iter().flat_map(|node| &node.facts.note.checks);
-    checks.filter(|(_, count)| **count >= CHECKS_MIN).map(|(host, _)| (*host, checked_by(host))).collect()
+    checks
+        .filter(|(_, count)| **count >= CHECKS_MIN)
+        .map(|(host, _)| (*host, checked_by(host)))
+        .collect()
 }
 
 /// Names the nodes that a load balancer does not check. Only for clusters of `quorate setup`: elsewhere, each node
 /// may have a separate checker, such as a kubelet.
 fn balancers(facts: &Facts, nodes: &[&NodeReport]) -> Vec<Problem> {
-    let Some(connect) = &facts.connect else { return Vec::new() };
+    let Some(connect) = &facts.connect else {
+        return Vec::new();
+    };
     let balancers = load_balancers(nodes);
     // The others may be monitors.
     let has_spare = balancers.values().any(|known| known.len() > 1);
@@ -244,20 +331,35 @@ fn risks(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
             .next("Use a faster disk, or raise heartbeat_ms and the times that depend on it on every node."),
         ),
     });
-    for other in facts.answering().filter(|other| node.facts.note.far.contains(&other.id)) {
+    for other in facts
+        .answering()
+        .filter(|other| node.facts.note.far.contains(&other.id))
+    {
         // Both ends measure it.
         if node.id < other.id || !other.facts.note.far.contains(&node.id) {
             let ms = node.facts.note.trips_ms.get(&other.id).unwrap_or(&0);
-            let what = format!("The round trip from {name} to {} takes {ms} ms, so requests can fail", other.name);
+            let what = format!(
+                "The round trip from {name} to {} takes {ms} ms, so requests can fail",
+                other.name
+            );
             all.push(later(Code::TooFar, what).next("Quorate is made for up to 300 ms."));
         }
     }
     if matches!(node.power, Power::Battery | Power::LowBattery) {
-        all.push(later(Code::Battery, format!("{name} runs on a battery")).next("It stops when that is empty."));
+        all.push(
+            later(Code::Battery, format!("{name} runs on a battery"))
+                .next("It stops when that is empty."),
+        );
     }
     all.extend(node.facts.clock_off_s.map(|seconds| {
-        later(Code::Clock, format!("The clock of {name} differs from all others by {}", duration(seconds)))
-            .run(format!("On {name}, run"), "timedatectl set-ntp true")
+        later(
+            Code::Clock,
+            format!(
+                "The clock of {name} differs from all others by {}",
+                duration(seconds)
+            ),
+        )
+        .run(format!("On {name}, run"), "timedatectl set-ntp true")
     }));
     all
 }

@@ -18,7 +18,12 @@ const KEYS_MAX: usize = 24;
 pub(super) fn section(status: &Status) -> Markup {
     let mut keys: Vec<_> = status.enrolled.values().zip(&status.keys).collect();
     keys.sort_by_key(|(key, today)| {
-        (today.problem.is_none(), !key.enabled, key.signed.is_empty(), key.policy.role == KeyRole::Companion)
+        (
+            today.problem.is_none(),
+            !key.enabled,
+            key.signed.is_empty(),
+            key.policy.role == KeyRole::Companion,
+        )
     });
     html! {
         @if !keys.is_empty() {
@@ -41,7 +46,11 @@ fn with_strip(status: &Status, key: &KeyFacts, today: &KeyToday) -> Markup {
     };
     let unsigned = status.unsigned().filter(|it| it.asked == key.hash);
     let unsigned: BTreeSet<Level> = unsigned.flat_map(|it| it.levels.iter().copied()).collect();
-    let known = key.signed.values().chain(&key.head).map(|(level, _)| *level);
+    let known = key
+        .signed
+        .values()
+        .chain(&key.head)
+        .map(|(level, _)| *level);
     let last = known.chain(unsigned.last().copied()).max();
     html! {
         article {
@@ -69,7 +78,10 @@ fn strip(key: &KeyFacts, unsigned: &BTreeSet<Level>, last: Level) -> Markup {
             Some(level) if unsigned.contains(&level) => ("unsigned", 0, 18),
             Some(_) | None => ("none", 33, 38),
         };
-        paths.entry(class).or_default().push_str(&format!("M{x} {from}V{to}"));
+        paths
+            .entry(class)
+            .or_default()
+            .push_str(&format!("M{x} {from}V{to}"));
     }
     html! {
         svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label="the last 100 levels" {

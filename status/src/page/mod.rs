@@ -18,7 +18,9 @@ pub fn page(status: &Status) -> String {
         Outlook::Warning => ("warn", "!"),
         Outlook::Bad => ("bad", "✕"),
     };
-    let (cards, small): (Vec<_>, Vec<_>) = problems.iter().partition(|problem| problem.cost <= Cost::Later);
+    let (cards, small): (Vec<_>, Vec<_>) = problems
+        .iter()
+        .partition(|problem| problem.cost <= Cost::Later);
     let page = html! {
         (DOCTYPE)
         html lang="en" {

@@ -13,7 +13,11 @@ use crate::{NodeReport, Role, Speed, Status};
 type Place<'a> = (&'a NodeReport, f64, f64);
 
 pub(super) fn section(status: &Status) -> Markup {
-    let speed = status.nodes.iter().map(|node| node.facts.note.speed).fold(Speed::default(), Speed::and);
+    let speed = status
+        .nodes
+        .iter()
+        .map(|node| node.facts.note.speed)
+        .fold(Speed::default(), Speed::and);
     let time = |us| format!("{:.1} ms", Duration::from_micros(us).as_secs_f64() * 1000.0);
     html! {
         section.two {
@@ -62,7 +66,9 @@ fn state(node: &NodeReport) -> &'static str {
 fn bakers(status: &Status) -> Markup {
     let mut all = BTreeMap::new();
     for (baker, pace) in status.enrolled.values().flat_map(paces) {
-        all.entry(baker).and_modify(|worst| *worst = pace.max(*worst)).or_insert(pace);
+        all.entry(baker)
+            .and_modify(|worst| *worst = pace.max(*worst))
+            .or_insert(pace);
     }
     let mut all = Vec::from_iter(all);
     let places: &[f64] = match all.len() {
@@ -106,7 +112,12 @@ fn drawing(status: &Status) -> Markup {
     let places: Vec<Place<'_>> = places.collect();
     let bottom = places.iter().map(|(.., y)| *y).fold(0.0, f64::max);
     let pairs = || {
-        places.iter().flat_map(|one| places.iter().filter(|other| one.0.id < other.0.id).map(move |other| (one, other)))
+        places.iter().flat_map(|one| {
+            places
+                .iter()
+                .filter(|other| one.0.id < other.0.id)
+                .map(move |other| (one, other))
+        })
     };
     html! {
         svg.nodes viewBox=(format!("-180 {} 360 {}", -radius - 42.0, radius + bottom + 84.0)) role="img" aria-label="the nodes and their links" {

@@ -3,7 +3,8 @@
 use rules::member::{Fingerprint, Power};
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Baker, BakerKey, Facts, KeyFacts, NodeFacts, NodeReport, Note, Reason, Role, Speed, Unsigned, UnsignedRequest,
+    Baker, BakerKey, Facts, KeyFacts, NodeFacts, NodeReport, Note, Reason, Role, Speed, Unsigned,
+    UnsignedRequest,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -39,8 +40,15 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         chain: Some(ChainId::MAINNET),
         first_level: None,
         head: Some((level(HEAD), 2)),
-        signed: [(Kind::Attestation, (level(HEAD), 2)), (Kind::Block, (level(HEAD - 9), 56))].into(),
-        attested: (HEAD - 200..=HEAD).filter(|it| it % 17 != 3).map(level).collect(),
+        signed: [
+            (Kind::Attestation, (level(HEAD), 2)),
+            (Kind::Block, (level(HEAD - 9), 56)),
+        ]
+        .into(),
+        attested: (HEAD - 200..=HEAD)
+            .filter(|it| it % 17 != 3)
+            .map(level)
+            .collect(),
         baked: vec![level(HEAD - 9)],
         bakers: [].into(),
         attestations: 9812,
@@ -53,7 +61,11 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         other_signer: None,
         baker: Some(Baker {
             address: self::hash(5000),
-            keys: vec![BakerKey { hash, role, pending: None }],
+            keys: vec![BakerKey {
+                hash,
+                role,
+                pending: None,
+            }],
             is_deactivated: false,
         }),
         adoption: None,
@@ -62,13 +74,25 @@ pub(crate) fn key(number: u32) -> KeyFacts {
 
 pub(crate) fn healthy(size: u8) -> Facts {
     let node = |(number, name): (u8, &str)| {
-        let settings = [("[times]", "{}"), ("heartbeat_url", "1234"), ("octez_node", "mainnet")];
+        let settings = [
+            ("[times]", "{}"),
+            ("heartbeat_url", "1234"),
+            ("octez_node", "mainnet"),
+        ];
         let note = Note {
             checks: [([10, 0, 0, 10].into(), 500)].into(),
-            settings: settings.map(|(name, mark)| (name.to_owned(), mark.to_owned())).into(),
-            speed: Speed { signed: 400, total_us: 8_400_000, slowest_us: 140_000 },
+            settings: settings
+                .map(|(name, mark)| (name.to_owned(), mark.to_owned()))
+                .into(),
+            speed: Speed {
+                signed: 400,
+                total_us: 8_400_000,
+                slowest_us: 140_000,
+            },
             fsync_us: Some(400 * u64::from(number)),
-            trips_ms: (1..=5).map(|other| (other, 9 * other * u64::from(number))).collect(),
+            trips_ms: (1..=5)
+                .map(|other| (other, 9 * other * u64::from(number)))
+                .collect(),
             ..Note::default()
         };
         NodeReport {
@@ -76,7 +100,11 @@ pub(crate) fn healthy(size: u8) -> Facts {
             name: name.to_owned(),
             address: format!("10.0.0.{number}:7101").parse().unwrap(),
             fingerprint: Fingerprint([number; 32]),
-            role: if number == 1 { Role::Leader } else { Role::Follower },
+            role: if number == 1 {
+                Role::Leader
+            } else {
+                Role::Follower
+            },
             status: NodeStatus::Voter,
             votes: true,
             version: Some("0.7.0".parse().unwrap()),
@@ -94,7 +122,10 @@ pub(crate) fn healthy(size: u8) -> Facts {
             draining: false,
             power: Power::Unknown,
             formats: vec![1, 2],
-            facts: NodeFacts { note, ..NodeFacts::default() },
+            facts: NodeFacts {
+                note,
+                ..NodeFacts::default()
+            },
         }
     };
     Facts {
@@ -104,7 +135,10 @@ pub(crate) fn healthy(size: u8) -> Facts {
         member: "10.0.0.2:7101#0202".to_owned(),
         leader: Some(1),
         term: 4,
-        nodes: (1..=size).zip(["berlin", "paris", "ohio", "tokyo", "lima"]).map(node).collect(),
+        nodes: (1..=size)
+            .zip(["berlin", "paris", "ohio", "tokyo", "lima"])
+            .map(node)
+            .collect(),
         may_fail: Some((size / 2).into()),
         backup_age_s: Some(10_800),
         enrolled: [(hash(0), key(0))].into(),
@@ -140,11 +174,28 @@ pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
 }
 
 /// Lets the first node give this answer to the last attestations.
-pub(crate) fn answered<'a>(facts: &'a mut Facts, reason: Reason, count: u32, text: &str) -> &'a mut Unsigned {
-    let (kind, text, sender) = ("attestation".to_owned(), text.to_owned(), "10.0.0.10".to_owned());
+pub(crate) fn answered<'a>(
+    facts: &'a mut Facts,
+    reason: Reason,
+    count: u32,
+    text: &str,
+) -> &'a mut Unsigned {
+    let (kind, text, sender) = (
+        "attestation".to_owned(),
+        text.to_owned(),
+        "10.0.0.10".to_owned(),
+    );
     let all = &mut facts.nodes[0].facts.note.unsigned;
     all.push(Unsigned {
-        last: UnsignedRequest { reason, kind, key: Some(hash(0)), text, sender, count: count.into(), age_s: 3 },
+        last: UnsignedRequest {
+            reason,
+            kind,
+            key: Some(hash(0)),
+            text,
+            sender,
+            count: count.into(),
+            age_s: 3,
+        },
         asked: hash(0),
         generation: Some(1),
         kind: Some(Kind::Attestation),
@@ -161,5 +212,11 @@ pub(crate) fn two_bakers(key: &mut KeyFacts, behind: u32) {
         "edpkuTXkJDGcFd5nh6VvMz8phXxU3Bi7h6hqgywNFi1vZTfQNnS1RV",
     ];
     key.policy.authorized_keys = texts.map(|text| text.parse().unwrap()).into();
-    key.bakers = key.policy.authorized_keys.iter().map(|it| it.hash()).zip([HEAD, HEAD - behind].map(level)).collect();
+    key.bakers = key
+        .policy
+        .authorized_keys
+        .iter()
+        .map(|it| it.hash())
+        .zip([HEAD, HEAD - behind].map(level))
+        .collect();
 }

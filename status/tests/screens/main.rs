@@ -21,7 +21,11 @@ use self::situations::SITUATIONS;
 
 fn facts(name: &str) -> Facts {
     let mut facts = healthy(3);
-    SITUATIONS.iter().find(|(known, _)| *known == name).unwrap().1(&mut facts);
+    SITUATIONS
+        .iter()
+        .find(|(known, _)| *known == name)
+        .unwrap()
+        .1(&mut facts);
     facts
 }
 
@@ -30,35 +34,62 @@ fn facts(name: &str) -> Facts {
 fn each_situation_has_its_screen() {
     let screens = SITUATIONS.iter().map(|(name, _)| {
         let status = Status::of(facts(name));
-        let codes: Vec<_> = status.problems().iter().map(|it| format!("{} {:?}", it.code.name(), it.cost)).collect();
+        let codes: Vec<_> = status
+            .problems()
+            .iter()
+            .map(|it| format!("{} {:?}", it.code.name(), it.cost))
+            .collect();
         let screen = match *name {
             "healthy" | "dead node" => format!("{}\n\n", status.cluster_screen()),
-            _ if name.starts_with("two bakers") => format!("{}\n{}", status.keys[0].text, numbered(&status.problems())),
+            _ if name.starts_with("two bakers") => {
+                format!("{}\n{}", status.keys[0].text, numbered(&status.problems()))
+            }
             _ => format!("{}\n{}", status.signing.title, numbered(&status.problems())),
         };
-        format!("== {name}: {:?} [{}]\n{screen}", status.signing.outlook, codes.join(", "))
+        format!(
+            "== {name}: {:?} [{}]\n{screen}",
+            status.signing.outlook,
+            codes.join(", ")
+        )
     });
-    let (screens, file) =
-        (screens.collect::<String>(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/screens/screens.txt"));
+    let (screens, file) = (
+        screens.collect::<String>(),
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/screens/screens.txt"),
+    );
     if env::var("QUORATE_SCREENS").is_ok_and(|value| value == "write") {
         fs::write(file, &screens).unwrap();
     }
     let expected = fs::read_to_string(file).unwrap();
-    screens.split("== ").zip(expected.split("== ")).for_each(|(is, expected)| assert_eq!(is, expected));
+    screens
+        .split("== ")
+        .zip(expected.split("== "))
+        .for_each(|(is, expected)| assert_eq!(is, expected));
     assert_eq!(screens.len(), expected.len());
 }
 
 #[test]
 fn each_code_has_a_situation() {
-    let problems = SITUATIONS.iter().flat_map(|(name, _)| Status::of(facts(name)).problems());
-    assert_eq!(problems.map(|it| it.code).collect::<BTreeSet<_>>(), Code::ALL.iter().copied().collect());
+    let problems = SITUATIONS
+        .iter()
+        .flat_map(|(name, _)| Status::of(facts(name)).problems());
+    assert_eq!(
+        problems.map(|it| it.code).collect::<BTreeSet<_>>(),
+        Code::ALL.iter().copied().collect()
+    );
 }
 
 #[test]
 fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
     for name in ["other signer", "rival", "old node"] {
-        let reported = Facts { removal: facts("replaced node returns").removal, ..facts(name) };
-        assert_eq!(Status::of(reported).problems()[0], Status::of(facts(name)).problems()[0], "{name}");
+        let reported = Facts {
+            removal: facts("replaced node returns").removal,
+            ..facts(name)
+        };
+        assert_eq!(
+            Status::of(reported).problems()[0],
+            Status::of(facts(name)).problems()[0],
+            "{name}"
+        );
     }
 }
 
@@ -66,8 +97,17 @@ fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
 fn green_has_no_problem_that_costs_rewards() {
     for (name, _) in SITUATIONS {
         let status = Status::of(facts(name));
-        assert!(status.signing.outlook != Outlook::Good || status.warnings.is_empty(), "{name}");
-        assert!(status.problems().iter().all(|it| it.commands.len() <= 1 || it.code == Code::Balancer), "{name}");
+        assert!(
+            status.signing.outlook != Outlook::Good || status.warnings.is_empty(),
+            "{name}"
+        );
+        assert!(
+            status
+                .problems()
+                .iter()
+                .all(|it| it.commands.len() <= 1 || it.code == Code::Balancer),
+            "{name}"
+        );
     }
 }
 
@@ -87,18 +127,33 @@ fn each_alert_that_pages_stops_the_heartbeats() {
         ("QuorateUnknownMessage", "new protocol has started"),
         ("QuorateDeactivated", "deactivated"),
     ];
-    let alerts = include_str!("../../../deploy/quorate.rules.yaml").split("- alert: ").skip(1);
-    let alerts = alerts.filter(|rule| rule.contains("severity: page")).map(|rule| rule.lines().next().unwrap());
-    assert_eq!(alerts.collect::<BTreeSet<_>>(), pages.iter().map(|(alert, _)| *alert).collect());
+    let alerts = include_str!("../../../deploy/quorate.rules.yaml")
+        .split("- alert: ")
+        .skip(1);
+    let alerts = alerts
+        .filter(|rule| rule.contains("severity: page"))
+        .map(|rule| rule.lines().next().unwrap());
+    assert_eq!(
+        alerts.collect::<BTreeSet<_>>(),
+        pages.iter().map(|(alert, _)| *alert).collect()
+    );
     for (alert, name) in pages {
-        assert!(Phone::default().silence(&Status::of(facts(name)), 0).is_some(), "{alert}");
+        assert!(
+            Phone::default()
+                .silence(&Status::of(facts(name)), 0)
+                .is_some(),
+            "{alert}"
+        );
     }
 }
 
 /// Returns the first and the last minute of each pause of the heartbeats in two days.
 fn pauses(at: impl Fn(u64) -> &'static str) -> Vec<(u64, u64)> {
     let (mut phone, mut pauses) = (Phone::default(), Vec::<(u64, u64)>::new());
-    let all: Vec<_> = SITUATIONS.iter().map(|(name, _)| (*name, Status::of(facts(name)))).collect();
+    let all: Vec<_> = SITUATIONS
+        .iter()
+        .map(|(name, _)| (*name, Status::of(facts(name))))
+        .collect();
     for quarter in 0..4 * 2880 {
         let status = &all.iter().find(|(name, _)| *name == at(quarter)).unwrap().1;
         if phone.silence(status, quarter * 15_000).is_some() {
@@ -125,13 +180,38 @@ fn the_phone_rings_once_a_day_for_what_costs_rewards_soon() {
 
 #[test]
 fn only_a_lasting_repair_starts_the_quarter_of_an_hour_again() {
-    let reboots = |quarter| if quarter % 64 < 56 { "dead node" } else { "healthy" };
+    let reboots = |quarter| {
+        if quarter % 64 < 56 {
+            "dead node"
+        } else {
+            "healthy"
+        }
+    };
     assert_eq!(pauses(reboots), []);
-    let crashes = |quarter| if quarter % 8 < 7 { "dead node" } else { "healthy" };
+    let crashes = |quarter| {
+        if quarter % 8 < 7 {
+            "dead node"
+        } else {
+            "healthy"
+        }
+    };
     assert_eq!(pauses(crashes), [(15, 24), (1455, 1464)]);
-    assert_eq!(pauses(|quarter| if quarter < 400 { "dead node" } else { "disk hangs" }), [(15, 24), (1455, 1464)]);
+    assert_eq!(
+        pauses(|quarter| if quarter < 400 {
+            "dead node"
+        } else {
+            "disk hangs"
+        }),
+        [(15, 24), (1455, 1464)]
+    );
     // The pause for one problem does not use up that for another.
-    let both = pauses(|quarter| if quarter < 400 { "adoption" } else { "dead node" });
+    let both = pauses(|quarter| {
+        if quarter < 400 {
+            "adoption"
+        } else {
+            "dead node"
+        }
+    });
     assert_eq!(both, [(15, 24), (115, 124), (1555, 1564)]);
 }
 
@@ -139,15 +219,24 @@ fn only_a_lasting_repair_starts_the_quarter_of_an_hour_again() {
 fn a_node_of_an_earlier_version_shows_its_warnings() {
     let old = r#"{"version": "0.6.0", "me": 1, "warnings": ["the disk is slow"], "not_baking": "no key"}"#;
     let status: Status = serde_json::from_str(old).unwrap();
-    assert_eq!(numbered(&status.problems()), "1. no key.\n\n2. the disk is slow.\n\n");
+    assert_eq!(
+        numbered(&status.problems()),
+        "1. no key.\n\n2. the disk is slow.\n\n"
+    );
 }
 
 /// Also writes the pages, so that a person can look at them.
 #[test]
 fn the_page_stays_small_with_5_nodes_and_1000_keys() {
     let mut large = healthy(5);
-    large.enrolled.extend((1..1000).map(key).map(|key| (key.hash, key)));
-    large.enrolled.values_mut().skip(500).for_each(|key| key.missing = 20);
+    large
+        .enrolled
+        .extend((1..1000).map(key).map(|key| (key.hash, key)));
+    large
+        .enrolled
+        .values_mut()
+        .skip(500)
+        .for_each(|key| key.missing = 20);
     large.nodes[0].facts.unreachable.insert(3);
     dead(&mut large, 5);
     for (name, facts) in [
@@ -157,9 +246,20 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
         ("bakers", facts("two bakers, one is off")),
     ] {
         let html = page(&Status::of(facts));
-        assert!(html.len() < 80_000 && !html.contains("<script"), "{name}: {}", html.len());
+        assert!(
+            html.len() < 80_000 && !html.contains("<script"),
+            "{name}: {}",
+            html.len()
+        );
         assert_eq!(html.contains("(and 496 more like it)"), name == "large");
-        assert_eq!(html.matches("<rect").count(), if name == "bakers" { 2 } else { 0 });
-        fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.html")), html).unwrap();
+        assert_eq!(
+            html.matches("<rect").count(),
+            if name == "bakers" { 2 } else { 0 }
+        );
+        fs::write(
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.html")),
+            html,
+        )
+        .unwrap();
     }
 }

@@ -17,8 +17,11 @@ struct Balancer<'a>(&'a Site);
 impl Drop for Balancer<'_> {
     fn drop(&mut self) {
         for file in ["follow.pid", "haproxy.pid", "haproxy-2.pid"] {
-            let pid = fs::read_to_string(self.0.path(5, file)).ok().and_then(|pid| pid.trim().parse().ok());
-            pid.and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::KILL));
+            let pid = fs::read_to_string(self.0.path(5, file))
+                .ok()
+                .and_then(|pid| pid.trim().parse().ok());
+            pid.and_then(Pid::from_raw)
+                .map(|pid| kill_process(pid, Signal::KILL));
         }
     }
 }
@@ -26,13 +29,23 @@ impl Drop for Balancer<'_> {
 /// Gives machine 5 a wallet that already requests a key from the load balancer on this port.
 fn write_wallet(site: &Site, dir: &str, key: &str, port: u16) {
     let locator = format!("http://10.0.0.10:{port}/{key}");
-    for (file, baker, requests) in
-        [("public_key_hashs", key, "$CLIENT_HASH"), ("secret_keys", locator.as_str(), "unencrypted:$CLIENT_SECRET")]
-    {
-        let entries = json!([{ "name": "baker", "value": baker }, { "name": "requests", "value": requests }]);
+    for (file, baker, requests) in [
+        ("public_key_hashs", key, "$CLIENT_HASH"),
+        (
+            "secret_keys",
+            locator.as_str(),
+            "unencrypted:$CLIENT_SECRET",
+        ),
+    ] {
+        let entries =
+            json!([{ "name": "baker", "value": baker }, { "name": "requests", "value": requests }]);
         site.write(5, &format!("{dir}/{file}"), &entries.to_string());
     }
-    site.write(5, &format!("{dir}/config"), r#"{ "endpoint": "http://10.0.0.10:8732" }"#);
+    site.write(
+        5,
+        &format!("{dir}/config"),
+        r#"{ "endpoint": "http://10.0.0.10:8732" }"#,
+    );
 }
 
 fn connected(site: &Site) -> Balancer<'_> {
@@ -44,7 +57,10 @@ fn connected(site: &Site) -> Balancer<'_> {
 }
 
 fn wait_until(site: &Site, condition: &str) {
-    wait_for_blocking(condition, PATIENCE, || site.sh(5, &format!("cat follow.log; {condition}"))).unwrap();
+    wait_for_blocking(condition, PATIENCE, || {
+        site.sh(5, &format!("cat follow.log; {condition}"))
+    })
+    .unwrap();
 }
 
 #[test]
@@ -54,29 +70,62 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
     let site = Site::of_three();
     let _balancer = Balancer(&site);
     write_wallet(&site, ".tezos-client", "$BAKER", 6732);
-    let connect =
-        |address: &str| site.run(5, &format!("connect {address} --base-dir .tezos-client --listen 10.0.0.10:6732"));
-    connect("10.0.0.9").ends(1, "quorate: 10.0.0.9 does not answer on port 7201. ... to any port 6732,7201");
-    connect("10.0.0.10:8732").ends(1, "quorate: 10.0.0.10:8732 is no node of this version of Quorate. ...");
+    let connect = |address: &str| {
+        site.run(
+            5,
+            &format!("connect {address} --base-dir .tezos-client --listen 10.0.0.10:6732"),
+        )
+    };
+    connect("10.0.0.9").ends(
+        1,
+        "quorate: 10.0.0.9 does not answer on port 7201. ... to any port 6732,7201",
+    );
+    connect("10.0.0.10:8732").ends(
+        1,
+        "quorate: 10.0.0.10:8732 is no node of this version of Quorate. ...",
+    );
     assert!(!site.path(5, "haproxy.cfg").exists());
-    connect("10.0.0.2:7101").ends(0, "... within reach answers through the load balancer ... drill");
+    connect("10.0.0.2:7101").ends(
+        0,
+        "... within reach answers through the load balancer ... drill",
+    );
     assert!(site.signs(10, 8_012_371));
 
     // As behind a firewall: the other nodes reach n3, and this machine does not.
-    site.sh(3, "sed -i s/10.0.0.3:7201/10.0.0.33:7201/ node.toml").unwrap();
+    site.sh(3, "sed -i s/10.0.0.3:7201/10.0.0.33:7201/ node.toml")
+        .unwrap();
     site.kill(3);
     site.script(3, "setup --yes").unwrap();
-    site.until(5, "check", "1. This machine cannot reach n3 (10.0.0.3) on port 7201.");
+    site.until(
+        5,
+        "check",
+        "1. This machine cannot reach n3 (10.0.0.3) on port 7201.",
+    );
     site.kill(3);
-    site.until(5, "check", "n3 (10.0.0.3) cannot be reached from here, nor by the other nodes");
+    site.until(
+        5,
+        "check",
+        "n3 (10.0.0.3) cannot be reached from here, nor by the other nodes",
+    );
 
-    site.script(4, &site.script(1, "invite n3 --yes").unwrap().replace("quorate ", "")).unwrap();
+    site.script(
+        4,
+        &site
+            .script(1, "invite n3 --yes")
+            .unwrap()
+            .replace("quorate ", ""),
+    )
+    .unwrap();
     site.until(5, "check", "The load balancer does not know n4");
     connect("").ends(0, "...");
     site.kill(1);
     assert!(site.signs(10, 8_012_372));
     assert_eq!(
-        site.sh(5, "grep -c '^    server n[124] ' haproxy.cfg; grep -c 'server n3' haproxy.cfg.old").unwrap(),
+        site.sh(
+            5,
+            "grep -c '^    server n[124] ' haproxy.cfg; grep -c 'server n3' haproxy.cfg.old"
+        )
+        .unwrap(),
         "3\n1\n"
     );
 }
@@ -86,15 +135,23 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
 fn the_load_balancer_follows_the_replacement_of_every_node() {
     let site = Site::of_three();
     let _balancer = connected(&site);
-    site.script(5, "connect --follow >follow.log 2>&1 &").unwrap();
+    site.script(5, "connect --follow >follow.log 2>&1 &")
+        .unwrap();
 
     thread::scope(|scope| {
         let replacing = scope.spawn(|| {
             for (old, inviter, new) in [(1, 2, 4), (2, 3, 6), (3, 4, 7)] {
                 site.until(inviter, "cluster status", "1 of 3 nodes may fail now");
-                let line = site.script(inviter, &format!("invite n{old} --yes")).unwrap();
+                let line = site
+                    .script(inviter, &format!("invite n{old} --yes"))
+                    .unwrap();
                 site.script(new, &line.replace("quorate ", "")).unwrap();
-                wait_until(&site, &format!("grep 'server n{new} ' haproxy.cfg && ! grep 'server n{old} ' haproxy.cfg"));
+                wait_until(
+                    &site,
+                    &format!(
+                        "grep 'server n{new} ' haproxy.cfg && ! grep 'server n{old} ' haproxy.cfg"
+                    ),
+                );
             }
         });
         // Like Octez, this retries status 502 but not a refused or dropped connection.
@@ -103,13 +160,24 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
         }
     });
     assert!(site.signs(10, 8_012_372));
-    site.until(5, "check --all", "fine: a majority of the trusted nodes confirm the node list");
+    site.until(
+        5,
+        "check --all",
+        "fine: a majority of the trusted nodes confirm the node list",
+    );
 
     site.kill(4);
     site.kill(6);
-    wait_until(&site, "grep 'keeping the current nodes: .*n4 is unreachable and n6 is unreachable' follow.log");
+    wait_until(
+        &site,
+        "grep 'keeping the current nodes: .*n4 is unreachable and n6 is unreachable' follow.log",
+    );
     site.refuses(5, "check", "The load balancer can't follow the cluster");
-    assert_eq!(site.sh(5, "grep -c '^    server n[467] ' haproxy.cfg").unwrap(), "3\n");
+    assert_eq!(
+        site.sh(5, "grep -c '^    server n[467] ' haproxy.cfg")
+            .unwrap(),
+        "3\n"
+    );
 }
 
 #[test]
@@ -118,20 +186,31 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
     let site = Site::new();
     site.script(1, SCRIPT).unwrap();
     let _balancer = connected(&site);
-    site.script(5, "connect --follow >follow.log 2>&1 &").unwrap();
+    site.script(5, "connect --follow >follow.log 2>&1 &")
+        .unwrap();
 
     site.copy_backup(1, &[2]);
     site.kill(1);
-    let recover =
-        "recover --backup backup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --heartbeat-url later";
-    site.run(2, recover).play("... (yes/no): «yes» ... Waiting for them.").press_ctrl_c();
+    let recover = "recover --backup backup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --heartbeat-url later";
+    site.run(2, recover)
+        .play("... (yes/no): «yes» ... Waiting for them.")
+        .press_ctrl_c();
     wait_until(&site, "grep 'n1 is unreachable' follow.log");
     site.refuses(5, "check", "quorate connect ADDRESS");
 
-    site.refuses(5, "connect 10.0.0.2 --base-dir wallet", "It will ask 10.0.0.2:6732 instead");
-    site.script(5, "connect 10.0.0.2 --base-dir wallet --yes").unwrap();
+    site.refuses(
+        5,
+        "connect 10.0.0.2 --base-dir wallet",
+        "It will ask 10.0.0.2:6732 instead",
+    );
+    site.script(5, "connect 10.0.0.2 --base-dir wallet --yes")
+        .unwrap();
     wait_until(&site, "grep 'following n2' follow.log");
-    site.sh(5, "curl --noproxy '*' -fsi http://10.0.0.10:6732/keys/$BAKER | grep 'x-quorate-node: n2'").unwrap();
+    site.sh(
+        5,
+        "curl --noproxy '*' -fsi http://10.0.0.10:6732/keys/$BAKER | grep 'x-quorate-node: n2'",
+    )
+    .unwrap();
 }
 
 #[test]
@@ -142,14 +221,24 @@ fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
     let _balancer = connected(&site);
     site.refuses(5, "check", "Not connected yet");
     assert!(site.signs(10, 8_012_371));
-    site.run(5, "check").ends(0, "... Connected: the cluster signed for your baker ...");
+    site.run(5, "check")
+        .ends(0, "... Connected: the cluster signed for your baker ...");
 
-    site.write(1, "new", r#"[{ "name": "consensus", "value": "$OTHER_SECRET" }]"#);
+    site.write(
+        1,
+        "new",
+        r#"[{ "name": "consensus", "value": "$OTHER_SECRET" }]"#,
+    );
     site.script(1, "key rotate new --yes").unwrap();
     site.chain("chain_id", &json!("NetXdQprcVkpaWU"));
-    let keys = json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] });
+    let keys =
+        json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] });
     site.chain("$BAKER/consensus_key", &keys);
-    site.refuses(5, "check", "lacks $OTHER, which its baker needs from cycle 9 on");
+    site.refuses(
+        5,
+        "check",
+        "lacks $OTHER, which its baker needs from cycle 9 on",
+    );
 
     site.script(1, "key disable $BAKER --yes").unwrap();
     assert!(!site.signs(10, 8_012_372));
@@ -162,16 +251,28 @@ fn a_second_cluster_gets_its_own_load_balancer() {
     let site = Site::new();
     site.script(1, SCRIPT).unwrap();
     let _balancer = connected(&site);
-    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
     site.write(2, "key", "$OTHER_SECRET");
     site.script(2, &SCRIPT.replace("$BAKER", "$OTHER")).unwrap();
     write_wallet(&site, "other", "$OTHER", 6733);
 
     let connect = "connect 10.0.0.2 --base-dir other --yes";
-    site.refuses(5, &format!("{connect} --listen 10.0.0.10:6732"), "another cluster's load balancer");
-    site.script(5, &format!("{connect} --listen 10.0.0.10:6733")).unwrap();
+    site.refuses(
+        5,
+        &format!("{connect} --listen 10.0.0.10:6732"),
+        "another cluster's load balancer",
+    );
+    site.script(5, &format!("{connect} --listen 10.0.0.10:6733"))
+        .unwrap();
     site.script(5, connect).unwrap();
-    site.until(5, "connect 2>&1", "HAProxy at http://10.0.0.10:6733 asks n2");
+    site.until(
+        5,
+        "connect 2>&1",
+        "HAProxy at http://10.0.0.10:6733 asks n2",
+    );
     assert!(site.signs(10, 8_012_371));
     site.run(5, "check")
         .ends(1, "... http://10.0.0.10:6732 ... Connected: ... http://10.0.0.10:6733 ... Not connected yet: ...");
@@ -184,7 +285,11 @@ fn bad_input_leaves_the_load_balancer_running() {
     site.script(1, SCRIPT).unwrap();
     site.refuses(5, "connect --follow", "no cluster to follow");
     let _balancer = connected(&site);
-    site.refuses(5, "connect --listen 10.0.0.10:6799", "wallet uses the load balancer at 10.0.0.10:6732");
+    site.refuses(
+        5,
+        "connect --listen 10.0.0.10:6799",
+        "wallet uses the load balancer at 10.0.0.10:6732",
+    );
 
     site.write(5, "connection.json", "{");
     site.run(5, CONNECT).ends(65, "... is damaged: ...");

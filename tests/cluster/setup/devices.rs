@@ -18,9 +18,18 @@ const ENROLL: &str = " ... Is each such way closed, ... (yes/no): «yes» ... mi
 
 /// Gives the baker a consensus key and a companion key that no other test has.
 fn site() -> (Site, Arc<[SecretKey]>) {
-    let (site, keys) = (Site::new(), [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap()));
-    for (path, key) in ["$BAKER/consensus_key", "$BAKER/companion_key"].into_iter().zip(&keys) {
-        site.chain(path, &json!({ "active": { "pkh": key.public_key().hash() } }));
+    let (site, keys) = (
+        Site::new(),
+        [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap()),
+    );
+    for (path, key) in ["$BAKER/consensus_key", "$BAKER/companion_key"]
+        .into_iter()
+        .zip(&keys)
+    {
+        site.chain(
+            path,
+            &json!({ "active": { "pkh": key.public_key().hash() } }),
+        );
     }
     (site, keys.into())
 }
@@ -36,11 +45,26 @@ impl Drop for Process {
 #[test]
 fn setup_finds_a_device_and_the_third_machine_only_votes() {
     let (site, keys) = site();
-    site.write(1, "card", &format!("{}\n{}", *keys[0].reveal(), *keys[1].reveal()));
+    site.write(
+        1,
+        "card",
+        &format!("{}\n{}", *keys[0].reveal(), *keys[1].reveal()),
+    );
     let mut command = Command::new(Path::new(quorate()).with_file_name("stand-in-signer"));
-    command.args(["russignol", "tcp://127.0.0.1:0"]).arg(site.path(1, "card")).stdout(Stdio::piped());
-    let mut process = Process(command.spawn().expect("the mock signer is missing; run `cargo build -p test-kit`"));
-    let first = BufReader::new(process.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    command
+        .args(["russignol", "tcp://127.0.0.1:0"])
+        .arg(site.path(1, "card"))
+        .stdout(Stdio::piped());
+    let mut process = Process(
+        command
+            .spawn()
+            .expect("the mock signer is missing; run `cargo build -p test-kit`"),
+    );
+    let first = BufReader::new(process.0.stdout.take().unwrap())
+        .lines()
+        .next()
+        .unwrap()
+        .unwrap();
     let second = Device::start(Model::Tezsign, "http://127.0.0.1:0", Arc::clone(&keys));
 
     let found = format!(
@@ -50,48 +74,85 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
         Address of its signer (or none) [{first}]: «http://127.0.0.1:20090» 20090 is a usual port ... [{first}]: «»
           It passes its check. Let nothing else ask it: devices.md has a firewall rule."
     );
-    let setup =
-        site.run(1, "setup --octez-node 10.0.0.10 --baker $BAKER").play(&[&found, REQUESTS, ENROLL, INVITE].concat());
+    let setup = site
+        .run(1, "setup --octez-node 10.0.0.10 --baker $BAKER")
+        .play(&[&found, REQUESTS, ENROLL, INVITE].concat());
     let line = setup.line();
-    assert!(site.script(2, &line).unwrap_err().contains("--signer none") && !site.path(2, "node.toml").exists());
+    assert!(
+        site.script(2, &line).unwrap_err().contains("--signer none")
+            && !site.path(2, "node.toml").exists()
+    );
     second.state().trouble = Some(Trouble::Locked);
     let typed = format!("«{}»", second.address);
-    let join =
-        site.run(2, &line).play(&format!("... (yes/no): «yes» ... [{first}]: {typed} ... unlock ... [{first}]:"));
+    let join = site.run(2, &line).play(&format!(
+        "... (yes/no): «yes» ... [{first}]: {typed} ... unlock ... [{first}]:"
+    ));
     second.state().trouble = None;
     join.ends(0, &format!("{typed} It passes its check. ..."));
-    site.run(3, &line).ends(0, "... (yes/no): «no» This machine only votes. ...");
-    setup.play("... They get a vote. (yes/no): «yes»").ends(0, READY);
+    site.run(3, &line)
+        .ends(0, "... (yes/no): «no» This machine only votes. ...");
+    setup
+        .play("... They get a vote. (yes/no): «yes»")
+        .ends(0, READY);
 
-    assert!(keys.iter().all(|key| site.signs_with(key.public_key(), 3, 8_012_371)));
+    assert!(
+        keys.iter()
+            .all(|key| site.signs_with(key.public_key(), 3, 8_012_371))
+    );
     site.until(3, "check --all", "fine: the nodes see no problem");
-    assert!(site.script(1, "setup --signer none").unwrap_err().contains("may have keys"));
+    assert!(
+        site.script(1, "setup --signer none")
+            .unwrap_err()
+            .contains("may have keys")
+    );
     drop(process);
-    assert!(keys.iter().all(|key| site.signs_with(key.public_key(), 3, 8_012_372)));
+    assert!(
+        keys.iter()
+            .all(|key| site.signs_with(key.public_key(), 3, 8_012_372))
+    );
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [0, 0]);
 }
 
 #[test]
 fn a_voter_gets_a_device_and_a_recovery_asks_for_no_order() {
     let (site, keys) = site();
-    let devices = [(); 3].map(|()| Device::start(Model::Tezsign, "http://127.0.0.1:0", Arc::clone(&keys)));
-    let setup =
-        |device: &Device| format!("setup --octez-node 10.0.0.10 --baker $BAKER --yes --signer {}", device.address);
+    let devices =
+        [(); 3].map(|()| Device::start(Model::Tezsign, "http://127.0.0.1:0", Arc::clone(&keys)));
+    let setup = |device: &Device| {
+        format!(
+            "setup --octez-node 10.0.0.10 --baker $BAKER --yes --signer {}",
+            device.address
+        )
+    };
     let line = site.script(1, &setup(&devices[0])).unwrap();
     for machine in [2, 3] {
-        site.script(machine, &format!("{} --signer none", line.trim().strip_prefix("quorate ").unwrap())).unwrap();
+        site.script(
+            machine,
+            &format!(
+                "{} --signer none",
+                line.trim().strip_prefix("quorate ").unwrap()
+            ),
+        )
+        .unwrap();
     }
     site.until(3, "check", "Only n1 has keys");
-    site.script(2, &format!("setup --yes --signer {}", devices[1].address)).unwrap();
+    site.script(2, &format!("setup --yes --signer {}", devices[1].address))
+        .unwrap();
     site.until(3, "cluster status", "1 of 3 nodes may fail");
 
     (1..=3).for_each(|machine| site.kill(machine));
-    site.script(4, &format!("{} --backup ../3/backups", setup(&devices[2]))).unwrap();
+    site.script(4, &format!("{} --backup ../3/backups", setup(&devices[2])))
+        .unwrap();
     site.until(4, "check", "this cluster cannot stop it");
-    assert!(site.script(4, "key check").unwrap().contains("node 1 can sign"));
+    assert!(
+        site.script(4, "key check")
+            .unwrap()
+            .contains("node 1 can sign")
+    );
     // An idle leader adds an entry every 1.5 s, and would ask for an order several times meanwhile.
     let applied = || {
-        let status: serde_json::Value = serde_json::from_str(&site.script(4, "status --json").unwrap()).unwrap();
+        let status: serde_json::Value =
+            serde_json::from_str(&site.script(4, "status --json").unwrap()).unwrap();
         status["nodes"][0]["applied"].as_u64().unwrap()
     };
     let before = applied();

@@ -53,7 +53,10 @@ fn a_drill_passes_and_check_says_when() {
     assert_eq!(lost, 0);
     site.until(2, "check", "ago, n2 never and n3 never.");
     site.kill(1);
-    site.run(2, "drill --yes").ends(1, "quorate: no node may fail now, so there is no drill. Run: quorate check");
+    site.run(2, "drill --yes").ends(
+        1,
+        "quorate: no node may fail now, so there is no drill. Run: quorate check",
+    );
     site.script(1, "setup --yes").unwrap();
     site.until(1, "check", "ago, n2 never and n3 never.");
 }
@@ -90,7 +93,12 @@ fn the_node_comes_back_after_the_command_was_killed() {
             );
             // The drill would resume the node after 21 seconds anyway.
             let limit = Duration::from_secs(15).saturating_sub(start.elapsed());
-            wait_for_blocking(&format!("the node to resume after SIG{signal}"), limit, || !is_frozen()).unwrap();
+            wait_for_blocking(
+                &format!("the node to resume after SIG{signal}"),
+                limit,
+                || !is_frozen(),
+            )
+            .unwrap();
         }
     });
 }
@@ -99,12 +107,16 @@ fn the_node_comes_back_after_the_command_was_killed() {
 fn site_with_devices() -> (Site, [Arc<Device>; 2]) {
     let site = Site::new();
     let keys: Arc<[SecretKey]> = [SecretKey::parse(&site.real("$SECRET")).unwrap()].into();
-    let devices = [(); 2].map(|()| Device::start(Model::OctezSigner, "http://127.0.0.1:0", Arc::clone(&keys)));
+    let devices = [(); 2]
+        .map(|()| Device::start(Model::OctezSigner, "http://127.0.0.1:0", Arc::clone(&keys)));
 
     let setup = "setup --octez-node 10.0.0.10 --baker $BAKER --authorized-key $CLIENT_KEY --yes";
-    let printed = site.script(1, &format!("{setup} --signer {}", devices[0].address)).unwrap();
+    let printed = site
+        .script(1, &format!("{setup} --signer {}", devices[0].address))
+        .unwrap();
     let join = printed.trim().strip_prefix("quorate ").unwrap();
-    site.script(2, &format!("{join} --signer {}", devices[1].address)).unwrap();
+    site.script(2, &format!("{join} --signer {}", devices[1].address))
+        .unwrap();
     site.script(3, &format!("{join} --signer none")).unwrap();
     site.until(1, "cluster status", "1 of 3 nodes may fail now");
     (site, devices)
@@ -118,10 +130,17 @@ fn a_drill_waits_until_a_slow_attestation_is_delivered() {
         device.state().delay = Duration::from_millis(800);
     }
 
-    let drill = site.run(1, "drill --yes").play("... Waiting for the next attestation of your baker...");
+    let drill = site
+        .run(1, "drill --yes")
+        .play("... Waiting for the next attestation of your baker...");
     thread::sleep(Duration::from_millis(500));
-    assert!(site.attests(1, 8_012_372), "the node was frozen before it replied");
-    drill.play("... n1 is frozen. Ctrl-C wakes it.").press_ctrl_c();
+    assert!(
+        site.attests(1, 8_012_372),
+        "the node was frozen before it replied"
+    );
+    drill
+        .play("... n1 is frozen. Ctrl-C wakes it.")
+        .press_ctrl_c();
 }
 
 #[test]
@@ -132,7 +151,14 @@ fn a_drill_promptly_reports_a_spare_device_that_refuses_to_sign() {
         let leader = if is_first_leading { 1 } else { 2 };
         devices[usize::from(is_first_leading)].state().trouble = Some(Trouble::Refuses);
 
-        site.run(leader, "drill --yes").ends(1, "... quorate: the drill has failed: ... can no longer sign with ...");
-        site.until(leader, "check", &format!("The last drill of n{leader} has failed"));
+        site.run(leader, "drill --yes").ends(
+            1,
+            "... quorate: the drill has failed: ... can no longer sign with ...",
+        );
+        site.until(
+            leader,
+            "check",
+            &format!("The last drill of n{leader} has failed"),
+        );
     });
 }

@@ -20,41 +20,73 @@ fn alone() -> (Site, String) {
 #[test]
 fn no_line_of_a_paste_is_left_for_the_shell_r32() {
     let (site, _) = alone();
-    let encrypted = SecretKey::generate(Curve::P256).unwrap().encrypt(b"typed").unwrap();
+    let encrypted = SecretKey::generate(Curve::P256)
+        .unwrap()
+        .encrypt(b"typed")
+        .unwrap();
     let two = r#"[ { "name": "a", "value": "unencrypted:$SECRET" },
 
   { "name": "b", "value": "unencrypted:$OTHER_SECRET" } ]"#;
-    let (start, end) =
-        site.real("$OTHER_SECRET").split_at_checked(40).map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
+    let (start, end) = site
+        .real("$OTHER_SECRET")
+        .split_at_checked(40)
+        .map(|(a, b)| (a.to_owned(), b.to_owned()))
+        .unwrap();
     for (words, dialog) in [
         (
             "key import",
-            format!("{ASKED} «Hash: $OTHER\n\nPublic Key: edpk\n\nSecret Key: $OTHER_SECRET\n\nrest» $OTHER"),
+            format!(
+                "{ASKED} «Hash: $OTHER\n\nPublic Key: edpk\n\nSecret Key: $OTHER_SECRET\n\nrest» $OTHER"
+            ),
         ),
-        ("key import", format!("{ASKED} «Hash: $OTHER\r\nSecret Key: $OTHER_SECRET\r\nrest\r» $OTHER")),
         (
             "key import",
-            format!("{ASKED} «root@old:~# cat secret_keys\n{two}\nroot@old:~# » Which key (a, b)? «b» $OTHER"),
+            format!("{ASKED} «Hash: $OTHER\r\nSecret Key: $OTHER_SECRET\r\nrest\r» $OTHER"),
         ),
-        ("key import", format!("{ASKED} «$SECRET\n$OTHER_SECRET» ... several secret keys,")),
-        ("key import", format!("{ASKED} «{start}» no complete key yet; ... Enter: «{end}» $OTHER")),
-        ("key import", format!("{ASKED} «{}\n$OTHER_SECRET» $OTHER", "x ".repeat(3_000))),
         (
             "key import",
-            format!("{ASKED} «{encrypted}» password of the key: «tipx\u{7f}\u{15}typed» * * the secret key is in"),
+            format!(
+                "{ASKED} «root@old:~# cat secret_keys\n{two}\nroot@old:~# » Which key (a, b)? «b» $OTHER"
+            ),
         ),
-        ("key disable $BAKER", "... to continue: «Hash: $BAKER\n\nSecret Key: $SECRET» quorate: canceled;".to_owned()),
+        (
+            "key import",
+            format!("{ASKED} «$SECRET\n$OTHER_SECRET» ... several secret keys,"),
+        ),
+        (
+            "key import",
+            format!("{ASKED} «{start}» no complete key yet; ... Enter: «{end}» $OTHER"),
+        ),
+        (
+            "key import",
+            format!("{ASKED} «{}\n$OTHER_SECRET» $OTHER", "x ".repeat(3_000)),
+        ),
+        (
+            "key import",
+            format!(
+                "{ASKED} «{encrypted}» password of the key: «tipx\u{7f}\u{15}typed» * * the secret key is in"
+            ),
+        ),
+        (
+            "key disable $BAKER",
+            "... to continue: «Hash: $BAKER\n\nSecret Key: $SECRET» quorate: canceled;".to_owned(),
+        ),
     ] {
-        site.run_before_shell(1, words).ends(0, &format!("{dialog} ... ended «next» rest=next"));
+        site.run_before_shell(1, words)
+            .ends(0, &format!("{dialog} ... ended «next» rest=next"));
     }
 }
 
 #[test]
 fn a_pasted_line_does_not_replace_the_password_file() {
     let (site, _) = alone();
-    let encrypted = SecretKey::generate(Curve::P256).unwrap().encrypt(b"typed").unwrap();
+    let encrypted = SecretKey::generate(Curve::P256)
+        .unwrap()
+        .encrypt(b"typed")
+        .unwrap();
     site.write(1, "wrong", "another password");
-    site.run(1, "key import --password-file wrong").ends(77, &format!("{ASKED} «{encrypted}\ntyped» ..."));
+    site.run(1, "key import --password-file wrong")
+        .ends(77, &format!("{ASKED} «{encrypted}\ntyped» ..."));
 }
 
 #[test]
@@ -81,8 +113,10 @@ fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
         assert!(said.contains(why), "{words}: {said}");
     }
     site.script(2, &format!("join '$ {line}'")).unwrap();
-    site.script(3, &format!("join http://root@10.0.0.1/ {code}")).unwrap();
-    site.script(1, "key edit 'Hash: $BAKER.' --authorized-key None --yes").unwrap();
+    site.script(3, &format!("join http://root@10.0.0.1/ {code}"))
+        .unwrap();
+    site.script(1, "key edit 'Hash: $BAKER.' --authorized-key None --yes")
+        .unwrap();
     assert_eq!(site.unsigned_status(8_012_371), "200");
 }
 
@@ -91,39 +125,81 @@ fn a_new_address_moves_every_line_or_none() {
     let (site, _) = alone();
     let file = site.sh(1, "cat node.toml").unwrap();
     let signer = site.real("\"10.0.0.1:6732\"");
-    site.write(1, "node.toml", &file.replace(&signer, &signer.replacen('1', "\\u0031", 1)));
+    site.write(
+        1,
+        "node.toml",
+        &file.replace(&signer, &signer.replacen('1', "\\u0031", 1)),
+    );
     let moving = "setup --yes --address 10.0.0.4";
     assert!(site.script(1, moving).unwrap_err().contains("yourself"));
-    site.write(1, "node.toml", &file.replace(&signer, &signer.replace('"', "'")));
+    site.write(
+        1,
+        "node.toml",
+        &file.replace(&signer, &signer.replace('"', "'")),
+    );
     site.script(1, moving).unwrap();
-    assert!(!site.sh(1, "cat node.toml").unwrap().contains(&site.real("10.0.0.1:")));
+    assert!(
+        !site
+            .sh(1, "cat node.toml")
+            .unwrap()
+            .contains(&site.real("10.0.0.1:"))
+    );
 }
 
 #[test]
 fn join_names_an_octez_node_that_was_not_sent() {
     let site = Site::new();
-    let line = site.script(1, &SCRIPT.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732")).unwrap();
+    let line = site
+        .script(
+            1,
+            &SCRIPT.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732"),
+        )
+        .unwrap();
     let join = site.run(2, line.trim().strip_prefix("quorate ").unwrap());
-    join.ends(0, "... may contain a secret, so it stays there. ... quorate setup --octez-node URL ...");
+    join.ends(
+        0,
+        "... may contain a secret, so it stays there. ... quorate setup --octez-node URL ...",
+    );
 }
 
 #[test]
 fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
     let (site, _) = alone();
-    site.chain("is_bootstrapped", &json!({ "bootstrapped": true, "sync_state": TEXT }));
+    site.chain(
+        "is_bootstrapped",
+        &json!({ "bootstrapped": true, "sync_state": TEXT }),
+    );
     site.until(1, "check", "state: a MARK");
     let table = json!({ "keys": ["$BAKER"], "chain_ratchet": "dynamodb", "ddb_table": "a; id", "aws_region": TEXT });
     site.write(1, "keys.json", &table.to_string());
     let entry = json!({ "name": TEXT, "value": "ledger://" });
     site.write(1, "secret_keys", &json!([entry, entry]).to_string());
-    site.sh(1, "echo x >'my password' && chmod 644 'my password'").unwrap();
-    site.write(1, "encrypted", &SecretKey::generate(Curve::P256).unwrap().encrypt(b"x").unwrap().to_string());
+    site.sh(1, "echo x >'my password' && chmod 644 'my password'")
+        .unwrap();
+    site.write(
+        1,
+        "encrypted",
+        &SecretKey::generate(Curve::P256)
+            .unwrap()
+            .encrypt(b"x")
+            .unwrap()
+            .to_string(),
+    );
     for (words, expected) in [
         ("cluster status", "nodes may fail"),
-        ("key enroll $BAKER --head http://10.0.0.10:8732 --yes", "state: a MARK"),
-        ("key enroll $BAKER --watermarks tacoinfra:keys.json --yes", "--table-name 'a; id' --region $'a\\x0aMARK"),
+        (
+            "key enroll $BAKER --head http://10.0.0.10:8732 --yes",
+            "state: a MARK",
+        ),
+        (
+            "key enroll $BAKER --watermarks tacoinfra:keys.json --yes",
+            "--table-name 'a; id' --region $'a\\x0aMARK",
+        ),
         ("key import --file secret_keys", "a MARK"),
-        ("key import --file encrypted --password-file 'my password'", "`chmod go-rwx 'my password'`"),
+        (
+            "key import --file encrypted --password-file 'my password'",
+            "`chmod go-rwx 'my password'`",
+        ),
     ] {
         let (Ok(said) | Err(said)) = site.script(1, words);
         assert!(said.contains(expected) && !is_raw(&said), "{words}: {said}");
@@ -136,18 +212,32 @@ fn a_wrong_field_of_a_backup_or_list_is_named() {
     let (site, _) = alone();
     let backup = site.script(1, "watermarks export").unwrap();
     for (from, to, why) in [
-        ("\"baker\"", "\"BAKER\"", "the field `role` of a key is wrong"),
-        ("failing_noop", "fly", "the field `operations[0]` of a key is wrong"),
+        (
+            "\"baker\"",
+            "\"BAKER\"",
+            "the field `role` of a key is wrong",
+        ),
+        (
+            "failing_noop",
+            "fly",
+            "the field `operations[0]` of a key is wrong",
+        ),
         ("\"role\"", "\"other\"", "backup of an earlier version"),
     ] {
         site.write(1, "backup.json", &backup.replace(from, to));
-        let said = site.script(1, "cluster recover --watermarks backup.json").unwrap_err();
+        let said = site
+            .script(1, "cluster recover --watermarks backup.json")
+            .unwrap_err();
         assert!(said.contains(why), "{said}");
     }
     let edit = "key edit $BAKER --yes --authorized-keys-file authorized_keys";
     site.write(1, "authorized_keys", "");
     assert!(site.script(1, edit).unwrap_err().contains("is empty"));
-    site.write(1, "authorized_keys", "$ cat authorized_keys\n[ { \"name\": \"a\", \"value\": \"$CLIENT_KEY\" } ]\n$ ");
+    site.write(
+        1,
+        "authorized_keys",
+        "$ cat authorized_keys\n[ { \"name\": \"a\", \"value\": \"$CLIENT_KEY\" } ]\n$ ",
+    );
     site.script(1, edit).unwrap();
 }
 
@@ -169,7 +259,10 @@ fn root_follows_no_link_of_another_user() {
     link("password-link", "of-root/file");
     let refused = |words: &str| {
         let said = site.script(1, words).unwrap_err();
-        assert!(said.contains("so root does not follow it"), "{words}: {said}");
+        assert!(
+            said.contains("so root does not follow it"),
+            "{words}: {said}"
+        );
     };
     for out in ["out/below", "out/", "out/."] {
         refused(&format!("watermarks export --out {out}"));
@@ -178,8 +271,12 @@ fn root_follows_no_link_of_another_user() {
     site.kill(1);
     link("data/admin.sock", "of-root/file");
     refused("status");
-    site.sh(1, "rm data/admin.sock && mv data/keys keys-before").unwrap();
+    site.sh(1, "rm data/admin.sock && mv data/keys keys-before")
+        .unwrap();
     link("data/keys", "of-root");
     refused("key import --file key");
-    assert_eq!(site.sh(2, "ls of-root && cat of-root/file").unwrap(), "file\nunchanged");
+    assert_eq!(
+        site.sh(2, "ls of-root && cat of-root/file").unwrap(),
+        "file\nunchanged"
+    );
 }

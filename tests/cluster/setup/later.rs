@@ -8,7 +8,10 @@ use super::{BAKER, BOTH, ENROLL, INVITE, SECRET};
 #[test]
 fn the_same_line_replaces_a_node() {
     let site = Site::of_three();
-    site.run(1, "invite").ends(1, "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME");
+    site.run(1, "invite").ends(
+        1,
+        "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME",
+    );
     site.kill(3);
     site.until(1, "cluster status", "does not answer");
     let invite = site.run(1, "invite").play(
@@ -17,9 +20,12 @@ fn the_same_line_replaces_a_node() {
             quorate join 10.0.0.1 *
         Waiting for it.",
     );
-    site.run(2, &invite.line()).ends(0, "This machine is n2 already. Nothing was changed.");
-    site.run(4, &invite.line())
-        .ends(0, "This machine is n4 at 10.0.0.4, and n1 knows it. Now answer the question on n1.");
+    site.run(2, &invite.line())
+        .ends(0, "This machine is n2 already. Nothing was changed.");
+    site.run(4, &invite.line()).ends(
+        0,
+        "This machine is n4 at 10.0.0.4, and n1 knows it. Now answer the question on n1.",
+    );
     let replaced = "
           n4 at 10.0.0.4 is here
         It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
@@ -34,7 +40,11 @@ fn the_same_line_replaces_a_node() {
     site.script(3, SCRIPT).unwrap_err();
     assert!(!site.path(3, "data/old-node-1").exists());
     site.sh(3, "rm -r data").unwrap();
-    assert!(site.script(3, SCRIPT).unwrap_err().contains("its data is missing"));
+    assert!(
+        site.script(3, SCRIPT)
+            .unwrap_err()
+            .contains("its data is missing")
+    );
 
     // The same machine again, invited by another node.
     site.kill(1);
@@ -42,14 +52,20 @@ fn the_same_line_replaces_a_node() {
     let invite = site.run(4, "invite 10.0.0.1").play("... Waiting for it.");
     let again = "The old node of this machine can never return. Its data is now in $DIR/1/data/old-node-1. This machine is n1 ...";
     site.run(1, &invite.line()).ends(0, again);
-    invite.ends(0, "... (yes/no): «yes» ... --heartbeat-url URL 1 of 3 nodes may fail now");
+    invite.ends(
+        0,
+        "... (yes/no): «yes» ... --heartbeat-url URL 1 of 3 nodes may fail now",
+    );
     assert!(site.path(1, "data/old-node-1/identity").exists() && site.signs(1, 8_012_372));
 }
 
 #[test]
 fn a_member_leaves_its_cluster_only_through_that_cluster() {
     let site = Site::of_three();
-    let line = site.script(4, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap().replace("quorate ", "");
+    let line = site
+        .script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap()
+        .replace("quorate ", "");
     let needed = "
         quorate: this machine is n2 of a cluster that needs it. Nothing was changed.
         To move it to another one, run on n1 first: quorate cluster remove n2 n3";
@@ -70,22 +86,43 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
 #[test]
 fn a_node_that_works_is_not_given_up_by_mistake() {
     let site = Site::of_three();
-    let line = site.script(1, "invite n2 --yes").unwrap().replace("quorate ", "");
-    site.run(2, &line).ends(1, "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.");
-    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
+    let line = site
+        .script(1, "invite n2 --yes")
+        .unwrap()
+        .replace("quorate ", "");
+    site.run(2, &line).ends(
+        1,
+        "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.",
+    );
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
     let refused = |words: &str, expected: &str| {
         let said = site.script(2, words).unwrap_err();
         assert!(said.contains(expected), "{said}");
     };
     refused("setup --baker $OTHER --yes", "quorate key add --baker");
-    refused("setup --baker tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU --yes", "There is no baker");
-    refused("setup --address 10.0.0.2 --name n3 --yes", "another node is called n3");
+    refused(
+        "setup --baker tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU --yes",
+        "There is no baker",
+    );
+    refused(
+        "setup --address 10.0.0.2 --name n3 --yes",
+        "another node is called n3",
+    );
     refused("setup --octez-node $SECRET", "this is a secret key");
 
     site.kill(3);
     site.until(2, "cluster status", "0 of 3 nodes may fail");
-    refused(&format!("{} --yes", line.trim()), "no node of its cluster may fail now");
-    refused("setup --address 10.0.0.2 --name berlin", "No node may fail now");
+    refused(
+        &format!("{} --yes", line.trim()),
+        "no node of its cluster may fail now",
+    );
+    refused(
+        "setup --address 10.0.0.2 --name berlin",
+        "No node may fail now",
+    );
     assert!(site.signs(2, 8_012_371));
 }
 
@@ -101,9 +138,15 @@ fn the_last_machine_or_its_backup_continues() {
         They may still sign, if only the network is down. Look at them first.
         If they can come back, start them. Nothing is lost, and this machine continues.
         Checking whether ... seconds...";
-    assert!(site.script(1, SCRIPT).unwrap_err().contains("only a person"));
+    assert!(
+        site.script(1, SCRIPT)
+            .unwrap_err()
+            .contains("only a person")
+    );
     site.attested(true);
-    site.run(1, "setup").play(silent).ends(1, "quorate: no key was activated. Another signer ...");
+    site.run(1, "setup")
+        .play(silent)
+        .ends(1, "quorate: no key was activated. Another signer ...");
     site.attested(false);
     let lost = "
         Are the others lost for good? This machine can then sign alone. (yes/no): «yes»
@@ -114,9 +157,13 @@ fn the_last_machine_or_its_backup_continues() {
     let setup = site.run(1, "setup").play(silent).play(lost).play(INVITE);
     assert!(!site.signs(1, 8_012_372));
     for machine in [2, 3] {
-        site.run(machine, &setup.line()).ends(0, "... aside? (yes/no): «yes» The old node ...");
+        site.run(machine, &setup.line())
+            .ends(0, "... aside? (yes/no): «yes» The old node ...");
     }
-    setup.play(BOTH).ends(0, "«yes» All three machines have joined, and sign from level 8012472, but ...");
+    setup.play(BOTH).ends(
+        0,
+        "«yes» All three machines have joined, and sign from level 8012472, but ...",
+    );
 
     (1..=3).for_each(|machine| site.kill(machine));
     let setup = site
@@ -135,7 +182,10 @@ fn the_last_machine_or_its_backup_continues() {
 #[test]
 fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let site = Site::of_three();
-    let for_n3 = site.script(1, "invite n3 --yes").unwrap().replace("quorate ", "");
+    let for_n3 = site
+        .script(1, "invite n3 --yes")
+        .unwrap()
+        .replace("quorate ", "");
     let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
     assert!(refused.is_ok() && site.signs(2, 8_012_371));
     site.kill(2);
@@ -151,9 +201,13 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     assert!(site.signs(7, 8_012_371));
     site.until(3, "cluster status", "10.0.0.7:7101");
 
-    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
-    let add =
-        site.run(3, "key add").play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
+    let add = site
+        .run(3, "key add")
+        .play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
     let add = add
         .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
         .play("Only $CLIENT_HASH may ask for signatures.")
@@ -163,9 +217,15 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         1,
         "«no» Now connect your baker. ... --key $OTHER quorate: nothing was sent. `quorate key send` asks again.",
     );
-    assert!(site.script(1, "key send --yes").unwrap_err().contains("this node lacks a key"));
+    assert!(
+        site.script(1, "key send --yes")
+            .unwrap_err()
+            .contains("this node lacks a key")
+    );
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
-    site.run(3, "key send").play(question).ends(0, "«yes» ... --heartbeat-url URL 1 of 3 nodes may fail now");
+    site.run(3, "key send")
+        .play(question)
+        .ends(0, "«yes» ... --heartbeat-url URL 1 of 3 nodes may fail now");
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
 }
 
@@ -197,24 +257,35 @@ fn check_names_the_most_expensive_problem_first_r24() {
     site.run(1, "check").ends(1, problems);
     site.until(2, "check", "does not know n2 and n3");
     for removal in ["invite n1", "cluster remove n1"] {
-        let declined =
-            "WARNING: this removes the last node that the load balancer on 10.0.0.10 knows. ... continue: «no» ...";
+        let declined = "WARNING: this removes the last node that the load balancer on 10.0.0.10 knows. ... continue: «no» ...";
         site.run(2, removal).ends(1, declined);
     }
     ask_if_ready("[1-3]");
-    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes").unwrap();
+    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
+        .unwrap();
     // On a busy machine, one slow write is a warning until the next one.
     let is_fine = |level| site.signs(1, level) && site.script(1, "check").is_ok();
-    assert!((8_012_372..8_012_430).any(is_fine), "{:?}", site.script(1, "check"));
+    assert!(
+        (8_012_372..8_012_430).any(is_fine),
+        "{:?}",
+        site.script(1, "check")
+    );
 
     site.chain(
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] }),
     );
-    site.until(1, "check", "From cycle 9 on, your baker needs $OTHER, which is not enrolled");
+    site.until(
+        1,
+        "check",
+        "From cycle 9 on, your baker needs $OTHER, which is not enrolled",
+    );
     site.kill(3);
     site.write(3, "password", "another one");
-    site.run(3, "check").ends(1, "1. This node is off: ... 2. After a restart, this node cannot sign. ...");
+    site.run(3, "check").ends(
+        1,
+        "1. This node is off: ... 2. After a restart, this node cannot sign. ...",
+    );
     site.until(1, "check", "n3 (10.0.0.3) does not answer");
     check_on_the_bakers_machine(&site);
 }
@@ -223,26 +294,55 @@ fn check_on_the_bakers_machine(site: &Site) {
     site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
     site.until(5, "check http://10.0.0.1:6732/$OTHER", "not enrolled");
     site.until(5, "check 10.0.0.3:6732", "nothing answers");
-    site.write(5, ".tezos-client/public_key_hashs", r#"[{ "name": "b", "value": "$BAKER" }]"#);
-    site.write(5, ".tezos-client/secret_keys", r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#);
+    site.write(
+        5,
+        ".tezos-client/public_key_hashs",
+        r#"[{ "name": "b", "value": "$BAKER" }]"#,
+    );
+    site.write(
+        5,
+        ".tezos-client/secret_keys",
+        r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#,
+    );
     site.until(5, "check 10.0.0.1:6732", "signs with $BAKER in another way");
     let second = |file: &str, first: &str, second: &str| {
         let entries = json!([{ "name": "new", "value": first }, { "name": "b", "value": second }]);
         site.write(5, &format!(".tezos-client/{file}"), &entries.to_string());
     };
     second("public_key_hashs", "$BAKER", "$BAKER");
-    second("secret_keys", "http://10.0.0.1:6732/$BAKER", "unencrypted:$SECRET");
-    site.until(5, "check 10.0.0.1:6732", "in another way, under the name \"b\"");
+    second(
+        "secret_keys",
+        "http://10.0.0.1:6732/$BAKER",
+        "unencrypted:$SECRET",
+    );
+    site.until(
+        5,
+        "check 10.0.0.1:6732",
+        "in another way, under the name \"b\"",
+    );
     site.write(5, ".tezos-client/secret_keys", "[{");
-    site.until(5, "check 10.0.0.1:6732", "1. The wallet $DIR/5/.tezos-client cannot be read");
+    site.until(
+        5,
+        "check 10.0.0.1:6732",
+        "1. The wallet $DIR/5/.tezos-client cannot be read",
+    );
 
     let remote = r#"{ "name": "b", "value": "http://10.0.0.1:6732/$BAKER" }"#;
     site.write(5, ".tezos-client/secret_keys", &format!("[{remote}]"));
-    site.until(5, "check 10.0.0.1:6732", "has none of the keys that may ask");
-    let hashes = r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
+    site.until(
+        5,
+        "check 10.0.0.1:6732",
+        "has none of the keys that may ask",
+    );
+    let hashes =
+        r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
     site.write(5, ".tezos-client/public_key_hashs", hashes);
     let requests = r#"{ "name": "r", "value": "unencrypted:$CLIENT_SECRET" }"#;
-    site.write(5, ".tezos-client/secret_keys", &format!("[{remote}, {requests}]"));
+    site.write(
+        5,
+        ".tezos-client/secret_keys",
+        &format!("[{remote}, {requests}]"),
+    );
     site.script(5, "check 10.0.0.1:6732").unwrap();
 }
 
@@ -250,16 +350,27 @@ fn check_on_the_bakers_machine(site: &Site) {
 fn a_new_node_gets_the_times_of_the_others() {
     let site = Site::new();
     site.script(1, SCRIPT).unwrap();
-    site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml").unwrap();
+    site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml")
+        .unwrap();
     site.kill(1);
     let line = site.script(1, SCRIPT).unwrap().replace("quorate ", "");
     for machine in [2, 3] {
         site.script(machine, &line).unwrap();
     }
-    let served = site.sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg").unwrap();
+    let served = site
+        .sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg")
+        .unwrap();
     assert!(served.contains("timeout server 4500ms"), "{served}");
-    assert!(served.find("server n3") < served.find("server n1"), "{served}");
-    assert!(!site.script(1, "cluster status").unwrap().contains("[times]"));
+    assert!(
+        served.find("server n3") < served.find("server n1"),
+        "{served}"
+    );
+    assert!(
+        !site
+            .script(1, "cluster status")
+            .unwrap()
+            .contains("[times]")
+    );
 
     site.sh(3, "sed -i s/4000/3000/ node.toml").unwrap();
     site.kill(3);
@@ -271,29 +382,58 @@ fn a_new_node_gets_the_times_of_the_others() {
 fn the_url_for_heartbeats_is_tried_and_passed_on() {
     let site = Site::new();
     site.chain("ping/secret", &json!("OK"));
-    let with = |path: &str| site.script(1, &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/{path}"));
+    let with = |path: &str| {
+        site.script(
+            1,
+            &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/{path}"),
+        )
+    };
     let refused = with("typo").unwrap_err();
     assert!(
-        refused.contains("answers 500") && !refused.contains("typo") && !site.path(1, "node.toml").exists(),
+        refused.contains("answers 500")
+            && !refused.contains("typo")
+            && !site.path(1, "node.toml").exists(),
         "{refused}"
     );
     let line = with("secret").unwrap().replace("quorate ", "");
     // This machine keeps its own file.
-    site.script(3, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
+    site.script(3, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap();
     site.script(2, &line).unwrap();
-    site.run(3, &format!("{} --yes", line.trim())).ends(0, "... `heartbeat_url` differs from that of n1. ...");
+    site.run(3, &format!("{} --yes", line.trim()))
+        .ends(0, "... `heartbeat_url` differs from that of n1. ...");
     site.until(1, "check", "heartbeat_url is missing on n3");
-    site.script(3, "setup --heartbeat-url http://10.0.0.10:8732/ping/secret --yes").unwrap();
+    site.script(
+        3,
+        "setup --heartbeat-url http://10.0.0.10:8732/ping/secret --yes",
+    )
+    .unwrap();
     for machine in 1..=3 {
-        assert_eq!(site.sh(machine, "grep -c ping/secret node.toml; stat -c %a node.toml").unwrap(), "1\n640\n");
-        assert!(!site.script(machine, "cluster status").unwrap().contains("heartbeat"));
+        assert_eq!(
+            site.sh(
+                machine,
+                "grep -c ping/secret node.toml; stat -c %a node.toml"
+            )
+            .unwrap(),
+            "1\n640\n"
+        );
+        assert!(
+            !site
+                .script(machine, "cluster status")
+                .unwrap()
+                .contains("heartbeat")
+        );
     }
 }
 
 #[test]
 fn an_interrupted_setup_has_one_next_step() {
     let site = Site::new();
-    site.run(1, "setup").play(super::GREETING).play(BAKER).play("... nothing is shown):").press_ctrl_c();
+    site.run(1, "setup")
+        .play(super::GREETING)
+        .play(BAKER)
+        .play("... nothing is shown):")
+        .press_ctrl_c();
     let next = "Your baker gets no signatures yet. 1. This node is in no cluster. If it is your first, run: quorate setup * other ...";
     site.run(1, "check").ends(1, next);
 }

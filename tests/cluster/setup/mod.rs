@@ -76,17 +76,20 @@ const OTHER_SIGNER: &str = "
       If that is Quorate on another machine, stop here: this machine needs the line
       that `quorate setup` shows there. If it is your old signer, leave it on.";
 
-const INVALID: &str =
-    "quorate: this code is not valid any more. On 10.0.0.1, run `quorate invite`, and use the new line.";
+const INVALID: &str = "quorate: this code is not valid any more. On 10.0.0.1, run `quorate invite`, and use the new line.";
 
 fn waiting(site: &Site) -> Terminal {
-    site.run(1, "setup").play(&[GREETING, BAKER, SECRET, REQUESTS, ENROLL, INVITE].concat())
+    site.run(1, "setup")
+        .play(&[GREETING, BAKER, SECRET, REQUESTS, ENROLL, INVITE].concat())
 }
 
 fn join_both(site: &Site, line: &str) {
     site.run(2, line)
         .ends(0, "This machine is n2 at 10.0.0.2, and n1 knows it. Now run the same line on the third machine.");
-    site.run(3, line).ends(0, "This machine is n3 at 10.0.0.3, and n1 knows it. Now answer the question on n1.");
+    site.run(3, line).ends(
+        0,
+        "This machine is n3 at 10.0.0.3, and n1 knows it. Now answer the question on n1.",
+    );
 }
 
 #[test]
@@ -104,13 +107,23 @@ fn three_commands_make_a_cluster() {
     site.run(1, "setup").ends(0, READY);
     let keys = site.script(1, "key list --json").unwrap();
     assert!(keys.contains(r#""auto_signatures":"#), "{keys}");
-    site.run(2, &line).ends(0, "This machine is n2 already. Nothing was changed.");
-    let served = site.sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg").unwrap();
-    assert!(served.contains(&site.real("server n2 10.0.0.2:6732 check port 7201")), "{served}");
+    site.run(2, &line)
+        .ends(0, "This machine is n2 already. Nothing was changed.");
+    let served = site
+        .sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg")
+        .unwrap();
+    assert!(
+        served.contains(&site.real("server n2 10.0.0.2:6732 check port 7201")),
+        "{served}"
+    );
     site.write(5, "haproxy.cfg", &served);
     let haproxy = test_kit::need("haproxy");
-    site.sh(5, &format!("{} -c -f haproxy.cfg", haproxy.display())).unwrap();
-    assert_eq!(site.sh(1, "grep -rl $SECRET ../*/data ../*/node.*"), Err(String::new()));
+    site.sh(5, &format!("{} -c -f haproxy.cfg", haproxy.display()))
+        .unwrap();
+    assert_eq!(
+        site.sh(1, "grep -rl $SECRET ../*/data ../*/node.*"),
+        Err(String::new())
+    );
     site.kill(1);
     assert!(site.signs(2, 8_012_372));
 }
@@ -141,7 +154,10 @@ fn only_the_question_with_the_mistake_comes_again() {
           Your baker signs with $BAKER. Paste that one.
           If that is not your baker, press Ctrl-C, and add --baker tz... to the command.
         Its secret key (paste it; nothing is shown):";
-    site.run(1, "setup").play(GREETING).play(mistakes).press_ctrl_c();
+    site.run(1, "setup")
+        .play(GREETING)
+        .play(mistakes)
+        .press_ctrl_c();
     assert_eq!(site.key_files(1), 0);
     let setup = site
         .run(1, "setup")
@@ -158,17 +174,26 @@ fn only_the_question_with_the_mistake_comes_again() {
         quorate: 10.0.0.9 does not answer on port 7101: Connection refused.
         Is Quorate running there? Does its firewall let this machine in? On 10.0.0.9:
             ufw allow proto tcp from 10.0.0.2 to any port 7101";
-    site.run(2, &line.replace(parts[1], "10.0.0.9")).ends(1, firewall);
-    site.run(2, &line.replace(parts[3], "PFAJ7"))
-        .ends(64, "quorate: the code has a typing error in part 2 of 4. Copy the whole line again.");
+    site.run(2, &line.replace(parts[1], "10.0.0.9"))
+        .ends(1, firewall);
+    site.run(2, &line.replace(parts[3], "PFAJ7")).ends(
+        64,
+        "quorate: the code has a typing error in part 2 of 4. Copy the whole line again.",
+    );
     site.run(2, &parts[..4].join(" "))
         .ends(64, "quorate: the code has 4 parts of 5 characters, and its end is missing. Copy the whole line again.");
     assert!(!site.path(2, "node.toml").exists());
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
-    site.run(4, &line).ends(1, "quorate: 10.0.0.4 does not answer on port 7101: ... from 10.0.0.1 to any port 7101");
+    site.run(4, &line).ends(
+        1,
+        "quorate: 10.0.0.4 does not answer on port 7101: ... from 10.0.0.1 to any port 7101",
+    );
 
     join_both(&site, &parts.join(" ").to_lowercase());
-    site.run(2, &line).ends(0, "This machine is n2 already. Nothing was changed. Now answer the question on n1.");
+    site.run(2, &line).ends(
+        0,
+        "This machine is n2 already. Nothing was changed. Now answer the question on n1.",
+    );
     site.kill(1);
     let setup = site.run(1, "setup").play(INVITE);
     assert_eq!(setup.line(), line);
@@ -179,7 +204,9 @@ fn only_the_question_with_the_mistake_comes_again() {
 fn the_old_signer_runs_until_all_three_are_ready_r42() {
     let site = Site::new();
     site.attested(true);
-    let setup = site.run(1, "setup").play(&[GREETING, BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat());
+    let setup = site
+        .run(1, "setup")
+        .play(&[GREETING, BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat());
     join_both(&site, &setup.line());
     let setup = setup.play(BOTH).play(
         "«yes» n2 and n3 are ready. Now stop your baker, then the old signer for good.
@@ -196,14 +223,29 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
 fn setup_on_the_second_machine_enrolls_nothing() {
     let site = Site::new();
     let missing = site.script(1, "setup").unwrap_err();
-    assert!(missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"), "{missing}");
+    assert!(
+        missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"),
+        "{missing}"
+    );
     let line = waiting(&site).line();
     site.attested(true);
-    let second = site.run(2, "setup --address 10.0.0.2 --name n1").play("... 10.0.0.2.");
-    second.play(&[BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat()).press_ctrl_c();
-    assert!(site.script(3, SCRIPT).unwrap_err().contains("Another signer uses this key now"));
+    let second = site
+        .run(2, "setup --address 10.0.0.2 --name n1")
+        .play("... 10.0.0.2.");
+    second
+        .play(&[BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat())
+        .press_ctrl_c();
+    assert!(
+        site.script(3, SCRIPT)
+            .unwrap_err()
+            .contains("Another signer uses this key now")
+    );
     site.chain("operations/0", &json!("x".repeat(2 << 20)));
-    assert!(site.script(3, SCRIPT).unwrap_err().contains("The chain cannot show another signer"));
+    assert!(
+        site.script(3, SCRIPT)
+            .unwrap_err()
+            .contains("The chain cannot show another signer")
+    );
     assert!(!site.signs(2, 8_012_371));
     site.until(3, "status", "not in a cluster");
     let joins = "
@@ -211,7 +253,8 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         The old node of this machine can never return. Its data is now in
         $DIR/2/data/old-node-1.
         This machine is n2 at 10.0.0.2, and n1 knows it. ...";
-    site.run(2, &format!("{line} --address 10.0.0.2")).ends(0, joins);
+    site.run(2, &format!("{line} --address 10.0.0.2"))
+        .ends(0, joins);
 }
 
 #[test]
@@ -219,16 +262,28 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
     let mut site = Site::new();
     let [key, companion] = [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
     site.names.extend(
-        [("$KEY", &key), ("$COMPANION", &companion)].map(|(name, key)| (name, key.public_key().hash().to_string())),
+        [("$KEY", &key), ("$COMPANION", &companion)]
+            .map(|(name, key)| (name, key.public_key().hash().to_string())),
     );
-    site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$KEY" } }));
-    site.chain("$BAKER/companion_key", &json!({ "active": { "pkh": "$COMPANION" } }));
+    site.chain(
+        "$BAKER/consensus_key",
+        &json!({ "active": { "pkh": "$KEY" } }),
+    );
+    site.chain(
+        "$BAKER/companion_key",
+        &json!({ "active": { "pkh": "$COMPANION" } }),
+    );
     let names = json!([{ "name": "baker", "value": "$BAKER" }, { "name": "hot", "value": "$KEY" }]);
     let secrets = json!([{ "name": "baker", "value": "ledger://a" }, { "name": "hot", "value": key.encrypt(b"open").unwrap().to_string() }]);
     site.write(1, ".tezos-client/public_key_hashs", &names.to_string());
     site.write(1, ".tezos-client/secret_keys", &secrets.to_string());
-    site.write(1, ".tezos-client/config", r#"{ "endpoint": "http://10.0.0.10:8732" }"#);
-    site.names.push(("$PASTED", companion.encrypt(b"").unwrap().to_string()));
+    site.write(
+        1,
+        ".tezos-client/config",
+        r#"{ "endpoint": "http://10.0.0.10:8732" }"#,
+    );
+    site.names
+        .push(("$PASTED", companion.encrypt(b"").unwrap().to_string()));
     let found = "
         Your octez-node is at http://10.0.0.10:8732.
           Mainnet, level 8012341
@@ -241,7 +296,8 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
           This is the right one.
         ... Enter. The secret key of $COMPANION (paste it; nothing is shown): «$PASTED»
           This is the right one.";
-    site.run(1, "setup").play(&[GREETING, found, REQUESTS, ENROLL].concat());
+    site.run(1, "setup")
+        .play(&[GREETING, found, REQUESTS, ENROLL].concat());
     for key in [key.public_key(), companion.public_key()] {
         assert!(!site.signs_with(key, 1, 8_012_370) && site.signs_with(key, 1, 8_012_371));
     }
@@ -255,33 +311,65 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     site.names.push(("$MODULE", module.display().to_string()));
     for machine in 1..=3 {
         let token = "mkdir hsm; echo \"directories.tokendir = $PWD/hsm\" >hsm.conf; softhsm2-util --init-token --free --label t --so-pin 0000";
-        site.sh(machine, &format!("{token} --pin pin-{machine}")).unwrap();
+        site.sh(machine, &format!("{token} --pin pin-{machine}"))
+            .unwrap();
     }
     let hsm = |pin| {
         format!(
             "PKCS#11 library of your HSM (or Enter for none): «$MODULE» Label of its token: «t» Its PIN (nothing is shown; Enter for none): «pin-{pin}»"
         )
     };
-    let setup = site.run(1, "setup").play(GREETING).play(BAKER).play("... shown): «» ... (yes/no): «no»").play(&hsm(9));
+    let setup = site
+        .run(1, "setup")
+        .play(GREETING)
+        .play(BAKER)
+        .play("... shown): «» ... (yes/no): «no»")
+        .play(&hsm(9));
     setup
         .play("... correct the ... hsm.md.")
         .play(&hsm(1))
         .play("The HSM does not have this key. ... shown):")
         .press_ctrl_c();
     let [free, locked] = ["a --copyable", "b"].map(|label| {
-        site.script(1, &format!("key generate p256 --keystore 2 --label {label}")).unwrap()[..36].to_owned()
+        site.script(
+            1,
+            &format!("key generate p256 --keystore 2 --label {label}"),
+        )
+        .unwrap()[..36]
+            .to_owned()
     });
-    site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": free } }));
-    let setup = site.run(1, "setup").play("... consensus key *").play(REQUESTS).play(ENROLL).play(INVITE);
+    site.chain(
+        "$BAKER/consensus_key",
+        &json!({ "active": { "pkh": free } }),
+    );
+    let setup = site
+        .run(1, "setup")
+        .play("... consensus key *")
+        .play(REQUESTS)
+        .play(ENROLL)
+        .play(INVITE);
     for machine in [2, 3] {
-        let join = site.run(machine, &setup.line()).play("n1 signs with an HSM. Its PIN stays there.");
+        let join = site
+            .run(machine, &setup.line())
+            .play("n1 signs with an HSM. Its PIN stays there.");
         join.play(&hsm(machine)).ends(0, "This machine is ...");
     }
-    setup.play(BOTH).ends(0, "«yes» All three ... --heartbeat-url URL 1 of 3 nodes may fail now ...");
+    setup.play(BOTH).ends(
+        0,
+        "«yes» All three ... --heartbeat-url URL 1 of 3 nodes may fail now ...",
+    );
     assert_eq!(site.key_files(2), 0);
 
-    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": locked } }));
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": locked } }),
+    );
     let stays = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
-    assert!(stays.contains(&format!("n2 votes, but cannot sign with {locked}: it cannot leave this HSM")), "{stays}");
+    assert!(
+        stays.contains(&format!(
+            "n2 votes, but cannot sign with {locked}: it cannot leave this HSM"
+        )),
+        "{stays}"
+    );
     assert!(stays.contains("`quorate key reload`"), "{stays}");
 }

@@ -8,7 +8,9 @@ use super::site::{SCRIPT, Site};
 const FIRST_LEVEL: u32 = 8_012_371;
 
 fn replace(site: &Site, old: u8, new: u8, inviter: u8) {
-    let join = site.script(inviter, &format!("invite n{old} --yes")).unwrap();
+    let join = site
+        .script(inviter, &format!("invite n{old} --yes"))
+        .unwrap();
     site.script(new, &join.replace("quorate ", "")).unwrap();
 }
 
@@ -26,7 +28,11 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     let site = Site::of_three();
     (1..=3).for_each(|machine| site.kill(machine));
 
-    site.refuses(1, "setup --address 10.0.0.31 --yes", "quorate cluster address NAME ADDRESS");
+    site.refuses(
+        1,
+        "setup --address 10.0.0.31 --yes",
+        "quorate cluster address NAME ADDRESS",
+    );
 
     // Running it again must not lead into a recovery, even though the other nodes aren't up yet.
     let too_early = "
@@ -44,7 +50,11 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     assert!(site.signs(32, FIRST_LEVEL));
 
     // n1 already knows where to look for the last node, so no answer is needed there.
-    site.until(3, "setup --address 10.0.0.33 --yes 2>&1", "nodes may fail now");
+    site.until(
+        3,
+        "setup --address 10.0.0.33 --yes 2>&1",
+        "nodes may fail now",
+    );
     site.until(2, "cluster status", "1 of 3 nodes may fail now");
 }
 
@@ -57,12 +67,25 @@ fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
     site.start(1);
     site.until(1, "cluster status", "n3 (10.0.0.23) does not answer");
 
-    let haproxy = site.sh(1, "curl --noproxy '*' -f http://10.0.0.1:7201/haproxy.cfg").unwrap();
-    assert!(haproxy.contains(&site.real("server n3 10.0.0.23:6732")), "{haproxy}");
+    let haproxy = site
+        .sh(1, "curl --noproxy '*' -f http://10.0.0.1:7201/haproxy.cfg")
+        .unwrap();
+    assert!(
+        haproxy.contains(&site.real("server n3 10.0.0.23:6732")),
+        "{haproxy}"
+    );
 
-    for (machine, command) in [(1, "watermarks export"), (3, "watermarks export --data-dir data")] {
-        let export: WatermarkExport = serde_json::from_str(&site.script(machine, command).unwrap()).unwrap();
-        assert_eq!(export.voters[&3].address.to_string(), site.real("10.0.0.23:7101"), "{command}");
+    for (machine, command) in [
+        (1, "watermarks export"),
+        (3, "watermarks export --data-dir data"),
+    ] {
+        let export: WatermarkExport =
+            serde_json::from_str(&site.script(machine, command).unwrap()).unwrap();
+        assert_eq!(
+            export.voters[&3].address.to_string(),
+            site.real("10.0.0.23:7101"),
+            "{command}"
+        );
     }
 }
 
@@ -73,7 +96,11 @@ fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
     site.kill(3);
 
     site.start(1);
-    site.until(1, "check", "This node was removed from its cluster, and can never return");
+    site.until(
+        1,
+        "check",
+        "This node was removed from its cluster, and can never return",
+    );
     site.script(1, "erase --yes").unwrap();
 }
 
@@ -90,17 +117,28 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
     let pid = site.pid(1);
     for command in ["check", "setup --yes", "invite --yes"] {
         let output = site.script(1, command).unwrap_err();
-        assert!(output.contains("quorate erase") && !output.contains("recover"), "{command}: {output}");
+        assert!(
+            output.contains("quorate erase") && !output.contains("recover"),
+            "{command}: {output}"
+        );
     }
-    site.run(1, "erase").ends(1, "... (yes/no): «no» quorate: nothing was deleted.");
+    site.run(1, "erase")
+        .ends(1, "... (yes/no): «no» quorate: nothing was deleted.");
     site.refuses(1, "erase --yes", "Only a person");
-    site.run(1, "recover").ends(1, "... WARNING: the node at * reports ... Continue anyway? (yes/no): «no» ...");
+    site.run(1, "recover").ends(
+        1,
+        "... WARNING: the node at * reports ... Continue anyway? (yes/no): «no» ...",
+    );
 
     // A newer signature is enough for a script to erase the node, but still doesn't stop it.
     assert!(site.signs(4, FIRST_LEVEL));
     site.until(1, "status --json", r#""has_newer_signature":true"#);
     assert_eq!(site.pid(1), pid);
-    assert_eq!(site.sh(1, "grep -c 'reportedly been removed' node.log").unwrap(), "1\n");
+    assert_eq!(
+        site.sh(1, "grep -c 'reportedly been removed' node.log")
+            .unwrap(),
+        "1\n"
+    );
 
     site.script(1, "erase --yes").unwrap();
     assert!(!site.path(1, "data/keys").exists());
@@ -110,16 +148,24 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
 #[test]
 fn recover_changes_nothing_without_a_lost_cluster() {
     let site = Site::of_three();
-    site.run(1, "recover").ends(0, "This cluster has a quorum, so there is nothing to recover. ...");
+    site.run(1, "recover").ends(
+        0,
+        "This cluster has a quorum, so there is nothing to recover. ...",
+    );
 
     site.script(5, SCRIPT).unwrap();
-    assert_eq!(site.script(5, "recover --yes").unwrap(), "", "a healthy single node must not print a join command");
+    assert_eq!(
+        site.script(5, "recover --yes").unwrap(),
+        "",
+        "a healthy single node must not print a join command"
+    );
 
     // Unlike `setup`, it never enrolls the key from scratch.
     let recover = "recover --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
     site.refuses(4, recover, "quorate recover --backup");
     assert!(!site.path(4, "node.toml").exists());
-    site.script(4, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
+    site.script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap();
     site.refuses(4, recover, "quorate recover --backup");
     assert!(!site.signs(4, FIRST_LEVEL));
 
@@ -134,14 +180,20 @@ fn recover_changes_nothing_without_a_lost_cluster() {
 fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
     let site = Site::new();
     site.chain("ping/secret", &json!("OK"));
-    let join = site.script(1, &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/secret")).unwrap();
+    let join = site
+        .script(
+            1,
+            &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/secret"),
+        )
+        .unwrap();
     for machine in [2, 3] {
         site.script(machine, &join.replace("quorate ", "")).unwrap();
     }
     site.kill(2);
     site.kill(3);
     site.until(1, "cluster status", "reaches no majority");
-    site.sh(1, "sed -i '/^octez_node/s/10.0.0.10/10.0.0.11/' node.toml").unwrap();
+    site.sh(1, "sed -i '/^octez_node/s/10.0.0.10/10.0.0.11/' node.toml")
+        .unwrap();
 
     let recover = site.run(1, "recover").play(
         "... Address of another octez-node: «10.0.0.12» It does not answer ...
@@ -157,8 +209,10 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
         1. Node 2 of the lost cluster ... forget 10.0.0.2:7101
         ... Monitoring pings are off until you fix the first 2 problems, ...",
     );
-    site.sh(5, "grep '^octez_node.*10.0.0.10' node.toml").unwrap();
+    site.sh(5, "grep '^octez_node.*10.0.0.10' node.toml")
+        .unwrap();
 
     site.script(1, "cluster forget --all --yes").unwrap();
-    site.run(1, "setup").ends(0, "All three machines are ready, ...");
+    site.run(1, "setup")
+        .ends(0, "All three machines are ready, ...");
 }

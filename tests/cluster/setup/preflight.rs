@@ -33,8 +33,13 @@ struct Expected {
 }
 
 fn has_enabled_key(site: &Site) -> bool {
-    let reports: KeyReports = serde_json::from_str(&site.script(1, "key list --json").unwrap()).unwrap();
-    reports.keys.iter().filter_map(|key| key.enrolled.as_ref()).any(|key| key.enabled)
+    let reports: KeyReports =
+        serde_json::from_str(&site.script(1, "key list --json").unwrap()).unwrap();
+    reports
+        .keys
+        .iter()
+        .filter_map(|key| key.enrolled.as_ref())
+        .any(|key| key.enabled)
 }
 
 /// Runs a command on machine 1, checks its outcome, and leaves the key inactive.
@@ -43,10 +48,15 @@ fn expect(site: &Site, command: &str, outcome: Outcome) {
     match (outcome, site.script(1, &format!("{command} 2>&1"))) {
         (Refused(text), Err(output)) => {
             assert!(output.contains(text), "{command}: {output}");
-            assert!(!has_enabled_key(site), "{command} failed, but activated the key");
+            assert!(
+                !has_enabled_key(site),
+                "{command} failed, but activated the key"
+            );
         }
         (Warned(text), Ok(output)) => {
-            let warnings = output.lines().filter(|line| line.starts_with("WARNING") && line.contains(text));
+            let warnings = output
+                .lines()
+                .filter(|line| line.starts_with("WARNING") && line.contains(text));
             assert_eq!(warnings.count(), 1, "{command}: {output}");
             assert!(has_enabled_key(site), "{command} did not activate the key");
             site.script(1, DISABLE).unwrap();
@@ -61,12 +71,22 @@ fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expecte
     site.script(4, SCRIPT).unwrap();
     site.copy_backup(4, &[1]);
     site.kill(4);
-    site.script(1, "setup --no-key --octez-node 10.0.0.10 --baker $BAKER --yes").unwrap();
+    site.script(
+        1,
+        "setup --no-key --octez-node 10.0.0.10 --baker $BAKER --yes",
+    )
+    .unwrap();
     site.script(1, "key import --file key").unwrap();
     site.write(1, "keys.toml", KEYS_FILE);
 
     set_hazard(true);
-    for command in ["setup", "key add", "setup --backup backup", "recover --backup backup", "recover"] {
+    for command in [
+        "setup",
+        "key add",
+        "setup --backup backup",
+        "recover --backup backup",
+        "recover",
+    ] {
         expect(site, &format!("{command} {ANSWERS}"), expected.guided);
     }
     let recover = "cluster recover --watermarks backup --first-level NetXdQprcVkpaWU=8013000 --yes";
@@ -98,14 +118,22 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
         let set_hazard = |is_on: bool| signer.state().trouble = (!is_on).then_some(Trouble::Off);
 
         let refused = Refused("127.0.0.1:20090 still answers with");
-        let expected = Expected { guided: refused, cluster_recover: refused, key_commands: refused };
+        let expected = Expected {
+            guided: refused,
+            cluster_recover: refused,
+            key_commands: refused,
+        };
         check_entry_points(&site, set_hazard, &expected);
 
         // Now it only accepts connections, as any other program on that port might.
         set_hazard(false);
         expect(&site, ENROLL, Warned("if that is your old signer, stop it"));
 
-        for command in ["key enable $BAKER", "key apply keys.toml", "cluster recover --watermarks backup"] {
+        for command in [
+            "key enable $BAKER",
+            "key apply keys.toml",
+            "cluster recover --watermarks backup",
+        ] {
             set_hazard(false);
             let waiting = site.run(1, command).play("... Type yes to continue:");
             set_hazard(true);
@@ -121,11 +149,18 @@ fn only_key_commands_continue_beside_a_competing_cluster_r42() {
     site.reinstall(1);
 
     let text = "the cluster of the node at";
-    let expected = Expected { guided: Refused(text), cluster_recover: Refused(text), key_commands: Warned(text) };
+    let expected = Expected {
+        guided: Refused(text),
+        cluster_recover: Refused(text),
+        key_commands: Warned(text),
+    };
     check_entry_points(&site, |_| (), &expected);
 
     let recover = site.run(1, "cluster recover --watermarks backup");
-    recover.ends(0, "... Continue anyway? (yes/no): «yes» ... Type yes to continue: «yes» ... enrolled: ...");
+    recover.ends(
+        0,
+        "... Continue anyway? (yes/no): «yes» ... Type yes to continue: «yes» ... enrolled: ...",
+    );
     assert!(has_enabled_key(&site));
 }
 
@@ -133,7 +168,11 @@ fn only_key_commands_continue_beside_a_competing_cluster_r42() {
 fn only_key_commands_continue_after_a_recent_signature_r42() {
     let site = Site::new();
     let refused = Refused("Another signer uses this key now");
-    let expected = Expected { guided: refused, cluster_recover: refused, key_commands: Warned("this key signed") };
+    let expected = Expected {
+        guided: refused,
+        cluster_recover: refused,
+        key_commands: Warned("this key signed"),
+    };
     check_entry_points(&site, |is_on| site.attested(is_on), &expected);
 }
 
@@ -141,28 +180,51 @@ fn only_key_commands_continue_after_a_recent_signature_r42() {
 fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
     let site = Site::new();
     let oversized = json!("x".repeat(2 << 20));
-    let set_hazard = |is_on| if is_on { site.chain("operations/0", &oversized) } else { site.attested(false) };
+    let set_hazard = |is_on| {
+        if is_on {
+            site.chain("operations/0", &oversized)
+        } else {
+            site.attested(false)
+        }
+    };
 
     let text = "The chain cannot show another signer";
-    let expected = Expected { guided: Refused(text), cluster_recover: Warned(text), key_commands: Warned(text) };
+    let expected = Expected {
+        guided: Refused(text),
+        cluster_recover: Warned(text),
+        key_commands: Warned(text),
+    };
     check_entry_points(&site, set_hazard, &expected);
 }
 
 #[test]
 fn only_guided_commands_need_a_synced_octez_node_r42() {
     let site = Site::new();
-    let set_hazard =
-        |is_on: bool| site.chain("is_bootstrapped", &json!({ "bootstrapped": !is_on, "sync_state": "synced" }));
+    let set_hazard = |is_on: bool| {
+        site.chain(
+            "is_bootstrapped",
+            &json!({ "bootstrapped": !is_on, "sync_state": "synced" }),
+        )
+    };
 
     let warned = Warned("The chain cannot show another signer");
-    let expected = Expected { guided: Refused("is not synced"), cluster_recover: warned, key_commands: warned };
+    let expected = Expected {
+        guided: Refused("is not synced"),
+        cluster_recover: warned,
+        key_commands: warned,
+    };
     check_entry_points(&site, set_hazard, &expected);
 
     // Those guided commands failed at their first request. The preflight check must also notice a later outage.
     set_hazard(false);
-    let setup = site.run(2, &SCRIPT.replace("--yes", "--heartbeat-url later")).play("... (yes/no):");
+    let setup = site
+        .run(2, &SCRIPT.replace("--yes", "--heartbeat-url later"))
+        .play("... (yes/no):");
     set_hazard(true);
-    setup.ends(1, "«yes» quorate: no key was activated. The chain cannot show another signer: ...");
+    setup.ends(
+        1,
+        "«yes» quorate: no key was activated. The chain cannot show another signer: ...",
+    );
 }
 
 #[test]
@@ -174,10 +236,18 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
         site.kill(3);
         site.until(1, "cluster status", "reaches no majority");
 
-        let recover = site.run(1, "recover").play("... (yes/no): «yes» ... (yes/no):");
+        let recover = site
+            .run(1, "recover")
+            .play("... (yes/no): «yes» ... (yes/no):");
         let _signer = start_old_signer(&site);
-        recover.ends(1, "«yes» quorate: no key was activated: another signer at 127.0.0.1:20090 ...");
-        assert!(!site.path(1, "data/old-node-1").exists(), "the node has left its cluster");
+        recover.ends(
+            1,
+            "«yes» quorate: no key was activated: another signer at 127.0.0.1:20090 ...",
+        );
+        assert!(
+            !site.path(1, "data/old-node-1").exists(),
+            "the node has left its cluster"
+        );
 
         // Starting a second node would restore the quorum, and the cluster would sign beside the old signer.
         site.refuses(2, "recover --yes", "127.0.0.1:20090 still answers with");
@@ -193,13 +263,21 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
         (1..=3).for_each(|machine| site.kill(machine));
         let _signer = start_old_signer(&site);
 
-        site.run(2, "setup").ends(1, "... Continue anyway? (yes/no): «no» quorate: the node was not started. ...");
+        site.run(2, "setup").ends(
+            1,
+            "... Continue anyway? (yes/no): «no» quorate: the node was not started. ...",
+        );
         site.refuses(2, "status", "no node runs");
 
         // A script starts the node, as it always has. It then fails only because the peers are unreachable.
-        site.refuses(1, "setup --address 10.0.0.31 --yes", "WARNING: another signer");
+        site.refuses(
+            1,
+            "setup --address 10.0.0.31 --yes",
+            "WARNING: another signer",
+        );
 
         // Entering the peers' new addresses would restore the quorum.
-        site.run(1, "setup --address 10.0.0.31").ends(1, "... no key was activated: another signer ...");
+        site.run(1, "setup --address 10.0.0.31")
+            .ends(1, "... no key was activated: another signer ...");
     });
 }

@@ -7,25 +7,50 @@ use tezos::{Curve, OperationName, SecretKey};
 use super::site::{SCRIPT, Site};
 
 fn write_wallet(site: &Site, name: &str, secret: &str) {
-    site.write(1, "new/secret_keys", &json!([{ "name": name, "value": secret }]).to_string());
+    site.write(
+        1,
+        "new/secret_keys",
+        &json!([{ "name": name, "value": secret }]).to_string(),
+    );
 }
 
 #[test]
 fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
     let site = Site::of_three();
-    let [second_baker, first, next] = [(); 3].map(|()| SecretKey::generate(Curve::Ed25519).unwrap());
-    let bakers = format!("--authorized-key $CLIENT_KEY --authorized-key {}", second_baker.public_key());
-    site.script(1, &format!("key edit $BAKER {bakers} --operation transaction --yes")).unwrap();
+    let [second_baker, first, next] =
+        [(); 3].map(|()| SecretKey::generate(Curve::Ed25519).unwrap());
+    let bakers = format!(
+        "--authorized-key $CLIENT_KEY --authorized-key {}",
+        second_baker.public_key()
+    );
+    site.script(
+        1,
+        &format!("key edit $BAKER {bakers} --operation transaction --yes"),
+    )
+    .unwrap();
 
     let rotate_to = |key: &SecretKey| {
         write_wallet(&site, "consensus", &key.reveal());
         let commands = site.script(1, "key rotate new --yes").unwrap();
-        assert!(commands.contains(&format!("to text:unencrypted:{}\n", key.public_key())), "{commands}");
-        assert!(commands.ends_with("--operation transaction\n"), "{commands}");
+        assert!(
+            commands.contains(&format!("to text:unencrypted:{}\n", key.public_key())),
+            "{commands}"
+        );
+        assert!(
+            commands.ends_with("--operation transaction\n"),
+            "{commands}"
+        );
         assert_eq!(site.script(1, "key rotate new --yes").unwrap(), commands);
 
-        let export: WatermarkExport = serde_json::from_str(&site.script(1, "watermarks export").unwrap()).unwrap();
-        export.keys.into_iter().find(|new| new.public_key_hash == key.public_key().hash()).unwrap().enrolled.policy
+        let export: WatermarkExport =
+            serde_json::from_str(&site.script(1, "watermarks export").unwrap()).unwrap();
+        export
+            .keys
+            .into_iter()
+            .find(|new| new.public_key_hash == key.public_key().hash())
+            .unwrap()
+            .enrolled
+            .policy
     };
 
     let policy = rotate_to(&first);
@@ -34,8 +59,15 @@ fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
     assert_eq!([2, 3].map(|machine| site.key_files(machine)), [2, 2]);
 
     let hash = first.public_key().hash();
-    site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": hash } }));
-    site.script(1, &format!("key edit {hash} --authorized-key $CLIENT_KEY --operation none --yes")).unwrap();
+    site.chain(
+        "$BAKER/consensus_key",
+        &json!({ "active": { "pkh": hash } }),
+    );
+    site.script(
+        1,
+        &format!("key edit {hash} --authorized-key $CLIENT_KEY --operation none --yes"),
+    )
+    .unwrap();
     let policy = rotate_to(&next);
     assert_eq!(policy.authorized_keys.len(), 1);
     assert!(policy.operations.is_empty());
@@ -48,7 +80,11 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
 
     let tz3 = SecretKey::generate(Curve::P256).unwrap().reveal();
     for (name, secret, error) in [
-        ("other", "$OTHER_SECRET", "has no key named `consensus` or `companion`"),
+        (
+            "other",
+            "$OTHER_SECRET",
+            "has no key named `consensus` or `companion`",
+        ),
         ("consensus", "$SECRET", "is already in use"),
         ("consensus", tz3.as_str(), "is a tz3 key"),
         ("companion", "$OTHER_SECRET", "must be tz4"),

@@ -8,7 +8,8 @@ use crate::support::world::PATIENCE;
 const FIRST: u32 = 8_012_371;
 
 /// `setup` from the backup in the file `backup`.
-const RECOVER: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --backup backup --yes";
+const RECOVER: &str =
+    "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --backup backup --yes";
 
 impl Site {
     fn is_ready(&self, machine: u8) -> bool {
@@ -44,20 +45,33 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
     site.refuses(1, SCRIPT, invite);
     assert!(!site.is_ready(1));
     site.refuses(1, "check", invite);
-    site.run(1, "setup").ends(1, "... WARNING: ... (yes/no): «no» quorate: no key was enrolled, ...");
+    site.run(1, "setup").ends(
+        1,
+        "... WARNING: ... (yes/no): «no» quorate: no key was enrolled, ...",
+    );
 
     // By hand, it becomes a cluster that leaves the requests to the others.
     site.script(1, "setup --no-key --yes").unwrap();
     site.until(1, "cluster status", invite);
     site.wait_for_keys_check_to_fail(1);
     assert!(!site.is_ready(1));
-    site.refuses(1, "key add --baker $BAKER --secret-key-file key --yes", invite);
+    site.refuses(
+        1,
+        "key add --baker $BAKER --secret-key-file key --yes",
+        invite,
+    );
     let checked = site.script(1, "check").unwrap_err();
-    assert!(checked.contains(invite) && !checked.contains("key add"), "{checked}");
+    assert!(
+        checked.contains(invite) && !checked.contains("key add"),
+        "{checked}"
+    );
 
     site.script(1, "key import --file key").unwrap();
     site.run(1, "key enroll $BAKER --head http://10.0.0.10:8732")
-        .ends(1, "... WARNING: the cluster of the node at ... continue: «no» ...");
+        .ends(
+            1,
+            "... WARNING: the cluster of the node at ... continue: «no» ...",
+        );
 
     let line = site.script(2, "invite --yes").unwrap();
     site.script(1, &line.replace("quorate ", "")).unwrap();
@@ -81,8 +95,14 @@ fn a_node_restored_to_its_days_alone_is_disabled_r12() {
     site.script(1, "setup --no-key --yes").ok();
     site.until(1, "key list", "disabled");
     let checked = site.script(1, "check").unwrap_err();
-    assert!(checked.starts_with("Another signer uses your key.\n\n1. "), "{checked}");
-    assert!(checked.contains("invite` there") && !checked.contains("key enable"), "{checked}");
+    assert!(
+        checked.starts_with("Another signer uses your key.\n\n1. "),
+        "{checked}"
+    );
+    assert!(
+        checked.contains("invite` there") && !checked.contains("key enable"),
+        "{checked}"
+    );
     site.wait_for_keys_check_to_fail(1);
     assert!(!site.is_ready(1));
     assert!(site.signs(2, FIRST + 1));
@@ -95,7 +115,8 @@ fn a_given_backup_is_recorded_or_refused_r12() {
     site.refuses(1, RECOVER, "still in the cluster of the backup");
     site.refuses(4, RECOVER, "of the old cluster is running");
     assert!(!site.is_ready(4));
-    site.script(5, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
+    site.script(5, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap();
     site.refuses(5, RECOVER, "of the old cluster is running");
     site.refuses(5, "key add --yes", "a recovery is not complete");
     site.reinstall(5);
@@ -153,7 +174,8 @@ fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
     let line = site.script(4, RECOVER).unwrap().replace("quorate ", "");
     for machine in [1, 2] {
         site.until(machine, "check", "run `quorate invite` there");
-        site.script(machine, &format!("{} --yes", line.trim())).unwrap();
+        site.script(machine, &format!("{} --yes", line.trim()))
+            .unwrap();
     }
     site.until(4, "cluster status", "1 of 3 nodes may fail now");
 }
@@ -168,17 +190,23 @@ fn a_lost_cluster_does_not_recover_its_successor_r12() {
     site.copy_backup(2, &[1]);
     site.kill(2);
     site.script(1, SCRIPT).unwrap();
-    site.refuses(1, "cluster recover --watermarks backup --yes", "has replaced this one");
+    site.refuses(
+        1,
+        "cluster recover --watermarks backup --yes",
+        "has replaced this one",
+    );
     assert!(site.signs(1, FIRST));
 }
 
 #[test]
 fn no_file_or_edit_opens_the_levels_of_the_chain_r12() {
     let site = Site::new();
-    site.script(1, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
+    site.script(1, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap();
     site.script(1, "key import --file key").unwrap();
     let public = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
-    let keys = format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ NetXdQprcVkpaWU = 1000 }}\n");
+    let keys =
+        format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ NetXdQprcVkpaWU = 1000 }}\n");
     site.write(1, "keys.toml", &keys);
     for _ in 0..2 {
         site.script(1, "key apply keys.toml --yes").unwrap();

@@ -14,30 +14,44 @@ const PAGE: &str = include_str!("../../../docs/shared-key.md");
 
 /// Returns the command that follows these words on the page, without `quorate`.
 fn command(after: &str) -> String {
-    let line = block_after(PAGE, after).trim().strip_prefix("quorate ").unwrap();
+    let line = block_after(PAGE, after)
+        .trim()
+        .strip_prefix("quorate ")
+        .unwrap();
     let values = [
         ("/media/", "$DIR/5/"),
         (" REQUEST_KEY", " $CLIENT_KEY"),
         ("OLD_KEY", "$BAKER"),
         ("OCTEZ_NODE", "http://10.0.0.10:8732"),
     ];
-    values.iter().fold(line.to_owned(), |line, (name, value)| line.replace(name, value))
+    values.iter().fold(line.to_owned(), |line, (name, value)| {
+        line.replace(name, value)
+    })
 }
 
 /// Returns the keys that the last split has printed, and the passwords by the end of their path.
 fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
     let made = site.sh(5, "cat made").unwrap();
-    let passwords = made.lines().filter_map(|line| line.rsplit('/').next()?.split_once("  password: "));
+    let passwords = made
+        .lines()
+        .filter_map(|line| line.rsplit('/').next()?.split_once("  password: "));
     let keys = made.split_whitespace().filter_map(|word| word.parse().ok());
-    (keys.collect(), passwords.map(|(name, password)| (name.to_owned(), password.to_owned())).collect())
+    (
+        keys.collect(),
+        passwords
+            .map(|(name, password)| (name.to_owned(), password.to_owned()))
+            .collect(),
+    )
 }
 
 fn import(site: &Site, machine: u8, shares: &str) {
     let password = &made(site).1[&format!("node-{machine}")];
     let words = command("### 3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
     let stored = format!("... the share of node {machine} is in");
-    site.run(machine, &words)
-        .ends(0, &format!("password of this share: «{password}» {stored} {stored} ... experimental: ..."));
+    site.run(machine, &words).ends(
+        0,
+        &format!("password of this share: «{password}» {stored} {stored} ... experimental: ..."),
+    );
 }
 
 /// Returns the public key of each secret in the files below a directory that is plain, or opens with this password.
@@ -49,11 +63,23 @@ fn secrets(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
         }
         let bytes = fs::read(entry.path()).unwrap_or_default();
         let starts = [b"edsk".as_slice(), b"edesk", b"BLsk", b"BLesk"];
-        let text =
-            starts.iter().any(|start| test_kit::contains(&bytes, start)).then(|| String::from_utf8_lossy(&bytes));
-        for word in text.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric())) {
-            let opened = word.parse::<EncryptedSecretKey>().ok().map(|it| it.decrypt(password).unwrap());
-            found.extend(opened.or_else(|| SecretKey::parse(word).ok()).map(|secret| secret.public_key().clone()));
+        let text = starts
+            .iter()
+            .any(|start| test_kit::contains(&bytes, start))
+            .then(|| String::from_utf8_lossy(&bytes));
+        for word in text
+            .iter()
+            .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric()))
+        {
+            let opened = word
+                .parse::<EncryptedSecretKey>()
+                .ok()
+                .map(|it| it.decrypt(password).unwrap());
+            found.extend(
+                opened
+                    .or_else(|| SecretKey::parse(word).ok())
+                    .map(|secret| secret.public_key().clone()),
+            );
         }
     }
     found
@@ -63,8 +89,10 @@ fn secrets(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
 fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     let site = Site::of_three();
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
-    let commands = "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
-    site.run(5, &format!("{} >made", command("### 2. "))).ends(0, commands);
+    let commands =
+        "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
+    site.run(5, &format!("{} >made", command("### 2. ")))
+        .ends(0, commands);
     let (keys, passwords) = made(&site);
     assert_eq!((keys.len(), passwords.len()), (2, 4));
     (1..=3).for_each(|machine| import(&site, machine, "shares"));
@@ -72,24 +100,49 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
         .replace("CONSENSUS", &keys[0].hash().to_string())
         .replace("COMPANION", &keys[1].hash().to_string());
     assert!(
-        site.sh(5, "test ! -e stick/shares/commands.txt && cat safe/whole.key.txt")
-            .unwrap()
-            .contains(enroll.split(" --head").next().unwrap())
+        site.sh(
+            5,
+            "test ! -e stick/shares/commands.txt && cat safe/whole.key.txt"
+        )
+        .unwrap()
+        .contains(enroll.split(" --head").next().unwrap())
     );
-    site.run(1, &enroll).ends(0, "... to continue: «yes» ... every node can sign with them");
+    site.run(1, &enroll).ends(
+        0,
+        "... to continue: «yes» ... every node can sign with them",
+    );
     assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
 
     let delete = command("Then delete it on every node");
     site.until(2, "check", "The whole key of $BAKER is on n1, n2 and n3");
-    site.run(1, &delete).ends(1, "quorate: $BAKER is enabled; ...");
-    site.run(1, &command("### 6. ")).ends(0, "... to continue: «yes» ...");
-    assert!(site.script(3, "key check").unwrap_err().contains(&site.real("quorate key delete $BAKER")));
-    let on_disk = |machine| secrets(&site.path(machine, ""), &fs::read(site.path(machine, "password")).unwrap());
+    site.run(1, &delete)
+        .ends(1, "quorate: $BAKER is enabled; ...");
+    site.run(1, &command("### 6. "))
+        .ends(0, "... to continue: «yes» ...");
+    assert!(
+        site.script(3, "key check")
+            .unwrap_err()
+            .contains(&site.real("quorate key delete $BAKER"))
+    );
+    let on_disk = |machine| {
+        secrets(
+            &site.path(machine, ""),
+            &fs::read(site.path(machine, "password")).unwrap(),
+        )
+    };
     for machine in 1..=3 {
         assert_eq!(on_disk(machine).len(), 3, "two shares and the old key");
-        site.run(machine, &delete).ends(0, "This may be the only copy ... to continue: «yes» done: ...");
+        site.run(machine, &delete).ends(
+            0,
+            "This may be the only copy ... to continue: «yes» done: ...",
+        );
         let left = on_disk(machine);
-        assert!(left.len() == 2 && left.iter().all(|share| !keys.contains(share) && share.curve() == keys[0].curve()));
+        assert!(
+            left.len() == 2
+                && left
+                    .iter()
+                    .all(|share| !keys.contains(share) && share.curve() == keys[0].curve())
+        );
     }
     site.script(1, "key check").unwrap();
     assert!(site.signs_with(&keys[0], 1, 8_012_372));
@@ -100,16 +153,28 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     site.kill(3);
     site.until(1, "cluster status", "0 of 3 nodes may fail now");
     let invite = site.run(1, "invite n3").play("... Waiting for it.");
-    site.run(4, &invite.line()).ends(0, "n1 has a share of a key. This machine needs its own, ...");
-    invite.ends(1, "... It gets a vote but no share, ... (yes/no): «yes» ... no share is ever sent; ...");
+    site.run(4, &invite.line()).ends(
+        0,
+        "n1 has a share of a key. This machine needs its own, ...",
+    );
+    invite.ends(
+        1,
+        "... It gets a vote but no share, ... (yes/no): «yes» ... no share is ever sent; ...",
+    );
     assert!(site.signs_with(key, 4, 8_012_373) && site.key_files(4) == 0);
-    site.run(4, "key import --file ../5/safe/whole.key").ends(1, "... which only `quorate key split` reads; ...");
-    site.until(1, "key check", "`quorate key split --key whole.key --nodes 1,2,4`");
+    site.run(4, "key import --file ../5/safe/whole.key")
+        .ends(1, "... which only `quorate key split` reads; ...");
+    site.until(
+        1,
+        "key check",
+        "`quorate key split --key whole.key --nodes 1,2,4`",
+    );
     let slip = password.replacen('-', "-X", 1);
     let typed = format!(
         "password of the key: «{slip}» ... typing error in part 2 of 4 password of the key: «password: {password}» ..."
     );
-    site.run(5, &format!("{} >made", command("## Replace a node"))).ends(0, &typed);
+    site.run(5, &format!("{} >made", command("## Replace a node")))
+        .ends(0, &typed);
     // The new node first: it can sign with no other one yet.
     for machine in [4, 2, 1] {
         import(site, machine, "shares-2");
@@ -123,5 +188,6 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     assert!(site.signs_with(key, 4, 8_012_390));
     site.kill(2);
     site.until(4, "cluster status", "no majority");
-    site.run(4, "setup").ends(1, "... one machine cannot sign with it. ...");
+    site.run(4, "setup")
+        .ends(1, "... one machine cannot sign with it. ...");
 }

@@ -23,14 +23,19 @@ use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
 /// Two accounts of octez's sandbox.
 const NAMES: [(&str, &str); 4] = [
-    ("$SECRET", "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh"),
+    (
+        "$SECRET",
+        "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh",
+    ),
     ("$BAKER", "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"),
-    ("$OTHER_SECRET", "edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo"),
+    (
+        "$OTHER_SECRET",
+        "edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo",
+    ),
     ("$OTHER", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
 ];
 
-pub(super) const SCRIPT: &str =
-    "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
+pub(super) const SCRIPT: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
 pub(super) struct Site {
     dir: TempDir,
@@ -43,10 +48,14 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new() -> Self {
         let [_, _] = ["script", "curl"].map(test_kit::need);
-        let free =
-            std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes()).take(100).find_map(|[a, b, ..]| {
+        let free = std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes())
+            .take(100)
+            .find_map(|[a, b, ..]| {
                 let network = format!("127.{}.{b}.", a | 128);
-                Some((TcpListener::bind(format!("{network}10:8732")).ok()?, network))
+                Some((
+                    TcpListener::bind(format!("{network}10:8732")).ok()?,
+                    network,
+                ))
             });
         let (listener, network) = free.unwrap();
 
@@ -65,8 +74,16 @@ impl Site {
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
-        let site = Self { dir, names, octez_node, client };
-        site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$BAKER" } }));
+        let site = Self {
+            dir,
+            names,
+            octez_node,
+            client,
+        };
+        site.chain(
+            "$BAKER/consensus_key",
+            &json!({ "active": { "pkh": "$BAKER" } }),
+        );
         site.chain("pending_operations", &json!({}));
         site.attested(false);
         for machine in 1..=7 {
@@ -82,7 +99,8 @@ impl Site {
         let line = site.script(1, SCRIPT).unwrap();
         assert_eq!(line.split_whitespace().count(), 4, "{line}");
         for machine in [2, 3] {
-            site.script(machine, line.strip_prefix("quorate ").unwrap()).unwrap();
+            site.script(machine, line.strip_prefix("quorate ").unwrap())
+                .unwrap();
         }
         site
     }
@@ -92,12 +110,17 @@ impl Site {
     }
 
     pub(super) fn chain(&self, path: &str, answer: &Value) {
-        self.octez_node.stub(&self.real(path), self.real(&answer.to_string()));
+        self.octez_node
+            .stub(&self.real(path), self.real(&answer.to_string()));
     }
 
     /// Sets whether the blocks have an attestation of the baker.
     pub(super) fn attested(&self, attested: bool) {
-        let key = if attested { "$BAKER" } else { "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU" };
+        let key = if attested {
+            "$BAKER"
+        } else {
+            "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU"
+        };
         self.chain(
             "operations/0",
             &json!([{ "contents": [{ "kind": "attestation", "metadata": { "consensus_key": key } }] }]),
@@ -115,7 +138,9 @@ impl Site {
     }
 
     pub(super) fn key_files(&self, machine: u8) -> usize {
-        fs::read_dir(self.path(machine, "data/keys")).unwrap().count()
+        fs::read_dir(self.path(machine, "data/keys"))
+            .unwrap()
+            .count()
     }
 
     fn shell(&self, machine: u8) -> Command {
@@ -131,7 +156,9 @@ impl Site {
 
     /// All these machines have one host name and the same addresses. `make test-install` has real ones.
     fn line(machine: u8, words: &str) -> String {
-        let needs_place = ["setup", "recover", "join"].iter().any(|command| words.starts_with(command))
+        let needs_place = ["setup", "recover", "join"]
+            .iter()
+            .any(|command| words.starts_with(command))
             && !words.contains("--address");
         let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
         format!(
@@ -143,7 +170,11 @@ impl Site {
     }
 
     pub(super) fn run(&self, machine: u8, words: &str) -> Terminal {
-        Terminal::open(self.shell(machine), &Self::line(machine, words), self.names.clone())
+        Terminal::open(
+            self.shell(machine),
+            &Self::line(machine, words),
+            self.names.clone(),
+        )
     }
 
     /// Runs a command in a terminal, and then a shell that prints the first line that it gets.
@@ -151,7 +182,10 @@ impl Site {
         self.write(
             machine,
             "then.sh",
-            &format!("{}\necho ended; read -r rest; echo rest=$rest", Self::line(machine, words)),
+            &format!(
+                "{}\necho ended; read -r rest; echo rest=$rest",
+                Self::line(machine, words)
+            ),
         );
         Terminal::open(self.shell(machine), "sh then.sh", self.names.clone())
     }
@@ -178,16 +212,27 @@ impl Site {
             let (Ok(output) | Err(output)) = self.script(machine, words);
             output.contains(&expected).then_some(()).ok_or(output)
         };
-        wait_for_blocking(&format!("`{words}` to print {text:?}"), PATIENCE, prints_text).unwrap();
+        wait_for_blocking(
+            &format!("`{words}` to print {text:?}"),
+            PATIENCE,
+            prints_text,
+        )
+        .unwrap();
     }
 
     /// Returns whether a node signs an attestation of the baker, or refuses it.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
-        self.signs_with(SecretKey::parse(NAMES[0].1).unwrap().public_key(), address, level)
+        self.signs_with(
+            SecretKey::parse(NAMES[0].1).unwrap().public_key(),
+            address,
+            level,
+        )
     }
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
-        let status = self.ask(key, address, level, "--retry 20 --retry-delay 1").unwrap();
+        let status = self
+            .ask(key, address, level, "--retry 20 --retry-delay 1")
+            .unwrap();
         assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
         status == "200"
     }
@@ -195,11 +240,18 @@ impl Site {
     /// Asks once for an attestation of the baker. Returns whether it got one.
     pub(super) fn attests(&self, address: u8, level: u32) -> bool {
         let key = SecretKey::parse(NAMES[0].1).unwrap();
-        self.ask(key.public_key(), address, level, "--max-time 2.5").is_ok_and(|status| status == "200")
+        self.ask(key.public_key(), address, level, "--max-time 2.5")
+            .is_ok_and(|status| status == "200")
     }
 
     /// Returns the status of the response.
-    fn ask(&self, key: &PublicKey, address: u8, level: u32, options: &str) -> Result<String, String> {
+    fn ask(
+        &self,
+        key: &PublicKey,
+        address: u8,
+        level: u32,
+        options: &str,
+    ) -> Result<String, String> {
         let (hash, at) = (key.hash(), level_round(level, 0));
         let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
         let signature = self.client.sign(&authentication_message(&hash, &message));
@@ -207,19 +259,33 @@ impl Site {
             "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
             quoted(&message)
         );
-        self.sh(1, &format!("curl --noproxy '*' -s -o answer -w '%{{http_code}}' {options} {request}"))
+        self.sh(
+            1,
+            &format!("curl --noproxy '*' -s -o answer -w '%{{http_code}}' {options} {request}"),
+        )
     }
 
     /// Returns the status of the response to a request for the baker's key that nobody has signed.
     pub(super) fn unsigned_status(&self, level: u32) -> String {
-        let message = consensus(Curve::Ed25519, Kind::Attestation, ChainId::MAINNET, level_round(level, 0), 0);
+        let message = consensus(
+            Curve::Ed25519,
+            Kind::Attestation,
+            ChainId::MAINNET,
+            level_round(level, 0),
+            0,
+        );
         let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
-        let request = format!("--json '{}' http://10.0.0.1:6732/keys/$BAKER", quoted(&message));
+        let request = format!(
+            "--json '{}' http://10.0.0.1:6732/keys/$BAKER",
+            quoted(&message)
+        );
         self.sh(1, &format!("{curl} {request}")).unwrap()
     }
 
     pub(super) fn pid(&self, machine: u8) -> Pid {
-        socket_peercred(UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap()).unwrap().pid
+        socket_peercred(UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap())
+            .unwrap()
+            .pid
     }
 
     pub(super) fn kill(&self, machine: u8) {
@@ -233,8 +299,12 @@ impl Site {
         let pid = self.pid(machine);
         kill_process(pid, Signal::TERM).unwrap();
 
-        let is_running = || fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1);
-        wait_for_blocking(&format!("node {machine} to stop"), PATIENCE, || !is_running()).unwrap();
+        let is_running =
+            || fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1);
+        wait_for_blocking(&format!("node {machine} to stop"), PATIENCE, || {
+            !is_running()
+        })
+        .unwrap();
     }
 
     /// Starts a node in the background, as its service would after a reboot.
@@ -249,8 +319,12 @@ impl Site {
 
     /// Gives the newest backup of one machine to others.
     pub(super) fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
-        let files = fs::read_dir(self.path(from, "backups")).unwrap().map(|file| file.unwrap().path());
-        let newest = files.filter(|file| file.extension().unwrap() == "json").max();
+        let files = fs::read_dir(self.path(from, "backups"))
+            .unwrap()
+            .map(|file| file.unwrap().path());
+        let newest = files
+            .filter(|file| file.extension().unwrap() == "json")
+            .max();
         let text = fs::read_to_string(newest.unwrap()).unwrap();
         for machine in to {
             self.write(*machine, "backup", &text);

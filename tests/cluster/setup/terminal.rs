@@ -29,8 +29,13 @@ impl Terminal {
         shell
             .arg(r#"exec env --default-signal script -qef --echo never -c "exec $0" /dev/null"#)
             .arg(real(&names, line));
-        let mut script = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut output, (send, words)) = (BufReader::new(script.stdout.take().unwrap()), channel());
+        let mut script = shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (mut output, (send, words)) =
+            (BufReader::new(script.stdout.take().unwrap()), channel());
         thread::spawn(move || {
             let mut word = String::new();
             while let Ok([byte, ..]) = output.fill_buf() {
@@ -42,14 +47,21 @@ impl Terminal {
                 output.consume(1);
             }
         });
-        Self { script, words, names, seen: Vec::new() }
+        Self {
+            script,
+            words,
+            names,
+            seen: Vec::new(),
+        }
     }
 
     /// Compares the output word by word, and types what stands between « and ». `*` is any word, `...` any number.
     #[track_caller]
     pub(super) fn play(mut self, transcript: &str) -> Self {
         for part in real(&self.names, transcript).split('»') {
-            let (shown, typed) = part.split_once('«').map_or((part, None), |(shown, typed)| (shown, Some(typed)));
+            let (shown, typed) = part
+                .split_once('«')
+                .map_or((part, None), |(shown, typed)| (shown, Some(typed)));
             let mut may_skip = false;
             for expected in shown.split_whitespace() {
                 if expected != "..." {
@@ -85,8 +97,13 @@ impl Terminal {
             }
             return self.expect(expected, true);
         }
-        let rest: Vec<_> = std::iter::from_fn(|| self.words.recv_timeout(PATIENCE / 30).ok()).collect();
-        panic!("expected {expected:?} at the end of:\n{}\nwhich continues:\n{}", self.seen.join(" "), rest.join(" "));
+        let rest: Vec<_> =
+            std::iter::from_fn(|| self.words.recv_timeout(PATIENCE / 30).ok()).collect();
+        panic!(
+            "expected {expected:?} at the end of:\n{}\nwhich continues:\n{}",
+            self.seen.join(" "),
+            rest.join(" ")
+        );
     }
 
     /// Plays the rest, after which the command ends with this code.
@@ -99,7 +116,11 @@ impl Terminal {
             ended.seen.push(word);
         }
         let seen = ended.seen.join(" ");
-        assert_eq!(ended.words.recv_timeout(PATIENCE), Err(RecvTimeoutError::Disconnected), "{seen}");
+        assert_eq!(
+            ended.words.recv_timeout(PATIENCE),
+            Err(RecvTimeoutError::Disconnected),
+            "{seen}"
+        );
         assert_eq!(ended.wait().code(), Some(code), "{seen}");
     }
 
@@ -115,7 +136,12 @@ impl Terminal {
 
     #[track_caller]
     fn wait(&mut self) -> ExitStatus {
-        let exit_status = || self.script.try_wait().unwrap().ok_or_else(|| self.seen.join(" "));
+        let exit_status = || {
+            self.script
+                .try_wait()
+                .unwrap()
+                .ok_or_else(|| self.seen.join(" "))
+        };
         wait_for_blocking("the command to exit", PATIENCE, exit_status).unwrap()
     }
 
@@ -134,5 +160,7 @@ impl Drop for Terminal {
 
 /// Replaces the names in a transcript.
 pub(super) fn real(names: &[(&str, String)], text: &str) -> String {
-    names.iter().fold(text.to_owned(), |text, (name, real)| text.replace(name, real))
+    names.iter().fold(text.to_owned(), |text, (name, real)| {
+        text.replace(name, real)
+    })
 }

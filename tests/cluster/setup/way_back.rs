@@ -8,16 +8,26 @@ use super::{BAKER, GREETING, SECRET};
 #[test]
 fn an_interrupted_setup_is_erased_and_begins_again() {
     let site = Site::new();
-    site.run(1, "setup").play(GREETING).play(BAKER).play(SECRET).play("... (edpk...):").press_ctrl_c();
+    site.run(1, "setup")
+        .play(GREETING)
+        .play(BAKER)
+        .play(SECRET)
+        .play("... (edpk...):")
+        .press_ctrl_c();
     site.write(1, "data/mine", "");
     let question = "This machine may have the only copy of $BAKER. ... (yes/no):";
-    site.run(1, "erase").ends(1, &format!("{question} «no» quorate: nothing was deleted."));
+    site.run(1, "erase")
+        .ends(1, &format!("{question} «no» quorate: nothing was deleted."));
     let deleted = "
         «yes» The node of this machine is deleted.
         Deleted: the secret key or share of $BAKER. SSDs and backups keep deleted files.
         Deleted: the password or PIN in $DIR/1/password.";
-    site.run(1, "erase").ends(0, &format!("{question} {deleted}"));
-    assert_eq!(site.sh(1, "find . -mindepth 1 | sort | xargs").unwrap(), "./data ./data/mine ./key ./node.log\n");
+    site.run(1, "erase")
+        .ends(0, &format!("{question} {deleted}"));
+    assert_eq!(
+        site.sh(1, "find . -mindepth 1 | sort | xargs").unwrap(),
+        "./data ./data/mine ./key ./node.log\n"
+    );
     site.sh(1, "rm data/mine").unwrap();
     site.script(1, SCRIPT).unwrap();
 }
@@ -26,13 +36,26 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
 fn a_node_that_signs_is_not_erased() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));
-    site.run(3, "erase --yes")
-        .ends(1, "quorate: this node signs with $BAKER, so nothing was deleted. ... invite n3 ...");
+    site.run(3, "erase --yes").ends(
+        1,
+        "quorate: this node signs with $BAKER, so nothing was deleted. ... invite n3 ...",
+    );
     site.kill(3);
-    assert!(site.script(3, "erase --yes").unwrap_err().contains("Only a person in a terminal"));
+    assert!(
+        site.script(3, "erase --yes")
+            .unwrap_err()
+            .contains("Only a person in a terminal")
+    );
     assert_eq!(site.key_files(3), 1);
-    site.run(3, "erase --yes").ends(0, "... gone for good? (yes/no): «yes» ... Kept: the high watermarks in ...");
-    site.sh(3, "test -z \"$(ls -A data)\" && grep -q 8012371 backups/*disk*.json").unwrap();
+    site.run(3, "erase --yes").ends(
+        0,
+        "... gone for good? (yes/no): «yes» ... Kept: the high watermarks in ...",
+    );
+    site.sh(
+        3,
+        "test -z \"$(ls -A data)\" && grep -q 8012371 backups/*disk*.json",
+    )
+    .unwrap();
 
     site.script(1, "key disable $BAKER --yes").unwrap();
     site.script(1, "erase --yes").unwrap();
@@ -41,7 +64,10 @@ fn a_node_that_signs_is_not_erased() {
 #[test]
 fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     let site = Site::of_three();
-    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
     site.write(1, "other", "$OTHER_SECRET");
     let added = site.run(1, "key add --baker $OTHER --secret-key-file other --yes");
     added.ends(0, "... Now connect your baker. On its machine, as root: quorate connect 10.0.0.1 --key $OTHER");
@@ -51,9 +77,14 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
         The backup also has $OTHER. Add its secret key now? (yes/no): «yes»
         ... Enter. The secret key of $OTHER (paste it; nothing is shown): «$OTHER_SECRET» This is the right one.
         ... delete their disks? (yes/no): «yes» ... Waiting for them.";
-    let words = "setup --backup ../1/backups --octez-node 10.0.0.10 --baker $BAKER --heartbeat-url later";
+    let words =
+        "setup --backup ../1/backups --octez-node 10.0.0.10 --baker $BAKER --heartbeat-url later";
     site.run(4, words).play(recovered).press_ctrl_c();
     site.script(4, "key check").unwrap();
     site.script(4, "cluster forget --all --yes").unwrap();
-    assert!(site.script(4, "cluster forget --all --yes").unwrap_err().contains("no node of a lost cluster is missing"));
+    assert!(
+        site.script(4, "cluster forget --all --yes")
+            .unwrap_err()
+            .contains("no node of a lost cluster is missing")
+    );
 }

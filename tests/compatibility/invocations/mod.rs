@@ -47,7 +47,10 @@ fn run_script(script: &str, program: &Path) {
     for tool in ["curl", "ip", "node", "script"] {
         test_kit::need(tool);
     }
-    test_kit::require("user namespaces", in_namespaces("true").status().unwrap().success());
+    test_kit::require(
+        "user namespaces",
+        in_namespaces("true").status().unwrap().success(),
+    );
 
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests");
     let dir = directory();
@@ -60,12 +63,26 @@ fn run_script(script: &str, program: &Path) {
         .unwrap();
 
     let log = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{script} failed with {}:\n{}", program.display(), String::from_utf8_lossy(&log));
+    assert!(
+        output.status.success(),
+        "{script} failed with {}:\n{}",
+        program.display(),
+        String::from_utf8_lossy(&log)
+    );
 }
 
 fn in_namespaces(program: &str) -> Command {
     let mut command = test_kit::command("timeout");
-    command.args(["--verbose", "--signal=KILL", "600"]).arg(test_kit::need("unshare"));
-    command.args(["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child", program]);
+    command
+        .args(["--verbose", "--signal=KILL", "600"])
+        .arg(test_kit::need("unshare"));
+    command.args([
+        "--map-root-user",
+        "--net",
+        "--pid",
+        "--mount-proc",
+        "--kill-child",
+        program,
+    ]);
     command
 }

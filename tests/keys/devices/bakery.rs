@@ -28,7 +28,10 @@ pub(super) struct Bakery {
 
 impl Bakery {
     pub(super) async fn start(models: &[Model], curves: &[Curve], settings: &'static str) -> Self {
-        let secrets: Arc<[_]> = curves.iter().map(|curve| SecretKey::generate(*curve).unwrap()).collect();
+        let secrets: Arc<[_]> = curves
+            .iter()
+            .map(|curve| SecretKey::generate(*curve).unwrap())
+            .collect();
         let sockets = tempfile::tempdir_in("/var/tmp").unwrap();
         let devices = Vec::from_iter(models.iter().enumerate().map(|(index, model)| {
             let address = match model {
@@ -41,14 +44,25 @@ impl Bakery {
             Device::start(*model, &address, Arc::clone(&secrets))
         }));
         let keys = Vec::from_iter(secrets.iter().map(|it| it.public_key().to_string())).join("\n");
-        let plan = Plan { signatures: "recorded", settings, ..plan(curves) };
-        let mut world =
-            World::stopped(plan, |dir| write_atomically(&dir.join("public-keys"), &[keys.as_bytes()]).unwrap()).await;
+        let plan = Plan {
+            signatures: "recorded",
+            settings,
+            ..plan(curves)
+        };
+        let mut world = World::stopped(plan, |dir| {
+            write_atomically(&dir.join("public-keys"), &[keys.as_bytes()]).unwrap()
+        })
+        .await;
         for (index, node) in world.cluster.nodes().iter().enumerate() {
             let mut text = fs::read_to_string(node.config()).unwrap();
             text.truncate(text.find("[[keystore]]").unwrap());
             // One table for each key, as `quorate key add` writes them.
-            for (device, key) in devices.get(index).into_iter().cycle().zip(world.cluster.keys()) {
+            for (device, key) in devices
+                .get(index)
+                .into_iter()
+                .cycle()
+                .zip(world.cluster.keys())
+            {
                 text += &format!(
                     "[[keystore]]\nbackend = 'signer'\naddress = '{}'\nkeys = ['{}']\n",
                     device.address,
@@ -58,7 +72,11 @@ impl Bakery {
             write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
         }
         world.cluster.start().await.unwrap();
-        let bakery = Self { world, devices, _sockets: sockets };
+        let bakery = Self {
+            world,
+            devices,
+            _sockets: sockets,
+        };
         bakery.reload().await;
         bakery
     }
@@ -72,30 +90,43 @@ impl Bakery {
     }
 
     pub(super) fn set_all(&self, trouble: Option<Trouble>) {
-        self.devices.iter().for_each(|device| device.state().trouble = trouble);
+        self.devices
+            .iter()
+            .for_each(|device| device.state().trouble = trouble);
     }
 
     /// Runs `key reload` on each node, and waits until all know which devices work, and one of those leads.
     pub(super) async fn reload(&self) {
-        let works =
-            |id: u64| (1..).zip(&self.devices).any(|(node, device)| node == id && device.state().trouble.is_none());
+        let works = |id: u64| {
+            (1..)
+                .zip(&self.devices)
+                .any(|(node, device)| node == id && device.state().trouble.is_none())
+        };
         for id in 1..=3 {
             self.world.said(id, &["key", "reload"]).await;
         }
         for id in 1..=3 {
             let knows = async || {
                 let status = self.world.cluster.status(id).await.unwrap();
-                let is_right = status.nodes.iter().all(|node| node.can_sign.values().all(|can| *can == works(node.id)));
+                let is_right = status
+                    .nodes
+                    .iter()
+                    .all(|node| node.can_sign.values().all(|can| *can == works(node.id)));
                 is_right && !status.settling && status.leader.is_some_and(works)
             };
-            wait_for("the nodes to know the devices", PATIENCE, knows).await.unwrap();
+            wait_for("the nodes to know the devices", PATIENCE, knows)
+                .await
+                .unwrap();
         }
     }
 
     /// Asks node 3 for the next attestation, and repeats that after 502.
     pub(super) async fn try_next(&mut self) -> (Vec<u8>, Outcome) {
         let message = attestation(&self.key(), self.world.next_level_round(), 0);
-        (message.clone(), self.world.insist(&[3], &self.key(), &message).await)
+        (
+            message.clone(),
+            self.world.insist(&[3], &self.key(), &message).await,
+        )
     }
 
     /// The same, but it must be signed.
@@ -109,7 +140,14 @@ impl Bakery {
     pub(super) async fn signing(&mut self) -> u64 {
         let message = self.attest().await;
         let leader = self.world.leader().await;
-        (1..=2).max_by_key(|id| (self.device(*id).state().signed.contains(&message), *id == leader)).unwrap()
+        (1..=2)
+            .max_by_key(|id| {
+                (
+                    self.device(*id).state().signed.contains(&message),
+                    *id == leader,
+                )
+            })
+            .unwrap()
     }
 
     /// Waits until the status of node 3 has a text.

@@ -32,29 +32,55 @@ async fn keeps_the_promises(models: &[Model], curves: &[Curve]) {
         let at = bakery.world.next_level_round();
         for kind in Kind::ALL {
             let ask = async |key: &tezos::PublicKey| {
-                let [message, other] = [0, 1].map(|content| consensus(key.curve(), *kind, CHAIN, at, content));
+                let [message, other] =
+                    [0, 1].map(|content| consensus(key.curve(), *kind, CHAIN, at, content));
                 let on = async |id| bakery.world.insist(&[id], key, &message).await.signature();
-                let signatures = [join_all([1, 2, 3].map(on)).await, join_all([1, 2, 3].map(on)).await].concat();
+                let signatures = [
+                    join_all([1, 2, 3].map(on)).await,
+                    join_all([1, 2, 3].map(on)).await,
+                ]
+                .concat();
                 assert!(signatures.iter().all(|it| *it == signatures[0]));
                 bakery.world.insist(&[3], key, &other).await.conflict();
             };
             join_all(bakery.world.cluster.keys().iter().map(ask)).await;
         }
-        let asked = device.state().asked.iter().filter(|message| message[0] != 3).count();
-        assert_eq!(asked, 3 * curves.len(), "a repeated or conflicting request has reached {device:?}");
+        let asked = device
+            .state()
+            .asked
+            .iter()
+            .filter(|message| message[0] != 3)
+            .count();
+        assert_eq!(
+            asked,
+            3 * curves.len(),
+            "a repeated or conflicting request has reached {device:?}"
+        );
     }
     bakery.has_no_complaints();
 }
 
 #[tokio::test]
 async fn signers_of_all_curves_keep_the_promises() {
-    keeps_the_promises(&[Model::Signatory, Model::SignatoryDynamodb, Model::OctezSigner], &CURVES).await;
+    keeps_the_promises(
+        &[
+            Model::Signatory,
+            Model::SignatoryDynamodb,
+            Model::OctezSigner,
+        ],
+        &CURVES,
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn devices_that_refuse_repeats_keep_the_promises() {
     keeps_the_promises(&[Model::Tezsign, Model::Russignol], &[Curve::Bls12_381]).await;
-    keeps_the_promises(&[Model::Ledger, Model::Tacoinfra], &[Curve::Secp256k1, Curve::P256]).await;
+    keeps_the_promises(
+        &[Model::Ledger, Model::Tacoinfra],
+        &[Curve::Secp256k1, Curve::P256],
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -67,7 +93,9 @@ async fn the_only_device_may_be_slow_late_or_refuse() {
     }
     for _ in 0..3 {
         bakery.set_all(Some(Trouble::Refuses));
-        assert!(matches!(bakery.try_next().await.1, Outcome::Refused(500, text) if text.contains("stale level/round")));
+        assert!(
+            matches!(bakery.try_next().await.1, Outcome::Refused(500, text) if text.contains("stale level/round"))
+        );
     }
     bakery.set_all(None);
     bakery.attest().await;
@@ -79,7 +107,12 @@ async fn the_only_device_may_be_slow_late_or_refuse() {
 #[tokio::test]
 async fn no_level_is_lost_while_one_slow_device_fails() {
     use Trouble::{CutAnswer, Hangs, Locked, Off, Refuses, Unplugged, WrongSignature};
-    let mut bakery = Bakery::start(&[Model::Ledger, Model::Tezsign], &[Curve::Ed25519], NO_ELECTION).await;
+    let mut bakery = Bakery::start(
+        &[Model::Ledger, Model::Tezsign],
+        &[Curve::Ed25519],
+        NO_ELECTION,
+    )
+    .await;
     for (trouble, delay) in [
         (Refuses, 800),
         (Refuses, 800),
@@ -91,31 +124,50 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
         (WrongSignature, 10),
         (CutAnswer, 10),
     ] {
-        bakery.devices.iter().for_each(|device| device.state().delay = ms(delay));
+        bakery
+            .devices
+            .iter()
+            .for_each(|device| device.state().delay = ms(delay));
         let broken = bakery.signing().await;
         bakery.device(broken).state().trouble = Some(trouble);
         let (began, message) = (Instant::now(), bakery.attest().await);
-        println!("{trouble:?}, beside a device of {delay} ms: {:?}", began.elapsed());
+        println!(
+            "{trouble:?}, beside a device of {delay} ms: {:?}",
+            began.elapsed()
+        );
         assert!(
-            bakery.device(broken).times_asked(&message) <= 1 && bakery.device(3 - broken).times_asked(&message) == 1
+            bakery.device(broken).times_asked(&message) <= 1
+                && bakery.device(3 - broken).times_asked(&message) == 1
         );
         // A slow disk may have moved the leader before the request.
         if bakery.device(broken).times_asked(&message) == 0 && trouble != Off {
             bakery.set_all(None);
             continue;
         }
-        bakery.shows(&format!("It says: the signer at {}", bakery.device(broken).address)).await;
+        bakery
+            .shows(&format!(
+                "It says: the signer at {}",
+                bakery.device(broken).address
+            ))
+            .await;
         bakery.shows("0 of 3 nodes may fail").await;
         bakery.set_all(None);
-        wait_for("its check", PATIENCE, async || bakery.world.cluster.key_reports(broken).await.unwrap()[0].loaded)
-            .await
-            .unwrap();
+        wait_for("its check", PATIENCE, async || {
+            bakery.world.cluster.key_reports(broken).await.unwrap()[0].loaded
+        })
+        .await
+        .unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_broken_spare_does_not_cost_a_late_signature() {
-    let mut bakery = Bakery::start(&[Model::Ledger; 2], &[Curve::Ed25519, Curve::P256], NO_ELECTION).await;
+    let mut bakery = Bakery::start(
+        &[Model::Ledger; 2],
+        &[Curve::Ed25519, Curve::P256],
+        NO_ELECTION,
+    )
+    .await;
     let good = bakery.signing().await;
     bakery.device(3 - good).state().trouble = Some(Trouble::Refuses);
     for _ in 0..2 {
@@ -130,12 +182,22 @@ async fn a_ledger_that_refuses_an_outdated_preattestation_stays_in_service() {
     let mut bakery = Bakery::start(&[Model::Ledger; 2], &[Curve::Ed25519], PATIENT).await;
     let key = bakery.key();
     let at = bakery.world.next_level_round();
-    bakery.world.insist(&[3], &key, &attestation(&key, at, 0)).await.signature();
+    bakery
+        .world
+        .insist(&[3], &key, &attestation(&key, at, 0))
+        .await
+        .signature();
 
     let outdated = consensus(key.curve(), Kind::Preattestation, CHAIN, at, 0);
     let outcome = bakery.world.insist(&[3], &key, &outdated).await;
-    assert!(matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed")), "{outcome:?}");
-    assert_eq!(bakery.device(1).times_asked(&outdated) + bakery.device(2).times_asked(&outdated), 1);
+    assert!(
+        matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed")),
+        "{outcome:?}"
+    );
+    assert_eq!(
+        bakery.device(1).times_asked(&outdated) + bakery.device(2).times_asked(&outdated),
+        1
+    );
     bakery.world.quorate(3, &["key", "check"]).await;
 }
 
@@ -146,18 +208,28 @@ async fn the_spare_signs_what_a_dead_leader_never_released() {
     for (signal, delay) in [(Signal::KILL, 465), (Signal::STOP, 800)] {
         bakery.reload().await;
         bakery.shows("1 of 3 nodes may fail").await;
-        bakery.devices.iter().for_each(|device| device.state().delay = ms(delay));
+        bakery
+            .devices
+            .iter()
+            .for_each(|device| device.state().delay = ms(delay));
         let key = bakery.key();
         let message = attestation(&key, bakery.world.next_level_round(), 0);
         let end = async {
             let leader = || (1..=2).find(|id| bakery.device(*id).state().signed.contains(&message));
-            wait_for("a device to sign", PATIENCE, async || leader().is_some()).await.unwrap();
-            leader().inspect(|leader| bakery.world.node(*leader).signal(signal).unwrap()).unwrap()
+            wait_for("a device to sign", PATIENCE, async || leader().is_some())
+                .await
+                .unwrap();
+            leader()
+                .inspect(|leader| bakery.world.node(*leader).signal(signal).unwrap())
+                .unwrap()
         };
         let (outcome, leader) = tokio::join!(bakery.world.insist(&[3], &key, &message), end);
         let signature = outcome.signature();
         bakery.attest().await;
-        assert!(key.verify(&message, &signature).is_ok() && bakery.device(leader).times_asked(&message) == 1);
+        assert!(
+            key.verify(&message, &signature).is_ok()
+                && bakery.device(leader).times_asked(&message) == 1
+        );
         bakery.world.kill(leader);
         bakery.world.start(leader);
         bakery.world.ready().await;
@@ -171,7 +243,10 @@ async fn a_message_that_all_devices_refuse_costs_only_itself() {
         bakery.set_all(Some(Trouble::Refuses));
         let (message, outcome) = bakery.try_next().await;
         assert!(matches!(outcome, Outcome::Refused(500, _)), "{outcome:?}");
-        assert_eq!([1, 2].map(|id| bakery.device(id).times_asked(&message)), [1, 1]);
+        assert_eq!(
+            [1, 2].map(|id| bakery.device(id).times_asked(&message)),
+            [1, 1]
+        );
         bakery.set_all(None);
         bakery.attest().await;
     }
@@ -183,8 +258,17 @@ async fn a_message_that_all_devices_refuse_costs_only_itself() {
 
 #[tokio::test]
 async fn a_dead_spare_shows_without_a_request() {
-    let bakery = Bakery::start(&[Model::Ledger, Model::Tezsign, Model::Signatory], &[Curve::Ed25519], "").await;
-    for (device, trouble) in bakery.devices.iter().zip([Trouble::Unplugged, Trouble::Locked]) {
+    let bakery = Bakery::start(
+        &[Model::Ledger, Model::Tezsign, Model::Signatory],
+        &[Curve::Ed25519],
+        "",
+    )
+    .await;
+    for (device, trouble) in bakery
+        .devices
+        .iter()
+        .zip([Trouble::Unplugged, Trouble::Locked])
+    {
         device.state().trouble = Some(trouble);
     }
     let began = Instant::now();
@@ -192,14 +276,25 @@ async fn a_dead_spare_shows_without_a_request() {
     bakery.shows("; unlock its device").await;
     // The simulator checks the 35 s, because this machine may be busy.
     println!("both show after {:?}", began.elapsed());
-    assert!(bakery.devices.iter().all(|device| device.state().asked.iter().all(|message| message[0] == 3)));
+    assert!(
+        bakery.devices.iter().all(|device| device
+            .state()
+            .asked
+            .iter()
+            .all(|message| message[0] == 3))
+    );
     bakery.set_all(None);
     bakery.shows("1 of 3 nodes may fail").await;
 }
 
 #[tokio::test]
 async fn turns_use_each_device_and_find_a_broken_one() {
-    let mut bakery = Bakery::start(&[Model::Russignol; 3], &[Curve::Bls12_381], "times.turn_ms = 200").await;
+    let mut bakery = Bakery::start(
+        &[Model::Russignol; 3],
+        &[Curve::Bls12_381],
+        "times.turn_ms = 200",
+    )
+    .await;
     let began = Instant::now();
     // The pace is that of the leaders, so a busy machine makes no gap.
     for _ in 0..=JUMP_MAX / 4 {
@@ -208,9 +303,18 @@ async fn turns_use_each_device_and_find_a_broken_one() {
         for _ in 0..4 {
             bakery.attest().await;
         }
-        wait_for("the next turn", PATIENCE, async || term(&bakery).await > before).await.unwrap();
+        wait_for("the next turn", PATIENCE, async || {
+            term(&bakery).await > before
+        })
+        .await
+        .unwrap();
     }
-    assert!(bakery.devices.iter().all(|device| !device.state().signed.is_empty()));
+    assert!(
+        bakery
+            .devices
+            .iter()
+            .all(|device| !device.state().signed.is_empty())
+    );
     bakery.has_no_complaints();
     bakery.device(2).state().trouble = Some(Trouble::Refuses);
     let (key, level) = (bakery.key(), bakery.world.next_level_round().level.get());
@@ -225,26 +329,54 @@ async fn turns_use_each_device_and_find_a_broken_one() {
 
 #[tokio::test]
 async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
-    let bakery = Bakery::start(&[Model::Tezsign, Model::OctezSigner], &[Curve::Bls12_381], PATIENT).await;
+    let bakery = Bakery::start(
+        &[Model::Tezsign, Model::OctezSigner],
+        &[Curve::Bls12_381],
+        PATIENT,
+    )
+    .await;
     let (world, key, hash) = (&bakery.world, bakery.key(), bakery.key().hash().to_string());
-    assert!(world.quorate(3, &["key", "check"]).await.contains("node 2 can sign, node 3 votes only"));
+    assert!(
+        world
+            .quorate(3, &["key", "check"])
+            .await
+            .contains("node 2 can sign, node 3 votes only")
+    );
     let status = world.quorate(3, &["cluster", "status"]).await;
-    assert!(status.contains("votes only") && !status.contains("cannot") && !status.contains("differs"), "{status}");
+    assert!(
+        status.contains("votes only") && !status.contains("cannot") && !status.contains("differs"),
+        "{status}"
+    );
     for (path, text) in [("/", "votes only"), ("/metrics", "quorate_votes_only 1")] {
-        assert!(raw::exchange(world.node(3).ports().ops, &raw::get(path)).await.body.contains(text));
+        assert!(
+            raw::exchange(world.node(3).ports().ops, &raw::get(path))
+                .await
+                .body
+                .contains(text)
+        );
     }
     for (words, why) in [
         ("key generate ed25519", "stores nothing"),
         ("key import", "stores nothing"),
         ("key delete KEY --yes", "is in a device"),
         ("key prove-possession KEY", "tools of that device"),
-        ("key edit KEY --signatures deterministic --yes", "cannot repeat"),
+        (
+            "key edit KEY --signatures deterministic --yes",
+            "cannot repeat",
+        ),
     ] {
-        let (is_ok, said) = world.said(1, &Vec::from_iter(words.replace("KEY", &hash).split(' '))).await;
+        let (is_ok, said) = world
+            .said(1, &Vec::from_iter(words.replace("KEY", &hash).split(' ')))
+            .await;
         assert!(!is_ok && said.contains(why), "{words}: {said}");
     }
 
-    world.quorate(1, &["key", "edit", &hash, "--operation", "failing_noop", "--yes"]).await;
+    world
+        .quorate(
+            1,
+            &["key", "edit", &hash, "--operation", "failing_noop", "--yes"],
+        )
+        .await;
     let noop = [&[3][..], &[9; 32], &[17, 0, 0, 0, 1, 7]].concat();
     for (leader, signs) in [(1, false), (2, true)] {
         bakery.device(3 - leader).state().trouble = Some(Trouble::Off);
@@ -252,7 +384,10 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
         bakery.set_all(None);
         bakery.reload().await;
         let answer = raw::exchange(world.port(3), &crate::support::world::post(&key, &noop)).await;
-        assert_eq!((answer.status, bakery.device(leader).times_asked(&noop)), (if signs { 200 } else { 500 }, 1));
+        assert_eq!(
+            (answer.status, bakery.device(leader).times_asked(&noop)),
+            (if signs { 200 } else { 500 }, 1)
+        );
         world.quorate(3, &["key", "check"]).await;
         assert_eq!(world.leader().await, leader);
     }
@@ -270,10 +405,20 @@ async fn check_fails_if_others_can_ask_the_signer() {
     assert!(check().await.contains("is open to every user"));
     bakery.shows("On n1, a baker can go around Quorate").await;
     let open = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
-    let (port, file) = (open.local_addr().unwrap().port(), bakery.world.node(1).config());
-    let text =
-        fs::read_to_string(&file).unwrap().replace(&bakery.device(1).address, &format!("http://127.0.0.1:{port}"));
+    let (port, file) = (
+        open.local_addr().unwrap().port(),
+        bakery.world.node(1).config(),
+    );
+    let text = fs::read_to_string(&file).unwrap().replace(
+        &bakery.device(1).address,
+        &format!("http://127.0.0.1:{port}"),
+    );
     raft_store::disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
     let (is_ok, said) = bakery.world.said(1, &["check"]).await;
-    assert!(!is_ok && said.contains(&format!("1. The signer at http://127.0.0.1:{port} is open to other machines")));
+    assert!(
+        !is_ok
+            && said.contains(&format!(
+                "1. The signer at http://127.0.0.1:{port} is open to other machines"
+            ))
+    );
 }

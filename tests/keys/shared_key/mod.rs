@@ -32,13 +32,26 @@ impl Split {
     /// Runs the command as a script for version 0.6.0 does, with the password of the cluster for the whole key.
     async fn run(world: &World, out: &str, options: &[&str]) -> Self {
         let (dir, password) = (world.dir().join(out), world.dir().join("password"));
-        let words =
-            ["key", "split", "--nodes", "1,2,3", "--json", "--out", text(&dir), "--password-file", text(&password)];
+        let words = [
+            "key",
+            "split",
+            "--nodes",
+            "1,2,3",
+            "--json",
+            "--out",
+            text(&dir),
+            "--password-file",
+            text(&password),
+        ];
         let made = world.quorate(1, &[&words, options].concat()).await;
         let made: Value = serde_json::from_str(&made).unwrap();
         for share in made["shares"].as_array().unwrap() {
             let password = share["password"].as_str().unwrap().as_bytes();
-            disk::write_atomically(&dir.join(format!("password-{}", share["node"])), &[password]).unwrap();
+            disk::write_atomically(
+                &dir.join(format!("password-{}", share["node"])),
+                &[password],
+            )
+            .unwrap();
         }
         Self { dir, made }
     }
@@ -48,10 +61,18 @@ impl Split {
     }
 
     fn whole(&self, world: &World) -> SecretKey {
-        let file: Value = serde_json::from_slice(&fs::read(self.dir.join("whole.key")).unwrap()).unwrap();
-        let encrypted: EncryptedSecretKey = file["keys"][0]["locked"].as_str().unwrap().parse().unwrap();
+        let file: Value =
+            serde_json::from_slice(&fs::read(self.dir.join("whole.key")).unwrap()).unwrap();
+        let encrypted: EncryptedSecretKey =
+            file["keys"][0]["locked"].as_str().unwrap().parse().unwrap();
         encrypted
-            .decrypt(&[b"whole key:".as_slice(), &fs::read(world.dir().join("password")).unwrap()].concat())
+            .decrypt(
+                &[
+                    b"whole key:".as_slice(),
+                    &fs::read(world.dir().join("password")).unwrap(),
+                ]
+                .concat(),
+            )
             .unwrap()
     }
 
@@ -59,7 +80,14 @@ impl Split {
     async fn give(&self, world: &World, command: &str, node: u64, holder: u64) -> (bool, String) {
         let file = self.dir.join(format!("node-{holder}.share"));
         let password = self.dir.join(format!("password-{holder}"));
-        let words = ["key", command, "--file", text(&file), "--password-file", text(&password)];
+        let words = [
+            "key",
+            command,
+            "--file",
+            text(&file),
+            "--password-file",
+            text(&password),
+        ];
         world.said(node, &words).await
     }
 
@@ -90,15 +118,31 @@ async fn ask(world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
 }
 
 async fn ask_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
-    let urls = world.cluster.nodes().iter().map(|node| node.signer_url().parse().unwrap());
-    let options = Options { authentication: SecretKey::parse(baker).ok(), ..Options::default() };
-    insist(&Client::new(urls.collect(), options).unwrap(), &world.checker, key, message).await
+    let urls = world
+        .cluster
+        .nodes()
+        .iter()
+        .map(|node| node.signer_url().parse().unwrap());
+    let options = Options {
+        authentication: SecretKey::parse(baker).ok(),
+        ..Options::default()
+    };
+    insist(
+        &Client::new(urls.collect(), options).unwrap(),
+        &world.checker,
+        key,
+        message,
+    )
+    .await
 }
 
 /// Checks that the cluster signs the next level, exactly as the whole key does.
 async fn signs(world: &mut World, whole: &SecretKey) {
     let message = attestation(whole.public_key(), world.next_level_round(), 0);
-    assert_eq!(ask(world, whole.public_key(), &message).await.signature(), whole.sign(&message));
+    assert_eq!(
+        ask(world, whole.public_key(), &message).await.signature(),
+        whole.sign(&message)
+    );
 }
 
 /// Waits until a command on a node prints a text. Returns whether it has succeeded.
@@ -111,7 +155,9 @@ async fn says(world: &World, node: u64, words: &[&str], expected: &str) -> bool 
 }
 
 fn files(world: &World, node: u64, dir: &str) -> usize {
-    fs::read_dir(world.node(node).data_dir().join(dir)).unwrap().count()
+    fs::read_dir(world.node(node).data_dir().join(dir))
+        .unwrap()
+        .count()
 }
 
 /// Not even the key's policy lets a share sign an operation.
@@ -123,28 +169,54 @@ async fn refuses_strangers_and_operations(world: &mut World, key: &PublicKey) {
     world.quorate(1, &edit.split(' ').collect::<Vec<_>>()).await;
     let drain = [&[3], [7; 32].as_slice(), &[9], &[0; 63]].concat();
     let refused = ask(world, key, &drain).await;
-    assert!(matches!(&refused, Outcome::Refused(403, text) if text.contains("is shared")), "{refused:?}");
+    assert!(
+        matches!(&refused, Outcome::Refused(403, text) if text.contains("is shared")),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test]
 async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
     let mut world = start(&[]).await;
-    let (first, second) = (Split::run(&world, "a", &[]).await, Split::run(&world, "b", &[]).await);
+    let (first, second) = (
+        Split::run(&world, "a", &[]).await,
+        Split::run(&world, "b", &[]).await,
+    );
     let (stored, said) = first.give(&world, "import", 1, 2).await;
-    assert!(!stored && said.contains("share of node 2, and this is node 1"), "{said}");
+    assert!(
+        !stored && said.contains("share of node 2, and this is node 1"),
+        "{said}"
+    );
     first.import(&world, &[1, 2, 3]).await;
     second.import(&world, &[1, 2, 3]).await;
     first.enroll(&world, &["--companion", second.hash()]).await;
-    assert!(says(&world, 2, &["key", "check"], "node 1 can sign, node 2 can sign, node 3 can sign").await);
+    assert!(
+        says(
+            &world,
+            2,
+            &["key", "check"],
+            "node 1 can sign, node 2 can sign, node 3 can sign"
+        )
+        .await
+    );
     let list = world.quorate(3, &["key", "list"]).await;
-    for line in ["share on this node (any 2 of nodes 1, 2 and 3 can sign)", "consensus", "companion", "deterministic"] {
+    for line in [
+        "share on this node (any 2 of nodes 1, 2 and 3 can sign)",
+        "consensus",
+        "companion",
+        "deterministic",
+    ] {
         assert!(list.contains(line), "{list}");
     }
     for split in [&first, &second] {
-        let proof = world.quorate(2, &["key", "prove-possession", split.hash()]).await;
+        let proof = world
+            .quorate(2, &["key", "prove-possession", split.hash()])
+            .await;
         assert_eq!(proof.trim(), split.made["proof_of_possession"]);
         let (key, proof): (_, Signature) = (split.whole(&world), proof.trim().parse().unwrap());
-        key.public_key().verify_possession(key.public_key().as_raw(), &proof).unwrap();
+        key.public_key()
+            .verify_possession(key.public_key().as_raw(), &proof)
+            .unwrap();
     }
     let (key, companion) = (first.whole(&world), second.whole(&world));
     refuses_strangers_and_operations(&mut world, key.public_key()).await;
@@ -154,11 +226,20 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
         let at = world.next_level_round();
         for kind in Kind::ALL {
             let message = consensus(Curve::Bls12_381, *kind, CHAIN, at, 0);
-            assert_eq!(ask(&world, key.public_key(), &message).await.signature(), key.sign(&message));
+            assert_eq!(
+                ask(&world, key.public_key(), &message).await.signature(),
+                key.sign(&message)
+            );
         }
         signs(&mut world, &companion).await;
         world.start(node);
-        says(&world, node, &["cluster", "status"], "1 of 3 nodes may fail now").await;
+        says(
+            &world,
+            node,
+            &["cluster", "status"],
+            "1 of 3 nodes may fail now",
+        )
+        .await;
     }
 }
 
@@ -171,7 +252,13 @@ async fn old_shares_stay_until_every_node_has_the_new_one() {
     old.enroll(&world, &[]).await;
     says(&world, 1, &["cluster", "status"], "no node can sign").await;
     old.import(&world, &[2]).await;
-    says(&world, 1, &["cluster", "status"], "0 of 3 nodes may fail now").await;
+    says(
+        &world,
+        1,
+        &["cluster", "status"],
+        "0 of 3 nodes may fail now",
+    )
+    .await;
     signs(&mut world, &whole).await;
     old.import(&world, &[3]).await;
 
@@ -185,11 +272,28 @@ async fn old_shares_stay_until_every_node_has_the_new_one() {
     assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [2; 3]);
     // A node that is off cannot say who it is, but it has a share of this split already.
     let (stored, said) = new.give(&world, "import", 1, 2).await;
-    assert!(!stored && said.contains("no machine may have two"), "{said}");
+    assert!(
+        !stored && said.contains("no machine may have two"),
+        "{said}"
+    );
 
     world.start(1);
-    says(&world, 1, &["cluster", "status"], "1 of 3 nodes may fail now").await;
-    assert!(says(&world, 3, &check, "deleted the old shares on node 1, node 2, node 3").await);
+    says(
+        &world,
+        1,
+        &["cluster", "status"],
+        "1 of 3 nodes may fail now",
+    )
+    .await;
+    assert!(
+        says(
+            &world,
+            3,
+            &check,
+            "deleted the old shares on node 1, node 2, node 3"
+        )
+        .await
+    );
     assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [1; 3]);
     world.kill(2);
     signs(&mut world, &whole).await;
@@ -202,18 +306,45 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
     let hash = key.hash().to_string();
     let file = |world: &World, node| world.node(node).data_dir().join(format!("keys/{hash}.key"));
     let split = Split::run(&world, "split", &["--key", text(&file(&world, 1))]).await;
-    let whole: EncryptedSecretKey = fs::read_to_string(file(&world, 1)).unwrap().trim().parse().unwrap();
-    let whole = whole.decrypt(&fs::read(world.dir().join("password")).unwrap()).unwrap();
+    let whole: EncryptedSecretKey = fs::read_to_string(file(&world, 1))
+        .unwrap()
+        .trim()
+        .parse()
+        .unwrap();
+    let whole = whole
+        .decrypt(&fs::read(world.dir().join("password")).unwrap())
+        .unwrap();
     let (check, delete) = (["key", "check"], ["key", "delete", &hash, "--yes"]);
     split.import(&world, &[1, 2]).await;
     let (stored, said) = split.give(&world, "import", 3, 3).await;
     assert!(stored && said.contains("cannot vote, stake"), "{said}");
     assert!(!says(&world, 1, &check, "node 1 can sign").await);
-    assert!(!says(&world, 1, &check, &format!("key edit {hash} --authorized-key {BAKER}")).await);
+    assert!(
+        !says(
+            &world,
+            1,
+            &check,
+            &format!("key edit {hash} --authorized-key {BAKER}")
+        )
+        .await
+    );
     assert!(!says(&world, 1, &delete, "its shares cannot sign here yet").await);
-    world.quorate(1, &["key", "edit", &hash, "--authorized-key", BAKER, "--yes"]).await;
+    world
+        .quorate(
+            1,
+            &["key", "edit", &hash, "--authorized-key", BAKER, "--yes"],
+        )
+        .await;
     for node in [1, 2, 3] {
-        assert!(!says(&world, 1, &check, &format!("node {node}: it still has the whole key")).await);
+        assert!(
+            !says(
+                &world,
+                1,
+                &check,
+                &format!("node {node}: it still has the whole key")
+            )
+            .await
+        );
         assert!(says(&world, node, &delete, "done").await && !file(&world, node).exists());
         signs(&mut world, &whole).await;
     }
@@ -223,7 +354,11 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn an_hsm_seals_a_share() {
-    let plan = Plan { settings: SETTINGS, tokens: vec![2], ..plan(&[]) };
+    let plan = Plan {
+        settings: SETTINGS,
+        tokens: vec![2],
+        ..plan(&[])
+    };
     let mut world = World::create(plan, |_node| {}).await;
     let old = Split::run(&world, "old", &[]).await;
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
@@ -233,12 +368,26 @@ async fn an_hsm_seals_a_share() {
         assert!(stored, "{said}");
     }
     old.enroll(&world, &[]).await;
-    assert!(says(&world, 1, &["key", "check"], "deleted the old shares on node 1, node 2, node 3").await);
+    assert!(
+        says(
+            &world,
+            1,
+            &["key", "check"],
+            "deleted the old shares on node 1, node 2, node 3"
+        )
+        .await
+    );
     assert_eq!(["keys", "sealed"].map(|dir| files(&world, 2, dir)), [0, 1]);
     world.kill(1);
     world.kill(2);
     world.start(2);
-    let reload = || async { world.node(2).run(&["key", "reload"]).await.map_err(|error| error.what) };
+    let reload = || async {
+        world
+            .node(2)
+            .run(&["key", "reload"])
+            .await
+            .map_err(|error| error.what)
+    };
     wait_for("the token", PATIENCE, reload).await.unwrap();
     let whole = old.whole(&world);
     signs(&mut world, &whole).await;

@@ -9,7 +9,19 @@ fn request_key() -> (String, String) {
 }
 
 async fn authorize(world: &World, split: &Split, baker: &str) {
-    world.quorate(3, &["key", "edit", split.hash(), "--authorized-key", baker, "--yes"]).await;
+    world
+        .quorate(
+            3,
+            &[
+                "key",
+                "edit",
+                split.hash(),
+                "--authorized-key",
+                baker,
+                "--yes",
+            ],
+        )
+        .await;
 }
 
 async fn signs_for(baker: &str, world: &mut World, split: &Split) -> bool {
@@ -25,7 +37,11 @@ async fn signs_for(baker: &str, world: &mut World, split: &Split) -> bool {
 async fn restart(world: &mut World, change: impl Fn(String) -> String) {
     for node in [1, 2, 3] {
         let config = world.node(node).config();
-        disk::write_atomically(&config, &[change(fs::read_to_string(&config).unwrap()).as_bytes()]).unwrap();
+        disk::write_atomically(
+            &config,
+            &[change(fs::read_to_string(&config).unwrap()).as_bytes()],
+        )
+        .unwrap();
         world.kill(node);
         world.start(node);
     }
@@ -34,7 +50,13 @@ async fn restart(world: &mut World, change: impl Fn(String) -> String) {
 
 /// Waits until all nodes have followed the authorized keys.
 async fn is_checked(world: &World) {
-    let check = || async { world.node(1).run(&["key", "check"]).await.map_err(|error| error.what) };
+    let check = || async {
+        world
+            .node(1)
+            .run(&["key", "check"])
+            .await
+            .map_err(|error| error.what)
+    };
     wait_for("key check", PATIENCE, check).await.unwrap();
 }
 
@@ -46,12 +68,29 @@ async fn a_replaced_request_key_stays_revoked() {
     split.enroll(&world, &[]).await;
     // A mistake can be undone.
     authorize(&world, &split, &new).await;
-    says(&world, 1, &["key", "check"], "node 3: this node does not trust").await;
+    says(
+        &world,
+        1,
+        &["key", "check"],
+        "node 3: this node does not trust",
+    )
+    .await;
     authorize(&world, &split, BAKER).await;
     is_checked(&world).await;
 
-    restart(&mut world, |text| text.replace(BAKER, &format!("{BAKER}', '{new}"))).await;
-    assert!(!says(&world, 1, &["key", "check"], &format!("signs for {new}, which is not its authorized key")).await);
+    restart(&mut world, |text| {
+        text.replace(BAKER, &format!("{BAKER}', '{new}"))
+    })
+    .await;
+    assert!(
+        !says(
+            &world,
+            1,
+            &["key", "check"],
+            &format!("signs for {new}, which is not its authorized key")
+        )
+        .await
+    );
     authorize(&world, &split, &new).await;
     is_checked(&world).await;
     restart(&mut world, |text| text).await;
@@ -60,7 +99,12 @@ async fn a_replaced_request_key_stays_revoked() {
     assert!(!signs_for(BAKER_SECRET, &mut world, &split).await);
 
     for node in [1, 2, 3] {
-        world.quorate(node, &["key", "trust", split.hash(), "--authorized-key", BAKER]).await;
+        world
+            .quorate(
+                node,
+                &["key", "trust", split.hash(), "--authorized-key", BAKER],
+            )
+            .await;
     }
     is_checked(&world).await;
     assert!(signs_for(BAKER_SECRET, &mut world, &split).await);
@@ -69,8 +113,14 @@ async fn a_replaced_request_key_stays_revoked() {
 #[tokio::test]
 async fn the_request_key_of_one_baker_gets_nothing_of_another() {
     let (mut world, (other, other_secret)) = (start(&[]).await, request_key());
-    restart(&mut world, |text| text.replace(BAKER, &format!("{BAKER}', '{other}"))).await;
-    let (ours, theirs) = (Split::run(&world, "a", &[]).await, Split::run(&world, "b", &[]).await);
+    restart(&mut world, |text| {
+        text.replace(BAKER, &format!("{BAKER}', '{other}"))
+    })
+    .await;
+    let (ours, theirs) = (
+        Split::run(&world, "a", &[]).await,
+        Split::run(&world, "b", &[]).await,
+    );
     for (split, baker) in [(&ours, BAKER), (&theirs, &other)] {
         split.import(&world, &[1, 2, 3]).await;
         split.enroll(&world, &["--authorized-key", baker]).await;
@@ -84,7 +134,10 @@ async fn the_request_key_of_one_baker_gets_nothing_of_another() {
 #[tokio::test]
 async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
     let (mut world, (new, new_secret)) = (start(&[]).await, request_key());
-    let splits = [Split::run(&world, "a", &[]).await, Split::run(&world, "b", &[]).await];
+    let splits = [
+        Split::run(&world, "a", &[]).await,
+        Split::run(&world, "b", &[]).await,
+    ];
     for split in &splits {
         split.import(&world, &[1, 2, 3]).await;
         split.enroll(&world, &[]).await;
@@ -92,10 +145,25 @@ async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
     authorize(&world, &splits[1], &new).await;
     for node in [1, 2, 3] {
         let both = ["--authorized-key", BAKER, "--authorized-key", &new];
-        world.quorate(node, &[&["key", "trust", splits[0].hash(), splits[1].hash()], &both[..]].concat()).await;
+        world
+            .quorate(
+                node,
+                &[
+                    &["key", "trust", splits[0].hash(), splits[1].hash()],
+                    &both[..],
+                ]
+                .concat(),
+            )
+            .await;
     }
     assert!(signs_for(&new_secret, &mut world, &splits[1]).await);
-    says(&world, 1, &["key", "check"], &format!("signs for {new}, which is not its authorized key")).await;
+    says(
+        &world,
+        1,
+        &["key", "check"],
+        &format!("signs for {new}, which is not its authorized key"),
+    )
+    .await;
     authorize(&world, &splits[0], &new).await;
     assert!(signs_for(&new_secret, &mut world, &splits[0]).await);
 }
@@ -106,15 +174,47 @@ async fn a_second_baker_of_a_shared_key_still_conflicts() {
     let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
     split.enroll(&world, &[]).await;
-    let both = [split.hash(), "--authorized-key", BAKER, "--authorized-key", &other];
+    let both = [
+        split.hash(),
+        "--authorized-key",
+        BAKER,
+        "--authorized-key",
+        &other,
+    ];
     for node in [1, 2, 3] {
-        world.quorate(node, &[&["key", "trust"], &both[..]].concat()).await;
+        world
+            .quorate(node, &[&["key", "trust"], &both[..]].concat())
+            .await;
     }
-    assert!(says(&world, 1, &[&["key", "edit", "--yes"], &both[..]].concat(), "so run only one baker").await);
-    let (key, at) = (split.whole(&world).public_key().clone(), world.next_level_round());
-    ask(&world, &key, &attestation(&key, at, 0)).await.signature();
-    let text = ask_as(&other_secret, &world, &key, &attestation(&key, at, 1)).await.conflict();
-    assert!(text.contains("already signed with different data"), "{text}");
+    assert!(
+        says(
+            &world,
+            1,
+            &[&["key", "edit", "--yes"], &both[..]].concat(),
+            "so run only one baker"
+        )
+        .await
+    );
+    let (key, at) = (
+        split.whole(&world).public_key().clone(),
+        world.next_level_round(),
+    );
+    ask(&world, &key, &attestation(&key, at, 0))
+        .await
+        .signature();
+    let text = ask_as(&other_secret, &world, &key, &attestation(&key, at, 1))
+        .await
+        .conflict();
+    assert!(
+        text.contains("already signed with different data"),
+        "{text}"
+    );
     assert!(signs_for(&other_secret, &mut world, &split).await);
-    says(&world, 2, &["check"], "is shared, and has signed for the bakers").await;
+    says(
+        &world,
+        2,
+        &["check"],
+        "is shared, and has signed for the bakers",
+    )
+    .await;
 }

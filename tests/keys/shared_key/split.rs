@@ -31,7 +31,9 @@ impl Computer {
 
     fn output(&self, words: &str) -> Output {
         let mut command = Command::new(quorate());
-        command.args(["--config", "node.toml"]).args(words.split(' '));
+        command
+            .args(["--config", "node.toml"])
+            .args(words.split(' '));
         command.current_dir(self.0.path()).output().unwrap()
     }
 
@@ -54,14 +56,23 @@ impl Computer {
     #[track_caller]
     fn refuses(&self, words: &str, why: &str) {
         let error = self.run(words).unwrap_err();
-        assert!(error.contains(why) && !error.contains("BLesk"), "{words}: {error}");
+        assert!(
+            error.contains(why) && !error.contains("BLesk"),
+            "{words}: {error}"
+        );
     }
 }
 
 #[test]
 fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     let computer = Computer::new();
-    computer.write("tz1", SecretKey::generate(Curve::Ed25519).unwrap().reveal().as_bytes());
+    computer.write(
+        "tz1",
+        SecretKey::generate(Curve::Ed25519)
+            .unwrap()
+            .reveal()
+            .as_bytes(),
+    );
     for (options, why) in [
         ("--nodes 1,2", "three or five nodes"),
         ("--nodes 1,2,2", "named twice"),
@@ -77,17 +88,26 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     }
     computer.refuses("key split --nodes 1,2,3", "--password-file");
     computer.refuses("key split --nodes 1,2,3", "--whole-key FILE");
-    computer.refuses("key split --nodes 1,2,3 --whole-key ./split/whole.key", "outside `--out`");
+    computer.refuses(
+        "key split --nodes 1,2,3 --whole-key ./split/whole.key",
+        "outside `--out`",
+    );
     computer.refuses("key split --nodes 1,2,3 --whole-key tz1", "exists already");
     assert!(!computer.0.path().join("split").exists());
 
     let five = computer.run(&format!("{SPLIT} --nodes 5,4,3,2,9")).unwrap();
-    assert!(five.contains("any 3 of nodes 2, 3, 4, 5 and 9 can sign"), "{five}");
+    assert!(
+        five.contains("any 3 of nodes 2, 3, 4, 5 and 9 can sign"),
+        "{five}"
+    );
     let whole = computer.read("split/whole.key");
     computer.refuses(&format!("{SPLIT} --nodes 1,2,3"), "is not empty");
     assert_eq!(computer.read("split/whole.key"), whole);
     // The secret in a share looks like a whole key.
-    computer.refuses(&format!("{SPLIT} --nodes 1,2,3 --out b --key split/node-2.share"), "not a whole key");
+    computer.refuses(
+        &format!("{SPLIT} --nodes 1,2,3 --out b --key split/node-2.share"),
+        "not a whole key",
+    );
 }
 
 #[test]
@@ -98,7 +118,10 @@ fn a_poor_password_causes_a_warning_and_opens_the_key_again() {
         (b"offline for years ", "a space at its end"),
         ("offline for years\u{a0}".as_bytes(), "no editor shows"),
         (b"\"offline for years\"", "quotes around it"),
-        (b"# the password of whole.key\noffline for years", "several lines"),
+        (
+            b"# the password of whole.key\noffline for years",
+            "several lines",
+        ),
         (b"offline f\xfcr Jahre", "not saved as UTF-8"),
         ("offline fu\u{308}r Jahre".as_bytes(), "an accent"),
         (b"{\\rtf1 offline for years}", "RTF"),
@@ -110,53 +133,114 @@ fn a_poor_password_causes_a_warning_and_opens_the_key_again() {
 
         let first_line = contents.split(|byte| *byte == b'\n').next().unwrap();
         computer.write("password", first_line);
-        computer.run(&format!("{SPLIT} --nodes 1,2,3 --out again --key split/whole.key")).unwrap();
+        computer
+            .run(&format!(
+                "{SPLIT} --nodes 1,2,3 --out again --key split/whole.key"
+            ))
+            .unwrap();
     }
 }
 
 #[test]
 fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     let computer = Computer::new();
-    let made = computer.run(&format!("{SPLIT} --nodes 1,2,3 --json")).unwrap();
+    let made = computer
+        .run(&format!("{SPLIT} --nodes 1,2,3 --json"))
+        .unwrap();
     let made: Value = serde_json::from_str(&made).unwrap();
-    let password = |index: usize| made["shares"][index]["password"].as_str().unwrap().as_bytes();
-    let node =
-        "data_dir = 'data'\npeers.address = 'n1:7101'\n[[keystore]]\nbackend = 'file'\npassword_file = 'password'";
+    let password = |index: usize| {
+        made["shares"][index]["password"]
+            .as_str()
+            .unwrap()
+            .as_bytes()
+    };
+    let node = "data_dir = 'data'\npeers.address = 'n1:7101'\n[[keystore]]\nbackend = 'file'\npassword_file = 'password'";
     let configure = |more: &str| computer.write("node.toml", format!("{more}\n{node}").as_bytes());
     configure("");
     computer.run("init").unwrap();
-    let (import, share) = ("key import --file copy --password-file typed", computer.read("split/node-1.share"));
+    let (import, share) = (
+        "key import --file copy --password-file typed",
+        computer.read("split/node-1.share"),
+    );
     computer.write("copy", share.as_bytes());
     computer.write("typed", password(1));
     computer.refuses(import, "--authorized-key PUBLIC_KEY");
     configure(SETTINGS);
-    computer.refuses(import, "wrong password for this share: it has no typing error");
+    computer.refuses(
+        import,
+        "wrong password for this share: it has no typing error",
+    );
     computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
     computer.refuses(import, "typing error in part 3 of 4");
     // Its secret alone looks like a whole key.
     computer.write("typed", password(0));
-    computer.write("secret", serde_json::from_str::<Value>(&share).unwrap()["secret"].as_str().unwrap().as_bytes());
-    computer.refuses("key import --file secret --password-file typed", "not a whole key");
-    computer.refuses("key split --nodes 1,2,3 --out b --key secret --password-file typed", "not a whole key");
+    computer.write(
+        "secret",
+        serde_json::from_str::<Value>(&share).unwrap()["secret"]
+            .as_str()
+            .unwrap()
+            .as_bytes(),
+    );
+    computer.refuses(
+        "key import --file secret --password-file typed",
+        "not a whole key",
+    );
+    computer.refuses(
+        "key split --nodes 1,2,3 --out b --key secret --password-file typed",
+        "not a whole key",
+    );
     computer.refuses("key import --file split", "several nodes");
-    let by_hand = String::from_utf8_lossy(password(0)).to_lowercase().replace('-', " ").replace('0', "O");
+    let by_hand = String::from_utf8_lossy(password(0))
+        .to_lowercase()
+        .replace('-', " ")
+        .replace('0', "O");
     computer.write("typed", by_hand.as_bytes());
 
     let lines: Vec<_> = share.lines().collect();
-    let (no_end, no_start) = (lines[..lines.len() - 1].join("\n"), lines[lines.len() - 2..].join("\n"));
-    for damaged in [no_end, no_start, share.replace("\"holder\": 1", "\"holder\": 2")] {
+    let (no_end, no_start) = (
+        lines[..lines.len() - 1].join("\n"),
+        lines[lines.len() - 2..].join("\n"),
+    );
+    for damaged in [
+        no_end,
+        no_start,
+        share.replace("\"holder\": 1", "\"holder\": 2"),
+    ] {
         computer.write("copy", damaged.as_bytes());
         computer.refuses(import, "this share is damaged");
     }
-    let stored = || fs::read_dir(computer.0.path().join("data/keys")).unwrap().count();
+    let stored = || {
+        fs::read_dir(computer.0.path().join("data/keys"))
+            .unwrap()
+            .count()
+    };
     assert_eq!(stored(), 0);
-    let utf16 = format!("\u{feff}{share}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16 = format!("\u{feff}{share}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
     let windows = format!("\u{feff}{}", share.replace('\n', "\r\n")).into_bytes();
-    let wrapped = share.replace('\n', "").as_bytes().chunks(80).collect::<Vec<_>>().join(&b'\n');
+    let wrapped = share
+        .replace('\n', "")
+        .as_bytes()
+        .chunks(80)
+        .collect::<Vec<_>>()
+        .join(&b'\n');
     let pretty = share.replace('"', "”").replace(' ', "\u{a0}").into_bytes();
-    for saved in [utf16, windows, wrapped, pretty, format!("$ cat node-1.share\n{share}$ ").into_bytes()] {
+    for saved in [
+        utf16,
+        windows,
+        wrapped,
+        pretty,
+        format!("$ cat node-1.share\n{share}$ ").into_bytes(),
+    ] {
         computer.write("copy", &saved);
-        assert!(computer.run(import).unwrap().starts_with(made["public_key_hash"].as_str().unwrap()));
+        assert!(
+            computer
+                .run(import)
+                .unwrap()
+                .starts_with(made["public_key_hash"].as_str().unwrap())
+        );
     }
     assert_eq!(stored(), 1);
     import_beside_a_share(&computer, made["public_key_hash"].as_str().unwrap());
@@ -171,24 +255,46 @@ fn a_whole_key_of_format_1_opens_and_counts_its_splits() {
     let golden = include_str!("whole-format-1.key");
     computer.write("whole.key", golden.as_bytes());
     computer.write("typed", include_bytes!("whole-format-1.password"));
-    let made = computer.run("key split --nodes 1,2,4 --key whole.key --password-file typed --json").unwrap();
+    let made = computer
+        .run("key split --nodes 1,2,4 --key whole.key --password-file typed --json")
+        .unwrap();
     let made: Value = serde_json::from_str(&made).unwrap();
-    assert_eq!(computer.read("whole.key"), golden.replace(r#""splits": 1"#, r#""splits": 2"#));
+    assert_eq!(
+        computer.read("whole.key"),
+        golden.replace(r#""splits": 1"#, r#""splits": 2"#)
+    );
     for key in [&made, &made["companion"]] {
         assert!(golden.contains(key["public_key"].as_str().unwrap()));
-        let share = computer.read(&format!("split/node-4/{}.share", key["public_key_hash"].as_str().unwrap()));
+        let share = computer.read(&format!(
+            "split/node-4/{}.share",
+            key["public_key_hash"].as_str().unwrap()
+        ));
         assert!(share.contains(r#""number": 2"#), "{share}");
     }
     // Its secret opens nowhere else.
-    computer.write("secret", golden.split('"').find(|part| part.contains("BLesk")).unwrap().as_bytes());
-    computer.refuses("key split --nodes 1,2,3 --out b --key secret --password-file typed", "wrong password");
+    computer.write(
+        "secret",
+        golden
+            .split('"')
+            .find(|part| part.contains("BLesk"))
+            .unwrap()
+            .as_bytes(),
+    );
+    computer.refuses(
+        "key split --nodes 1,2,3 --out b --key secret --password-file typed",
+        "wrong password",
+    );
 }
 
 fn import_beside_a_share(computer: &Computer, hash: &str) {
     computer.refuses("key import --file split/whole.key", "No online machine");
     let near = computer.said("key import --file split/node-1.share --password-file typed");
-    assert!(near.contains("split/whole.key has a whole key") && !near.contains("elete"), "{near}");
-    let stored: Value = serde_json::from_str(&computer.read(&format!("data/keys/{hash}.share"))).unwrap();
+    assert!(
+        near.contains("split/whole.key has a whole key") && !near.contains("elete"),
+        "{near}"
+    );
+    let stored: Value =
+        serde_json::from_str(&computer.read(&format!("data/keys/{hash}.share"))).unwrap();
     computer.write("secret", stored["secret"].as_str().unwrap().as_bytes());
     computer.refuses("key import --file secret", "not a whole key");
     let new_password = computer.said(&format!("key import --file data/keys/{hash}.share"));
@@ -206,6 +312,13 @@ fn a_whole_key_may_come_from_a_pipe() {
         "cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0",
         tezos::printed::shell(quorate())
     );
-    let output = Command::new("sh").args(["-c", &line]).current_dir(computer.0.path()).output().unwrap();
-    assert!(output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"), "{output:?}");
+    let output = Command::new("sh")
+        .args(["-c", &line])
+        .current_dir(computer.0.path())
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"),
+        "{output:?}"
+    );
 }

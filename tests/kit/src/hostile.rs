@@ -1,15 +1,22 @@
 //! Invents messages of any type as a hacked machine would send them. It follows the type's own `Deserialize`, so a new
 //! field gets the hostile text without a change here.
 
-#![expect(clippy::arithmetic_side_effects, clippy::indexing_slicing, reason = "it counts its own choices")]
+#![expect(
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    reason = "it counts its own choices"
+)]
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use serde::de::value::Error;
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer as _, Visitor};
+use serde::de::{
+    self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer as _, Visitor,
+};
 
 /// Line breaks, quotes, a command and terminal codes. Each dangerous part has [`MARK`] behind it.
-pub const TEXT: &str = "a\nMARK\rMARK\u{1b}[2JMARK\u{9b}MARK\u{202e}MARK'\" ; $(MARK) `MARK` <MARK>";
+pub const TEXT: &str =
+    "a\nMARK\rMARK\u{1b}[2JMARK\u{9b}MARK\u{202e}MARK'\" ; $(MARK) `MARK` <MARK>";
 
 /// The word that shows where [`TEXT`] has arrived.
 pub const MARK: &str = "MARK";
@@ -18,7 +25,9 @@ pub const MARK: &str = "MARK";
 #[must_use]
 pub fn is_raw(printed: &str) -> bool {
     printed.contains(['\r', '\u{1b}', '\u{9b}', '\u{202e}'])
-        || printed.lines().any(|line| line.trim_start().starts_with(MARK))
+        || printed
+            .lines()
+            .any(|line| line.trim_start().starts_with(MARK))
 }
 
 /// Creates messages from a seed.
@@ -48,7 +57,13 @@ impl Inventor {
     /// Returns a message, unless this seed leads to a field that takes none of the values.
     #[must_use]
     pub fn invent<T: DeserializeOwned>(&self, seed: u64) -> Option<T> {
-        let mut source = Source { inventor: self, seed, failures: Vec::new(), position: 0, field: "" };
+        let mut source = Source {
+            inventor: self,
+            seed,
+            failures: Vec::new(),
+            position: 0,
+            field: "",
+        };
         loop {
             source.position = 0;
             if let Ok(message) = T::deserialize(&mut source) {
@@ -68,7 +83,8 @@ impl Source<'_> {
     /// Returns how often the next choice has failed.
     fn next(&mut self) -> usize {
         self.position += 1;
-        self.failures.resize(self.failures.len().max(self.position), 0);
+        self.failures
+            .resize(self.failures.len().max(self.position), 0);
         self.failures[self.position - 1]
     }
 
@@ -81,7 +97,11 @@ impl Source<'_> {
     fn text(&mut self) -> String {
         let texts = &self.inventor.texts;
         let text = &texts[self.next() % texts.len()];
-        if self.inventor.spared.contains(&self.field) { String::new() } else { text.clone() }
+        if self.inventor.spared.contains(&self.field) {
+            String::new()
+        } else {
+            text.clone()
+        }
     }
 }
 
@@ -98,8 +118,13 @@ impl<'a, 'b> Items<'a, 'b> {
 impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
     type Error = Error;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(field) = self.1.next() else { return Ok(None) };
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
+        let Some(field) = self.1.next() else {
+            return Ok(None);
+        };
         self.0.field = field;
         seed.deserialize(&mut *self.0).map(Some)
     }
@@ -108,7 +133,10 @@ impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
 impl<'de> de::MapAccess<'de> for Items<'_, '_> {
     type Error = Error;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
         de::SeqAccess::next_element_seed(self, seed)
     }
 
@@ -145,7 +173,11 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
         self.0.deserialize_tuple(count, visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         self.0.deserialize_struct("", fields, visitor)
     }
 }
@@ -174,15 +206,27 @@ impl<'de> Deserializer<'de> for &mut Source<'_> {
         deserialize_map => visitor.visit_map(Items::count(self, 1));
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         visitor.visit_unit()
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        count: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         visitor.visit_seq(Items::count(self, count))
     }
 

@@ -22,7 +22,8 @@ use std::fs;
 use std::path::Path;
 
 pub use self::requirements::{
-    NEEDS, SKIPS, command, download, need, record_skip, require, require_ok, require_root, require_some,
+    NEEDS, SKIPS, command, download, need, record_skip, require, require_ok, require_root,
+    require_some,
 };
 
 pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
@@ -35,12 +36,28 @@ pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
 pub fn in_private_network(test: impl FnOnce()) {
     const INSIDE: &str = "QUORATE_PRIVATE_NETWORK";
     if env::var_os(INSIDE).is_some() {
-        assert!(command("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
+        assert!(
+            command("ip")
+                .args(["link", "set", "lo", "up"])
+                .status()
+                .unwrap()
+                .success()
+        );
         return test();
     }
 
-    let works = |options: &&str| command("unshare").args([options, "true"]).output().unwrap().status.success();
-    let options = require_some("network namespaces", ["-mn", "-rmn"].into_iter().find(works));
+    let works = |options: &&str| {
+        command("unshare")
+            .args([options, "true"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    let options = require_some(
+        "network namespaces",
+        ["-mn", "-rmn"].into_iter().find(works),
+    );
 
     // The test harness names each thread after its test.
     let thread = std::thread::current();
@@ -52,7 +69,10 @@ pub fn in_private_network(test: impl FnOnce()) {
         .output()
         .unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && report.contains("running 1 test"), "{report}");
+    assert!(
+        output.status.success() && report.contains("running 1 test"),
+        "{report}"
+    );
 }
 
 /// Returns whether `part` is in `bytes`. A loop in a test is not optimized, and takes minutes for the
@@ -66,7 +86,9 @@ pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
 pub fn place_for_nodes(wanted: &Path) -> &Path {
     const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
-    let file_system = wanted.ancestors().find_map(|dir| rustix::fs::statfs(dir).ok());
+    let file_system = wanted
+        .ancestors()
+        .find_map(|dir| rustix::fs::statfs(dir).ok());
     let is_volatile = file_system.is_some_and(|file_system| file_system.f_type == TMPFS_MAGIC);
     // Many tests interpolate these paths into shell commands.
     let has_spaces = wanted.to_string_lossy().contains(char::is_whitespace);

@@ -10,9 +10,14 @@ const REWRITE: &str = "QUORATE_REWRITE_REFERENCE";
 ///
 /// # Panics
 /// Panics if the page is out of date, or can't be read or rewritten.
-#[expect(clippy::disallowed_methods, reason = "a generated page doesn't need to survive a power failure")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a generated page doesn't need to survive a power failure"
+)]
 pub fn assert_up_to_date(name: &str, generated: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../docs")
+        .join(name);
     if env::var_os(REWRITE).is_some() {
         fs::write(path, generated).unwrap();
         return;

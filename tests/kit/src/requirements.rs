@@ -54,7 +54,10 @@ pub fn need(program: &str) -> PathBuf {
     if !COMMON_PROGRAMS.contains(&program) {
         append_line(NEEDS, program);
     }
-    dirs.iter().map(|dir| dir.join(program)).find(|file| file.is_file()).unwrap_or_else(|| abandon(program))
+    dirs.iter()
+        .map(|dir| dir.join(program))
+        .find(|file| file.is_file())
+        .unwrap_or_else(|| abandon(program))
 }
 
 /// Returns a command for a program that the test [needs](need).
@@ -93,7 +96,11 @@ fn append_line(variable: &str, line: &str) -> bool {
         return false;
     };
 
-    let mut file = OpenOptions::new().create(true).append(true).open(path).unwrap();
+    let mut file = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .unwrap();
     file.write_all(format!("{line}\n").as_bytes()).unwrap();
     true
 }

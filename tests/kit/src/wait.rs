@@ -9,7 +9,11 @@ const MAX_PAUSE: Duration = Duration::from_millis(50);
 /// Calls `check` until it succeeds or `limit` has passed. A check that is in progress is never interrupted.
 ///
 /// This uses tokio's clock, so it also works while time is paused.
-pub async fn wait_for<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T, TimedOut>
+pub async fn wait_for<T, F>(
+    what: &str,
+    limit: Duration,
+    mut check: impl FnMut() -> F,
+) -> Result<T, TimedOut>
 where
     F: Future<Output: CheckResult<Value = T>>,
 {
@@ -19,7 +23,8 @@ where
             Ok(value) => return Ok(value),
             Err(seen) => seen,
         };
-        let pause = next_pause(started.elapsed(), limit).ok_or_else(|| TimedOut::new(what, limit, &last_seen))?;
+        let pause = next_pause(started.elapsed(), limit)
+            .ok_or_else(|| TimedOut::new(what, limit, &last_seen))?;
         tokio::time::sleep(pause).await;
     }
 }
@@ -36,7 +41,8 @@ pub fn wait_for_blocking<R: CheckResult>(
             Ok(value) => return Ok(value),
             Err(seen) => seen,
         };
-        let pause = next_pause(started.elapsed(), limit).ok_or_else(|| TimedOut::new(what, limit, &last_seen))?;
+        let pause = next_pause(started.elapsed(), limit)
+            .ok_or_else(|| TimedOut::new(what, limit, &last_seen))?;
         thread::sleep(pause);
     }
 }
@@ -44,8 +50,15 @@ pub fn wait_for_blocking<R: CheckResult>(
 /// Returns `None` once the time is up. The pause grows with the time spent waiting, so that tests react promptly to
 /// quick events without spending much CPU time on slow ones.
 fn next_pause(elapsed: Duration, limit: Duration) -> Option<Duration> {
-    let remaining = limit.checked_sub(elapsed).filter(|remaining| !remaining.is_zero())?;
-    Some(elapsed.mul_f64(0.1).clamp(MIN_PAUSE, MAX_PAUSE).min(remaining))
+    let remaining = limit
+        .checked_sub(elapsed)
+        .filter(|remaining| !remaining.is_zero())?;
+    Some(
+        elapsed
+            .mul_f64(0.1)
+            .clamp(MIN_PAUSE, MAX_PAUSE)
+            .min(remaining),
+    )
 }
 
 /// What a check can return: a `bool`, or a `Result` whose error describes what it saw instead.
@@ -79,7 +92,9 @@ pub struct TimedOut(String);
 impl TimedOut {
     fn new(what: &str, limit: Duration, last_seen: &str) -> Self {
         let separator = if last_seen.is_empty() { "" } else { ": " };
-        Self(format!("timed out after {limit:?} waiting for {what}{separator}{last_seen}"))
+        Self(format!(
+            "timed out after {limit:?} waiting for {what}{separator}{last_seen}"
+        ))
     }
 }
 

@@ -13,7 +13,9 @@ fn the_mock_signer_listens_at_the_address_that_it_prints() {
         .unwrap();
 
     let mut address = String::new();
-    BufReader::new(signer.stdout.take().unwrap()).read_line(&mut address).unwrap();
+    BufReader::new(signer.stdout.take().unwrap())
+        .read_line(&mut address)
+        .unwrap();
     let connection = TcpStream::connect(address.trim().trim_start_matches("tcp://"));
 
     signer.kill().unwrap();

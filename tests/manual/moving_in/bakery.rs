@@ -36,7 +36,8 @@ sleep() {
 "#;
 
 /// Waits until the old signer has opened its port.
-const LISTENS: &str = "timeout 30 sh -c 'until ss -ltn | grep -q 127.0.0.1:[67]732; do sleep 0.1; done'";
+const LISTENS: &str =
+    "timeout 30 sh -c 'until ss -ltn | grep -q 127.0.0.1:[67]732; do sleep 0.1; done'";
 
 pub(super) struct Bakery(Machine);
 
@@ -51,7 +52,10 @@ impl Deref for Bakery {
 impl Bakery {
     pub(super) fn new() -> Self {
         let machine = Machine::new(NODE);
-        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez")).unwrap().flatten() {
+        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez"))
+            .unwrap()
+            .flatten()
+        {
             let name = format!("opt/stand-ins/{}", file.file_name().display());
             machine.write(&name, &fs::read_to_string(file.path()).unwrap());
         }
@@ -59,7 +63,10 @@ impl Bakery {
         for (unit, setting) in [
             ("quorate", "ReadWritePaths=/volumes"),
             // Without a login, nothing else sets this.
-            ("user@", "PAMName=\nEnvironment=XDG_RUNTIME_DIR=/run/user/%i"),
+            (
+                "user@",
+                "PAMName=\nEnvironment=XDG_RUNTIME_DIR=/run/user/%i",
+            ),
         ] {
             let file = format!("etc/systemd/system/{unit}.service.d/test.conf");
             machine.write(&file, &format!("[Service]\n{setting}\n"));
@@ -86,7 +93,10 @@ impl Bakery {
                 };
                 json!({ "name": name, "value": value })
             });
-            self.0.write(&format!("{dir}/{file}"), &format!("{:#}", Value::from_iter(entries)));
+            self.0.write(
+                &format!("{dir}/{file}"),
+                &format!("{:#}", Value::from_iter(entries)),
+            );
         }
     }
 
@@ -99,13 +109,16 @@ impl Bakery {
             "chmod +x /opt/stand-ins/*; /opt/stand-ins/install.sh {way} {baker}; echo {keys} >/chain/keys"
         ));
         self.paste(". /chain/way; systemctl start quorate $BAKER");
-        self.0.quorate(&format!("cluster bootstrap --single {member}")).await;
+        self.0
+            .quorate(&format!("cluster bootstrap --single {member}"))
+            .await;
         self.0.quorate("key check").await;
     }
 
     /// Returns the output of `quorate check --all`. Its exit code says little, because the node has no spare or backup.
     pub(super) fn check(&self) -> String {
-        self.try_paste("quorate check --all").unwrap_or_else(|output| output)
+        self.try_paste("quorate check --all")
+            .unwrap_or_else(|output| output)
     }
 
     /// Lets the baker attest so many levels later. Returns the level, and who has signed.

@@ -20,13 +20,17 @@ pub(super) fn enroll(bakery: &Bakery, hash: &str, dir: &str) {
 
 /// Returns the wallet commands that `connect` has left to the operator.
 pub(super) fn printed_commands(output: &str) -> String {
-    let commands = output.lines().filter(|line| line.contains("install -D") || line.ends_with("--force"));
+    let commands = output
+        .lines()
+        .filter(|line| line.contains("install -D") || line.ends_with("--force"));
     Vec::from_iter(commands).join("\n")
 }
 
 #[track_caller]
 pub(super) fn has(said: &str, parts: &[&str]) {
-    parts.iter().for_each(|part| assert!(said.contains(part), "no {part:?} in {said}"));
+    parts
+        .iter()
+        .for_each(|part| assert!(said.contains(part), "no {part:?} in {said}"));
 }
 
 #[tokio::test]
@@ -34,33 +38,59 @@ pub(super) fn has(said: &str, parts: &[&str]) {
 async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     let mut bakery = Bakery::new();
     let [(baker, hash), (payouts, _)] = [Curve::Secp256k1; 2].map(key);
-    bakery.wallet(WALLET, &[local("baker", &baker), local("alice's key", &baker), local("payouts", &payouts)]);
+    bakery.wallet(
+        WALLET,
+        &[
+            local("baker", &baker),
+            local("alice's key", &baker),
+            local("payouts", &payouts),
+        ],
+    );
     bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
     let theirs = "defaults\n mode http\nfrontend mine\n bind 127.0.0.1:6732\n http-request return status 404\n";
     bakery.write("etc/haproxy/haproxy.cfg", theirs);
     bakery.start("packages", &hash).await;
     enroll(&bakery, &hash, "$WALLET");
-    bakery.paste("systemctl start haproxy; sha256sum $WALLET/*_key* /etc/haproxy/haproxy.cfg >sums");
+    bakery
+        .paste("systemctl start haproxy; sha256sum $WALLET/*_key* /etc/haproxy/haproxy.cfg >sums");
     assert_eq!(bakery.attest(1), "501 old");
 
     bakery.refuses("quorate connect 127.0.0.2", "use `--yes`");
     bakery.paste("sha256sum --check sums");
-    bakery.refuses("quorate check", "in another way, under the name \"alice's key\"");
+    bakery.refuses(
+        "quorate check",
+        "in another way, under the name \"alice's key\"",
+    );
     let said = bakery.paste("quorate connect http://127.0.0.2:6732/ --yes");
     let import = "runuser -u tezos -- /usr/bin/octez-client --base-dir /var/tezos/.tezos-client --endpoint http://127.0.0.1:8732 import";
-    let copy = "is in /var/tezos/.tezos-client/before-quorate-1. It holds the secret key of your baker.";
-    let fine =
-        ["the wallet of your baker gets a signature", "fine: each node within reach answers through the load balancer"];
+    let copy =
+        "is in /var/tezos/.tezos-client/before-quorate-1. It holds the secret key of your baker.";
+    let fine = [
+        "the wallet of your baker gets a signature",
+        "fine: each node within reach answers through the load balancer",
+    ];
     has(
         &said,
-        &[import, copy, fine[0], fine[1], "HAProxy at http://127.0.0.1:6733", "systemctl stop octez-baker.service"],
+        &[
+            import,
+            copy,
+            fine[0],
+            fine[1],
+            "HAProxy at http://127.0.0.1:6733",
+            "systemctl stop octez-baker.service",
+        ],
     );
     assert_eq!(bakery.attest(1), "502 quorate");
     let secret = baker.reveal();
-    let files =
-        bakery.paste(&format!("grep -rl {} /var/tezos ~/.tezos-client", secret.trim_start_matches("unencrypted:")));
+    let files = bakery.paste(&format!(
+        "grep -rl {} /var/tezos ~/.tezos-client",
+        secret.trim_start_matches("unencrypted:")
+    ));
     assert!(
-        files.lines().all(|file| file.ends_with("/before-quorate-1/secret_keys")) && files.lines().count() == 2,
+        files
+            .lines()
+            .all(|file| file.ends_with("/before-quorate-1/secret_keys"))
+            && files.lines().count() == 2,
         "{files}"
     );
     bakery.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
@@ -70,7 +100,10 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     bakery
         .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
     bakery.refuses("quorate connect", "name a node that runs");
-    bakery.refuses("quorate connect 127.0.0.2", "It will ask 127.0.0.2:6732 instead");
+    bakery.refuses(
+        "quorate connect 127.0.0.2",
+        "It will ask 127.0.0.2:6732 instead",
+    );
     let said = bakery.paste("quorate connect 127.0.0.2 --yes");
     assert!(!said.contains("systemctl"), "{said}");
     bakery
@@ -89,16 +122,22 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
     bakery.start("manager", &hash).await;
     has(
         &bakery.paste("quorate connect --show"),
-        &["of octez, with /var/lib/octez/baker-main", "systemctl stop octez-baker@main.service"],
+        &[
+            "of octez, with /var/lib/octez/baker-main",
+            "systemctl stop octez-baker@main.service",
+        ],
     );
     bakery.paste("systemctl stop $BAKER");
     enroll(&bakery, &hash, "$WALLET");
     let said = bakery.paste("quorate connect 127.0.0.2 --yes");
-    let client =
-        "-u octez -- /opt/octez/octez-client --base-dir /var/lib/octez/baker-main --endpoint http://127.0.0.1:18732";
+    let client = "-u octez -- /opt/octez/octez-client --base-dir /var/lib/octez/baker-main --endpoint http://127.0.0.1:18732";
     has(
         &said,
-        &[client, "systemctl restart octez-baker@main.service", "fine: the wallet of your baker gets a signature"],
+        &[
+            client,
+            "systemctl restart octez-baker@main.service",
+            "fine: the wallet of your baker gets a signature",
+        ],
     );
     assert_eq!(bakery.attest(1), "501 quorate");
 }
@@ -108,22 +147,38 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
 async fn the_signer_of_tezbake_is_found_and_stopped() {
     let mut bakery = Bakery::new();
     let ((baker, hash), signer) = (key(Curve::Ed25519), "bb-default-signer-xtz-signer.service");
-    bakery.wallet("bake-buddy/signer/data/.tezos-signer", &[local("baker", &baker)]);
-    bakery.wallet("bake-buddy/node/data/.tezos-client", &[("baker", &baker, format!("remote:{hash}"))]);
+    bakery.wallet(
+        "bake-buddy/signer/data/.tezos-signer",
+        &[local("baker", &baker)],
+    );
+    bakery.wallet(
+        "bake-buddy/node/data/.tezos-client",
+        &[("baker", &baker, format!("remote:{hash}"))],
+    );
     bakery.start("tezbake", &hash).await;
     bakery.paste(&format!(
         "systemctl enable --now {signer}; curl -s --retry 20 --retry-delay 1 --retry-connrefused 127.0.0.1:20090"
     ));
     assert_eq!(bakery.attest(1), "501 old");
     let dir = "/bake-buddy/signer/data/.tezos-signer";
-    let refused =
-        format!("quorate key import --file {dir}/secret_keys && quorate key enroll {hash} --chain mainnet=501 --yes");
-    bakery.refuses(&refused, &format!("with `systemctl disable --now {signer}`"));
+    let refused = format!(
+        "quorate key import --file {dir}/secret_keys && quorate key enroll {hash} --chain mainnet=501 --yes"
+    );
+    bakery.refuses(
+        &refused,
+        &format!("with `systemctl disable --now {signer}`"),
+    );
     // It would come back with the next boot.
     bakery.paste(&format!("systemctl stop {signer}"));
     enroll(&bakery, &hash, dir);
-    bakery.refuses("quorate check", &format!("The signer {signer} starts with this machine, and has {hash}"));
-    has(&bakery.paste("quorate connect 127.0.0.2 --yes"), &["-u bb -- /bake-buddy/node/bin/client --base-dir"]);
+    bakery.refuses(
+        "quorate check",
+        &format!("The signer {signer} starts with this machine, and has {hash}"),
+    );
+    has(
+        &bakery.paste("quorate connect 127.0.0.2 --yes"),
+        &["-u bb -- /bake-buddy/node/bin/client --base-dir"],
+    );
     bakery.refuses(&format!("systemctl is-enabled {signer}"), "disabled");
     assert_eq!(bakery.attest(1), "502 quorate");
 }
@@ -148,10 +203,19 @@ async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
         "sed -i 's#unencrypted:[^\"]*#http://127.0.0.1:6732/'$(cat /chain/baker)'#' ~/.tezos-client/secret_keys",
     );
     bakery.paste("sed -i '/^backend quorate/a\\    http-request return status 200 content-type application/json file /liar if { path_end '$(cat /chain/baker)' }' /etc/quorate/haproxy.cfg");
-    bakery.paste(&format!("echo '{{\"public_key\":\"{}\"}}' >/liar", other.public_key()));
-    bakery.refuses("quorate connect --yes", &format!("is no longer {hash}, so no baker was started"));
+    bakery.paste(&format!(
+        "echo '{{\"public_key\":\"{}\"}}' >/liar",
+        other.public_key()
+    ));
+    bakery.refuses(
+        "quorate connect --yes",
+        &format!("is no longer {hash}, so no baker was started"),
+    );
     bakery.refuses("quorate check", "but asks for another key");
-    bakery.refuses("quorate connect --request-key --base-dir ~/.tezos-client --yes; ls /hacked", "No such file");
+    bakery.refuses(
+        "quorate connect --request-key --base-dir ~/.tezos-client --yes; ls /hacked",
+        "No such file",
+    );
     bakery.refuses("systemctl is-active $BAKER", "inactive");
 }
 
@@ -168,15 +232,15 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     bakery.paste("cp -a $WALLET /var/tezos/second");
     assert_eq!(bakery.attest(1), "502 quorate");
     let connect = "quorate connect --base-dir /var/tezos/second --yes";
-    let advice =
-        |said: &str, start: &str| Vec::from_iter(said.lines().filter(|it| it.trim().starts_with(start))).join("\n");
+    let advice = |said: &str, start: &str| {
+        Vec::from_iter(said.lines().filter(|it| it.trim().starts_with(start))).join("\n")
+    };
     let said = bakery.try_paste(connect).unwrap_err();
     has(&said, &["/var/tezos/second have the same request key"]);
 
     // A copy whose baker runs has the newest level too, but reaches no signer yet.
     bakery.paste("sed -i s/502/900/ /var/tezos/second/*marks; sed -i s/:6732/:6799/ /var/tezos/second/secret_keys");
-    let bakes =
-        "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
+    let bakes = "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
     bakery.refuses(
         &format!("curl -s 127.0.0.1:9000; {bakes} >/dev/null & trap \"kill $!\" EXIT; {connect}"),
         "so one is a copy",
@@ -190,18 +254,40 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     // From here on, this machine is the second one.
     bakery.paste("systemctl stop $BAKER; mv $WALLET /first; mv /var/tezos/second $WALLET");
     let said = bakery.try_paste("quorate check").unwrap_err();
-    has(&said, &["is not authorized for", "Add `--record-state`", "If no other machine has its request key"]);
     has(
-        &bakery.paste(&format!("{} --yes", advice(&said, &format!("quorate key edit {hash} --auth")))),
+        &said,
+        &[
+            "is not authorized for",
+            "Add `--record-state`",
+            "If no other machine has its request key",
+        ],
+    );
+    has(
+        &bakery.paste(&format!(
+            "{} --yes",
+            advice(&said, &format!("quorate key edit {hash} --auth"))
+        )),
         &["`BindsTo=`"],
     );
     bakery.paste(&advice(&said, "systemctl restart octez"));
     has(&bakery.attest(1), &[" quorate"]);
-    has(&bakery.paste("quorate cluster status"), &["of 2 bakers ask"]);
-    bakery.refuses(&format!("quorate key edit {hash} --authorized-key {}", baker.public_key()), "will be refused");
+    has(
+        &bakery.paste("quorate cluster status"),
+        &["of 2 bakers ask"],
+    );
+    bakery.refuses(
+        &format!(
+            "quorate key edit {hash} --authorized-key {}",
+            baker.public_key()
+        ),
+        "will be refused",
+    );
     bakery.attest(60);
     bakery.attest(1);
-    bakery.refuses("cp /first/*_key* $WALLET; quorate check", "The baker of this machine is 6");
+    bakery.refuses(
+        "cp /first/*_key* $WALLET; quorate check",
+        "The baker of this machine is 6",
+    );
 }
 
 /// The blocks for a shell run in the other tests.
@@ -225,10 +311,16 @@ async fn octez_client_knows_each_command_in_our_texts() {
         "status/src",
         "tezos/src",
     ]);
-    let found = grep.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output().unwrap();
+    let found = grep
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
+        .output()
+        .unwrap();
     let commands = BTreeSet::from_iter(str::from_utf8(&found.stdout).unwrap().lines());
     assert!(commands.len() >= 9, "{commands:?}");
-    let proof = new.prove_possession(new.public_key().as_raw()).unwrap().to_string();
+    let proof = new
+        .prove_possession(new.public_key().as_raw())
+        .unwrap()
+        .to_string();
     let values = [
         ("WALLET", "$WALLET"),
         ("OCTEZ_NODE", "$ENDPOINT"),
@@ -248,7 +340,11 @@ async fn octez_client_knows_each_command_in_our_texts() {
             Some("0x03") => " for baker",
             _ => "",
         };
-        let command = values.iter().fold(command.to_owned(), |command, (name, value)| command.replace(name, value));
+        let command = values
+            .iter()
+            .fold(command.to_owned(), |command, (name, value)| {
+                command.replace(name, value)
+            });
         bakery.paste(&format!("echo words | {command}{rest}"));
     }
 }

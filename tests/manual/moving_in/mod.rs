@@ -26,16 +26,26 @@ fn key(curve: Curve) -> (SecretKey, String) {
 
 fn local<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey, String) {
     let text = key.reveal();
-    (name, key, format!("unencrypted:{}", text.trim_start_matches("unencrypted:")))
+    (
+        name,
+        key,
+        format!("unencrypted:{}", text.trim_start_matches("unencrypted:")),
+    )
 }
 
 /// Follows the page until the baker is stopped, after level 502.
 fn prepare(bakery: &Bakery, variables: &str) {
-    bakery.paste(&format!("{}YES=--yes NODE=127.0.0.2 {variables}", step("Set these variables")));
+    bakery.paste(&format!(
+        "{}YES=--yes NODE=127.0.0.2 {variables}",
+        step("Set these variables")
+    ));
     assert_eq!(bakery.attest(1), "501 old");
     bakery.paste(step("### 1. Import"));
     assert_eq!(bakery.attest(1), "502 old");
-    bakery.refuses(&step("### 3. Enroll").replace("sleep 60", ""), "the baker may still run");
+    bakery.refuses(
+        &step("### 3. Enroll").replace("sleep 60", ""),
+        "the baker may still run",
+    );
     bakery.paste(step("### 2. Stop the baker"));
 }
 
@@ -54,7 +64,10 @@ fn finish(bakery: &Bakery) {
     assert!(!said.to_lowercase().contains("warning"), "{said}");
     // A baker with other keys is not started.
     if let Err(said) = bakery.try_paste(step("### 4. Connect")) {
-        assert!(said.contains("1. Your baker octez-baker.service is off"), "{said}");
+        assert!(
+            said.contains("1. Your baker octez-baker.service is off"),
+            "{said}"
+        );
         bakery.paste("grep payouts $WALLET/secret_keys && systemctl start octez-baker");
     }
     assert!(bakery.attest(-10).starts_with("502 lost: 409"));
@@ -81,13 +94,29 @@ fn move_back(bakery: &Bakery) {
 async fn a_tz4_baker_moves_in_and_back_r42() {
     let mut bakery = Bakery::new();
     let [(one, first), (two, second)] = [Curve::Bls12_381; 2].map(key);
-    bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
-    bakery.wallet("var/tzsigner/.tezos-signer", &[local("baker", &one), local("dal", &two)]);
+    bakery.service(
+        "etc/systemd/system",
+        "octez-signer launch http signer",
+        "User=tzsigner",
+    );
+    bakery.wallet(
+        "var/tzsigner/.tezos-signer",
+        &[local("baker", &one), local("dal", &two)],
+    );
     let remote = |hash| format!("http://127.0.0.1:6732/{hash}");
-    bakery.wallet(WALLET, &[("baker", &one, remote(&first)), ("dal", &two, remote(&second))]);
+    bakery.wallet(
+        WALLET,
+        &[
+            ("baker", &one, remote(&first)),
+            ("dal", &two, remote(&second)),
+        ],
+    );
     bakery.start("packages", &format!("{first} {second}")).await;
     bakery.paste("systemctl enable --now octez-signer");
-    prepare(&bakery, &format!("KEY={first} ROLE=consensus COMPANION={second} COMPANION_ALIAS=dal"));
+    prepare(
+        &bakery,
+        &format!("KEY={first} ROLE=consensus COMPANION={second} COMPANION_ALIAS=dal"),
+    );
     bakery.refuses(
         "runuser -u quorate -- quorate key enroll $KEY --watermarks octez-baker:$WALLET",
         "run this command as root",
@@ -110,11 +139,24 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
 async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
     let mut bakery = Bakery::new();
     let [(baker, hash), (auth, _)] = [Curve::Ed25519; 2].map(key);
-    bakery.service("home/alice/.config/systemd/user", "octez-signer launch socket signer", "");
+    bakery.service(
+        "home/alice/.config/systemd/user",
+        "octez-signer launch socket signer",
+        "",
+    );
     bakery.wallet("home/alice/.tezos-signer", &[local("baker", &baker)]);
     let authorized = json!([{ "name": "auth", "value": auth.public_key() }]);
-    bakery.write("home/alice/.tezos-signer/authorized_keys", &authorized.to_string());
-    bakery.wallet(WALLET, &[local("auth", &auth), ("baker", &baker, format!("tcp://localhost:7732/{hash}"))]);
+    bakery.write(
+        "home/alice/.tezos-signer/authorized_keys",
+        &authorized.to_string(),
+    );
+    bakery.wallet(
+        WALLET,
+        &[
+            local("auth", &auth),
+            ("baker", &baker, format!("tcp://localhost:7732/{hash}")),
+        ],
+    );
     bakery.start("packages", &hash).await;
     bakery.paste(
         "systemctl start user@$(id -u alice) &&
@@ -126,8 +168,7 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
     refuses_old_signer(&bakery);
     bakery.paste(step("For a user service"));
     finish(&bakery);
-    let stranger =
-        "octez-client import secret key a http://127.0.0.1:6732/$KEY && octez-client sign message test for a";
+    let stranger = "octez-client import secret key a http://127.0.0.1:6732/$KEY && octez-client sign message test for a";
     bakery.refuses(stranger, "no authorized key");
 }
 
@@ -136,24 +177,48 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
 async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
     let mut bakery = Bakery::new();
     let [(baker, hash), (payouts, other)] = [Curve::Ed25519, Curve::Secp256k1].map(key);
-    bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
-    bakery.wallet(WALLET, &[local("payouts", &payouts), local("baker", &baker)]);
+    bakery.service(
+        "etc/systemd/system",
+        "octez-signer launch http signer",
+        "User=tzsigner",
+    );
+    bakery.wallet(
+        WALLET,
+        &[local("payouts", &payouts), local("baker", &baker)],
+    );
     bakery.start("packages", &hash).await;
     prepare(&bakery, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish(&bakery);
     let page = include_str!("../../../docs/funds.md");
-    bakery.paste(&format!("{}KEY={hash} PAYOUTS={other} YES=--yes", block_after(page, "## Manager operations")));
-    for (allow, then) in [("## Vote and stake", "run whichever"), ("## Pay rewards", "send the funds")] {
+    bakery.paste(&format!(
+        "{}KEY={hash} PAYOUTS={other} YES=--yes",
+        block_after(page, "## Manager operations")
+    ));
+    for (allow, then) in [
+        ("## Vote and stake", "run whichever"),
+        ("## Pay rewards", "send the funds"),
+    ] {
         bakery.refuses(block_after(page, then), "quorate key edit");
         bakery.paste(block_after(page, allow));
-        assert!(bakery.paste(block_after(page, then)).lines().all(|signer| signer == "quorate"));
+        assert!(
+            bakery
+                .paste(block_after(page, then))
+                .lines()
+                .all(|signer| signer == "quorate")
+        );
     }
 
     // octez-signer has never had this key.
-    bakery.paste(&format!("{}YES=--yes KEY={hash}", step("Set these variables")));
+    bakery.paste(&format!(
+        "{}YES=--yes KEY={hash}",
+        step("Set these variables")
+    ));
     bakery.paste(step("### 1. Stop the baker and"));
     let secret = "grep -o 'unencrypted:edsk[^\"]*' $WALLET/before-quorate-1/secret_keys";
-    bakery.paste(&format!("{secret} | {{\n{}}}", step("### 4. Import any missing")));
+    bakery.paste(&format!(
+        "{secret} | {{\n{}}}",
+        step("### 4. Import any missing")
+    ));
     move_back(&bakery);
 }
 
@@ -162,10 +227,15 @@ fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: 
     let page = include_str!("../../../docs/new-keys.md");
     bakery.paste(block_after(page, "### 1. Generate"));
     let rotate = block_after(page, "### 2. Enroll").trim();
-    let output = bakery.paste(&format!("{rotate} --baker $(cat /chain/baker) --yes {options}"));
+    let output = bakery.paste(&format!(
+        "{rotate} --baker $(cat /chain/baker) --yes {options}"
+    ));
 
     let (_, next_steps) = output.split_once("Now connect your baker").unwrap();
-    for command in next_steps.lines().filter_map(|line| line.strip_prefix("    ")) {
+    for command in next_steps
+        .lines()
+        .filter_map(|line| line.strip_prefix("    "))
+    {
         assert!(bakery.attest(1).ends_with(signer), "before {command}");
         bakery.paste(&match command.starts_with("quorate") {
             true => format!("{command} --yes"),
@@ -181,10 +251,12 @@ fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: 
         let (hash, proof) = pending.split_once(' ').unwrap();
         assert_eq!(hash, key.public_key().hash().to_string());
         Signature::parse(Curve::Bls12_381, proof).unwrap();
-        assert_eq!(proof, bakery.paste(&format!("quorate key prove-possession {hash}")));
+        assert_eq!(
+            proof,
+            bakery.paste(&format!("quorate key prove-possession {hash}"))
+        );
     }
-    let stranger =
-        "octez-client import secret key a http://127.0.0.1:6732/$CONSENSUS && octez-client sign message test for a";
+    let stranger = "octez-client import secret key a http://127.0.0.1:6732/$CONSENSUS && octez-client sign message test for a";
     bakery.refuses(stranger, "no authorized key");
     bakery.paste("echo $CONSENSUS $COMPANION >/chain/keys");
     assert!(bakery.attest(900).ends_with(" quorate"));
@@ -193,7 +265,11 @@ fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: 
 /// Returns the keys that `octez-client gen keys` will make.
 fn prepare_keys(bakery: &Bakery) -> [(&'static str, SecretKey); 2] {
     let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
-    bakery.wallet("prepared", &new.each_ref().map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string())));
+    bakery.wallet(
+        "prepared",
+        &new.each_ref()
+            .map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string())),
+    );
     new
 }
 
@@ -202,10 +278,21 @@ fn prepare_keys(bakery: &Bakery) -> [(&'static str, SecretKey); 2] {
 async fn a_baker_with_a_ledger_gets_new_keys() {
     let mut bakery = Bakery::new();
     let ((baker, hash), new) = (key(Curve::Ed25519), prepare_keys(&bakery));
-    bakery.wallet(WALLET, &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())]);
+    bakery.wallet(
+        WALLET,
+        &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())],
+    );
     bakery.start("packages", &hash).await;
-    bakery.refuses("quorate key import --file ~tezos/.tezos-client/secret_keys --name baker", "new-keys.md");
-    rotate(&bakery, &new, "--authorized-key $(quorate connect --request-key --yes)", "old");
+    bakery.refuses(
+        "quorate key import --file ~tezos/.tezos-client/secret_keys --name baker",
+        "new-keys.md",
+    );
+    rotate(
+        &bakery,
+        &new,
+        "--authorized-key $(quorate connect --request-key --yes)",
+        "old",
+    );
 }
 
 #[tokio::test]
@@ -222,7 +309,10 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
 
     // A second baker's wallet looks like this if its operator skipped step 3.
     bakery.paste("cp $WALLET/before-quorate-2/* $WALLET && systemctl restart $BAKER");
-    bakery.refuses("quorate check", &format!("lacks {}", new[0].1.public_key().hash()));
+    bakery.refuses(
+        "quorate check",
+        &format!("lacks {}", new[0].1.public_key().hash()),
+    );
     bakery.paste("quorate connect --yes");
     assert!(bakery.attest(1).ends_with(" quorate"));
 }

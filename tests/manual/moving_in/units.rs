@@ -8,7 +8,9 @@ use super::{WALLET, key, local};
 use crate::support::manual::block_after;
 
 fn wait_until(bakery: &Bakery, condition: &str) {
-    bakery.paste(&format!("timeout 60 sh -c 'until {condition}; do sleep 0.2; done'"));
+    bakery.paste(&format!(
+        "timeout 60 sh -c 'until {condition}; do sleep 0.2; done'"
+    ));
 }
 
 /// Replaces the packaged baker with `tezos.service`, which runs this script.
@@ -28,17 +30,31 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
     let mut bakery = Bakery::new();
     let (baker, hash) = key(Curve::Ed25519);
     bakery.wallet("var/tezos/.tezos-signer", &[local("baker", &baker)]);
-    bakery.wallet("var/tezos/own", &[("baker", &baker, format!("tcp://127.0.0.1:7732/{hash}"))]);
+    bakery.wallet(
+        "var/tezos/own",
+        &[("baker", &baker, format!("tcp://127.0.0.1:7732/{hash}"))],
+    );
     bakery.start("packages", &hash).await;
     bakery.paste(&format!(
         "quorate key import --file ~tezos/.tezos-signer/secret_keys && quorate key enroll {hash} --chain mainnet=501 --yes"
     ));
-    bake_with_script(&bakery, "octez-signer launch socket signer &\nexec octez-baker -d /var/tezos/own run remotely");
+    bake_with_script(
+        &bakery,
+        "octez-signer launch socket signer &\nexec octez-baker -d /var/tezos/own run remotely",
+    );
     wait_until(&bakery, "ss -ltn | grep -q :7732");
     assert_eq!(bakery.attest(1), "501 old");
 
-    let output = bakery.try_paste("quorate connect 127.0.0.2 --yes").unwrap_err();
-    has(&output, &["would also stop octez-baker", "Remove the signer from line 2 of /usr/local/bin/start"]);
+    let output = bakery
+        .try_paste("quorate connect 127.0.0.2 --yes")
+        .unwrap_err();
+    has(
+        &output,
+        &[
+            "would also stop octez-baker",
+            "Remove the signer from line 2 of /usr/local/bin/start",
+        ],
+    );
     bakery.paste("systemctl is-enabled tezos");
     assert_eq!(bakery.attest(1), "502 old");
 
@@ -46,11 +62,20 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
     bakery.refuses("quorate check", "started before its wallet last changed");
     bakery.paste("sed -i 2d /usr/local/bin/start && systemctl restart tezos");
     assert_eq!(bakery.attest(1), "503 quorate");
-    has(&bakery.check(), &["Connected: the cluster signed for your baker (tezos.service)"]);
+    has(
+        &bakery.check(),
+        &["Connected: the cluster signed for your baker (tezos.service)"],
+    );
 
     // Only the record links the stopped unit to its wallet.
     bakery.paste("systemctl disable --now tezos");
-    has(&bakery.check(), &["Your baker tezos.service is off", "tezos.service won't start after a reboot"]);
+    has(
+        &bakery.check(),
+        &[
+            "Your baker tezos.service is off",
+            "tezos.service won't start after a reboot",
+        ],
+    );
 }
 
 #[tokio::test]
@@ -59,9 +84,15 @@ async fn a_baker_that_is_bound_to_signatory_is_not_started() {
     let mut bakery = Bakery::new();
     let (baker, hash) = key(Curve::Ed25519);
     let drop_in = "etc/systemd/system/octez-baker@main.service.d/signer.conf";
-    bakery.write(drop_in, "[Unit]\nBindsTo=octez-signatory@main.service\nAfter=octez-signatory@main.service\n");
+    bakery.write(
+        drop_in,
+        "[Unit]\nBindsTo=octez-signatory@main.service\nAfter=octez-signatory@main.service\n",
+    );
     bakery.wallet("var/lib/octez/signatory/main", &[local("baker", &baker)]);
-    bakery.wallet("var/lib/octez/baker-main", &[("baker", &baker, format!("http://127.0.0.1:6732/{hash}"))]);
+    bakery.wallet(
+        "var/lib/octez/baker-main",
+        &[("baker", &baker, format!("http://127.0.0.1:6732/{hash}"))],
+    );
     bakery.start("manager", &hash).await;
 
     let advice = format!("the line `BindsTo=octez-signatory@main.service` in /{drop_in}");
@@ -69,9 +100,14 @@ async fn a_baker_that_is_bound_to_signatory_is_not_started() {
     bakery.paste("systemctl stop $BAKER octez-signatory@main");
     enroll(&bakery, &hash, "/var/lib/octez/signatory/main");
     bakery.refuses("quorate connect 127.0.0.2 --yes", &advice);
-    bakery.refuses("systemctl is-active $BAKER octez-signatory@main", "inactive");
+    bakery.refuses(
+        "systemctl is-active $BAKER octez-signatory@main",
+        "inactive",
+    );
 
-    bakery.paste(&format!("sed -i /BindsTo/d /{drop_in} && systemctl daemon-reload && quorate connect --yes"));
+    bakery.paste(&format!(
+        "sed -i /BindsTo/d /{drop_in} && systemctl daemon-reload && quorate connect --yes"
+    ));
     assert_eq!(bakery.attest(1), "501 quorate");
 }
 
@@ -81,7 +117,10 @@ async fn every_command_finds_the_tezsign_unit() {
     let mut bakery = Bakery::new();
     let (baker, hash) = key(Curve::Ed25519);
     let unit = "bb-default-signer-tezsign.service";
-    bakery.wallet("bake-buddy/signer/data/.tezos-signer", &[local("baker", &baker)]);
+    bakery.wallet(
+        "bake-buddy/signer/data/.tezos-signer",
+        &[local("baker", &baker)],
+    );
     bakery.start("tezbake", &hash).await;
     enroll(&bakery, &hash, "/bake-buddy/signer/data/.tezos-signer");
 
@@ -114,24 +153,38 @@ async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
     assert_eq!(bakery.attest(1), "501 old");
     enroll(&bakery, &hash, "/srv/volume");
 
-    let output = bakery.try_paste("quorate connect 127.0.0.2 --yes").unwrap_err();
+    let output = bakery
+        .try_paste("quorate connect 127.0.0.2 --yes")
+        .unwrap_err();
     has(
         &output,
-        &["The wallet /srv/volume is not connected yet", "octez-client --base-dir /mnt import secret key baker"],
+        &[
+            "The wallet /srv/volume is not connected yet",
+            "octez-client --base-dir /mnt import secret key baker",
+        ],
     );
     bakery.paste("! grep http /srv/volume/secret_keys");
 
-    bakery.paste(&format!("{container} sh -c '{}'", printed_commands(&output)));
+    bakery.paste(&format!(
+        "{container} sh -c '{}'",
+        printed_commands(&output)
+    ));
     assert_eq!(bakery.attest(1), "502 old");
     bakery.refuses("quorate connect", "started before its wallet last changed");
 
     bakery.paste("systemctl restart engine");
     assert_eq!(bakery.attest(1), "503 quorate");
-    has(&bakery.paste("quorate connect"), &["Connected: the cluster signed"]);
+    has(
+        &bakery.paste("quorate connect"),
+        &["Connected: the cluster signed"],
+    );
 
     // As with a compose file that imports the secret key at every start.
     bakery.paste("systemctl stop engine; cp /srv/volume/before-quorate-1/secret_keys /srv/volume");
-    bakery.refuses("quorate check", &format!("/srv/volume signs with {hash} in another way"));
+    bakery.refuses(
+        "quorate check",
+        &format!("/srv/volume signs with {hash} in another way"),
+    );
 }
 
 #[tokio::test]
@@ -141,8 +194,13 @@ async fn the_dal_binding_survives_a_restart_of_the_packaged_baker() {
     let (baker, hash) = key(Curve::Ed25519);
     bakery.wallet(WALLET, &[local("baker", &baker)]);
     bakery.start("packages", &hash).await;
-    bakery.paste("echo 'RUNTIME_OPTS=\"--dal-node http://127.0.0.1:10732\"' >>/etc/default/octez-baker");
-    bakery.paste(block_after(include_str!("../../../docs/two-bakers.md"), "### DAL node failures"));
+    bakery.paste(
+        "echo 'RUNTIME_OPTS=\"--dal-node http://127.0.0.1:10732\"' >>/etc/default/octez-baker",
+    );
+    bakery.paste(block_after(
+        include_str!("../../../docs/two-bakers.md"),
+        "### DAL node failures",
+    ));
     enroll(&bakery, &hash, "$WALLET");
     bakery.paste("systemctl restart octez-baker");
     assert_eq!(bakery.attest(1), "501 old");
@@ -177,10 +235,19 @@ async fn a_package_upgrade_adopts_an_existing_load_balancer() {
         sed -i 's/server n1/server old/' /etc/quorate/haproxy.cfg && systemctl daemon-reload && systemctl restart quorate-haproxy",
     );
     assert_eq!(bakery.attest(1), "501 quorate");
-    has(&bakery.check(), &["Nothing updates the load balancer", "Connected: "]);
+    has(
+        &bakery.check(),
+        &["Nothing updates the load balancer", "Connected: "],
+    );
 
     bakery.paste("sh /postinst configure 0.7.0");
-    wait_until(&bakery, "curl -si 127.0.0.1:6732/authorized_keys | grep -q \"x-quorate-node: n1\"");
+    wait_until(
+        &bakery,
+        "curl -si 127.0.0.1:6732/authorized_keys | grep -q \"x-quorate-node: n1\"",
+    );
     bakery.paste("grep sha256: /etc/quorate/connection.json");
-    has(&bakery.check(), &["fine: the load balancer is updated automatically"]);
+    has(
+        &bakery.check(),
+        &["fine: the load balancer is updated automatically"],
+    );
 }

@@ -2,7 +2,10 @@
 //!
 //! `make recordings` records them again.
 
-#![expect(clippy::indexing_slicing, reason = "a test ends at the first thing that is not as it should be")]
+#![expect(
+    clippy::indexing_slicing,
+    reason = "a test ends at the first thing that is not as it should be"
+)]
 
 mod recorder;
 mod recording;
@@ -62,29 +65,94 @@ enum Outage {
 const OUTAGES: [(Outage, &str, Option<&str>, &[&str]); 16] = [
     (Outage::None, "nothing happens", None, &[]),
     (Outage::Upgrade, "each node is restarted once", None, &[]),
-    (Outage::OneOff, "one node is off", None, &["QuorateNodeDown", "QuorateNoNodeMayFail"]),
-    (Outage::NodeReplaced, "a node was replaced, and Prometheus still has the old one", None, &["QuorateNotMonitored"]),
-    (Outage::KeyEnrolled, "a first key waits for its first level, then signs", None, &[]),
-    (Outage::KeyChanged, "the baker changes to a new key, which waits for its first level", None, &[]),
-    (Outage::KeyDisabled, "The key is disabled", Some("QuorateSignsNothing"), &[]),
-    (Outage::FollowerLeft, "Two nodes are down, and a follower remains", Some("QuorateNoLeader"), ONE_LEFT),
-    (Outage::LeaderLeft, "Two nodes are down, and the leader remains", Some("QuorateNoLeader"), ONE_LEFT),
+    (
+        Outage::OneOff,
+        "one node is off",
+        None,
+        &["QuorateNodeDown", "QuorateNoNodeMayFail"],
+    ),
+    (
+        Outage::NodeReplaced,
+        "a node was replaced, and Prometheus still has the old one",
+        None,
+        &["QuorateNotMonitored"],
+    ),
+    (
+        Outage::KeyEnrolled,
+        "a first key waits for its first level, then signs",
+        None,
+        &[],
+    ),
+    (
+        Outage::KeyChanged,
+        "the baker changes to a new key, which waits for its first level",
+        None,
+        &[],
+    ),
+    (
+        Outage::KeyDisabled,
+        "The key is disabled",
+        Some("QuorateSignsNothing"),
+        &[],
+    ),
+    (
+        Outage::FollowerLeft,
+        "Two nodes are down, and a follower remains",
+        Some("QuorateNoLeader"),
+        ONE_LEFT,
+    ),
+    (
+        Outage::LeaderLeft,
+        "Two nodes are down, and the leader remains",
+        Some("QuorateNoLeader"),
+        ONE_LEFT,
+    ),
     (
         Outage::BalancerMissing,
         "Two nodes are down, and the baker connects directly to the third",
         Some("QuorateNoLeader"),
         ONE_LEFT,
     ),
-    (Outage::AllOff, "All nodes are down", Some("QuorateNoLeader"), &["QuorateNodeDown"]),
-    (Outage::BakerStopped, "The baker is down", Some("QuorateBakerStopped"), &[]),
-    (Outage::BalancerWrong, "The load balancer has wrong addresses", Some("QuorateBakerStopped"), &[]),
-    (Outage::NewProtocol, "A new protocol changes the message format", Some("QuorateUnknownMessage"), &[]),
-    (Outage::SecondBaker, "Another baker uses the same key", Some("QuorateConflict"), &[]),
+    (
+        Outage::AllOff,
+        "All nodes are down",
+        Some("QuorateNoLeader"),
+        &["QuorateNodeDown"],
+    ),
+    (
+        Outage::BakerStopped,
+        "The baker is down",
+        Some("QuorateBakerStopped"),
+        &[],
+    ),
+    (
+        Outage::BalancerWrong,
+        "The load balancer has wrong addresses",
+        Some("QuorateBakerStopped"),
+        &[],
+    ),
+    (
+        Outage::NewProtocol,
+        "A new protocol changes the message format",
+        Some("QuorateUnknownMessage"),
+        &[],
+    ),
+    (
+        Outage::SecondBaker,
+        "Another baker uses the same key",
+        Some("QuorateConflict"),
+        &[],
+    ),
     (
         Outage::SmallFaults,
         "one node has a battery, one hides it, and one lacks a key and cannot write its audit file",
         None,
-        &["QuorateAuditLinesLost", "QuorateKeyMissing", "QuorateOnBattery", "QuoratePowerUnknown"],
+        &[
+            "QuorateAuditLinesLost",
+            "QuorateKeyMissing",
+            "QuorateOnBattery",
+            "QuoratePowerUnknown",
+        ],
     ),
 ];
 const ONE_LEFT: &[&str] = &["QuorateNodeDown", "QuorateNodeNotReady"];
@@ -147,7 +215,10 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
     // The file expects no results, so promtool prints all of them:
     // `got: {alertname="QuorateNoLeader", job="quorate AllOff"} 1.5E+01, {...`
     let text = String::from_utf8(output.unwrap().stderr).unwrap();
-    let results = text.split("got: ").skip(1).filter_map(|rest| rest.lines().next());
+    let results = text
+        .split("got: ")
+        .skip(1)
+        .filter_map(|rest| rest.lines().next());
     let results = results.flat_map(|line| line.split('{').skip(1));
     let mut found = BTreeMap::<_, Vec<i64>>::new();
     for result in results {
@@ -167,7 +238,14 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
             until: last - seconds(REPAIR + 2 * LONGER * MINUTE),
             has_gap: last - first != (count - 1) * 15,
         };
-        let job = labels.split("job=\"").nth(1).unwrap().split('"').next().unwrap().to_owned();
+        let job = labels
+            .split("job=\"")
+            .nth(1)
+            .unwrap()
+            .split('"')
+            .next()
+            .unwrap()
+            .to_owned();
         let alerts = alerts.entry(job).or_default();
         alerts.insert(labels.to_owned(), firing);
     }
@@ -202,16 +280,26 @@ fn each_outage_wakes_the_operator_once_and_soon() {
         }
     }
     println!("{table}");
-    assert!(MONITORING_PAGE.contains(&table), "docs/watching.md needs this table:\n{table}");
+    assert!(
+        MONITORING_PAGE.contains(&table),
+        "docs/watching.md needs this table:\n{table}"
+    );
 }
 
 /// Checks the alerts of an outage. Returns after how many seconds the phone rings.
-fn check(outage: Outage, page: Option<&str>, tickets: &[&str], found: &BTreeMap<String, Firing>) -> Option<i64> {
+fn check(
+    outage: Outage,
+    page: Option<&str>,
+    tickets: &[&str],
+    found: &BTreeMap<String, Firing>,
+) -> Option<i64> {
     let name = |labels: &String| labels.split('"').nth(1).unwrap().to_owned();
     let names: BTreeSet<String> = found.keys().map(name).collect();
     let expected = page.iter().chain(tickets).map(|name| (*name).to_owned());
     assert_eq!(names, expected.collect(), "{outage:?}: {found:#?}");
-    let mut pages = found.iter().filter(|(labels, _)| labels.contains("\"page\""));
+    let mut pages = found
+        .iter()
+        .filter(|(labels, _)| labels.contains("\"page\""));
     let (_, ring) = pages.next()?;
     assert!(pages.next().is_none(), "{outage:?}: {found:#?}");
     // These two are about everything in the last minutes.
@@ -246,7 +334,10 @@ async fn the_recordings_have_the_series_of_real_nodes() {
     for (outage, ..) in OUTAGES {
         let recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
         for series in recording.series().filter(|name| *name != "up") {
-            assert!(real.contains(&comparable(series)), "{outage:?}: no {series} in {real:#?}");
+            assert!(
+                real.contains(&comparable(series)),
+                "{outage:?}: no {series} in {real:#?}"
+            );
         }
     }
 }
@@ -254,7 +345,8 @@ async fn the_recordings_have_the_series_of_real_nodes() {
 /// Removes the values that differ between clusters and versions.
 fn comparable(series: &str) -> String {
     let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-    let differs = |label: &&str| ["key", "version", "peer"].contains(&label.split('=').next().unwrap());
+    let differs =
+        |label: &&str| ["key", "version", "peer"].contains(&label.split('=').next().unwrap());
     let labels: Vec<_> = labels.split(',').filter(|label| !differs(label)).collect();
     format!("{name}{{{}", labels.join(","))
 }

@@ -90,7 +90,11 @@ pub(super) async fn record(names: &str) {
 impl Site {
     async fn start() -> Self {
         let dir = directory();
-        let plan = Plan { dir: dir.path().canonicalize().unwrap(), settings: SETTINGS, ..plan(&[Curve::Ed25519]) };
+        let plan = Plan {
+            dir: dir.path().canonicalize().unwrap(),
+            settings: SETTINGS,
+            ..plan(&[Curve::Ed25519])
+        };
         let mut cluster = Cluster::create(&plan).await.unwrap();
         for node in cluster.nodes() {
             fs::write(node.dir.join("power"), "mains").unwrap();
@@ -145,7 +149,10 @@ impl Site {
         self.at(REPAIR).await;
         match outage {
             Outage::KeyDisabled => self.key("enable").await,
-            Outage::KeyEnrolled | Outage::KeyChanged | Outage::NodeReplaced | Outage::SmallFaults => {}
+            Outage::KeyEnrolled
+            | Outage::KeyChanged
+            | Outage::NodeReplaced
+            | Outage::SmallFaults => {}
             _ => {
                 for id in off {
                     self.cluster.node(id).unwrap().start().unwrap();
@@ -154,7 +161,8 @@ impl Site {
                 self.second_baker.send_replace(None);
             }
         }
-        self.at(if outage == Outage::None { QUARTER } else { END }).await;
+        self.at(if outage == Outage::None { QUARTER } else { END })
+            .await;
         self.tasks.shutdown().await;
         std::mem::take(&mut self.recording.lock())
     }
@@ -194,7 +202,8 @@ impl Site {
     }
 
     fn ask(&self, signer: Arc<Client>) {
-        self.baker.send_modify(|baker| baker.as_mut().unwrap().signer = signer);
+        self.baker
+            .send_modify(|baker| baker.as_mut().unwrap().signer = signer);
     }
 
     async fn run(&self, command: &[&str]) -> String {
@@ -344,7 +353,11 @@ async fn bake(started: Instant, baker: watch::Receiver<Option<Baker>>, flavour: 
     }
 }
 
-async fn scrape(started: Instant, targets: watch::Receiver<Vec<(String, String)>>, recording: Arc<Mutex<Recording>>) {
+async fn scrape(
+    started: Instant,
+    targets: watch::Receiver<Vec<(String, String)>>,
+    recording: Arc<Mutex<Recording>>,
+) {
     let http = http_client::builder().timeout(STEP / 5).build().unwrap();
     for number in 0.. {
         sleep_until(time(started, number)).await;

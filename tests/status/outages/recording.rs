@@ -129,7 +129,11 @@ impl Recording {
                 Some((name, others)) => format!("{name}{{{labels},{others}"),
                 None => format!("{series}{{{labels}}}"),
             };
-            writeln!(input, "      - {{ series: '{series}', values: '{values}' }}").unwrap();
+            writeln!(
+                input,
+                "      - {{ series: '{series}', values: '{values}' }}"
+            )
+            .unwrap();
         }
         input
     }
@@ -174,7 +178,11 @@ fn expand(text: &str) -> Vec<Option<i64>> {
         let sign = start.rfind(['+', '-']).filter(|at| *at > 0);
         let (first, rise) = start.split_at(sign.unwrap_or(start.len()));
         let first: i64 = first.parse().unwrap();
-        let rise: i64 = if rise.is_empty() { 0 } else { rise.parse().unwrap() };
+        let rise: i64 = if rise.is_empty() {
+            0
+        } else {
+            rise.parse().unwrap()
+        };
         (0..=count).map(|n| Some(first + n * rise)).collect()
     };
     text.split(' ').flat_map(expand).collect()
@@ -182,7 +190,18 @@ fn expand(text: &str) -> Vec<Option<i64>> {
 
 #[test]
 fn a_recording_is_the_same_after_it_was_stored() {
-    let values = [None, None, Some(1), Some(1), Some(1), Some(-3), Some(-1), Some(1), None, Some(7)];
+    let values = [
+        None,
+        None,
+        Some(1),
+        Some(1),
+        Some(1),
+        Some(-3),
+        Some(-1),
+        Some(1),
+        None,
+        Some(7),
+    ];
     assert_eq!(compress(&values), "_x2 1x2 -3+2x2 _x1 7");
     assert_eq!(expand(&compress(&values)), values);
 }

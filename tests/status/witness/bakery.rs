@@ -19,8 +19,12 @@ pub(super) const LOOK: &str = "pending_operations";
 /// Plans a cluster without keys that looks at the chain each `interval_ms`.
 pub(super) fn watching(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
-    let settings = format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
-    Plan { settings: settings.leak(), ..plan(&[]) }
+    let settings =
+        format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
+    Plan {
+        settings: settings.leak(),
+        ..plan(&[])
+    }
 }
 
 /// Gives a stopped node these keys.
@@ -56,7 +60,13 @@ impl Bakery {
         let world = World::create(plan, |node| store(node, &secrets)).await;
         let [secret] = secrets;
         let key = secret.public_key().clone();
-        Self { hash: key.hash().to_string(), world, chain, secret, key }
+        Self {
+            hash: key.hash().to_string(),
+            world,
+            chain,
+            secret,
+            key,
+        }
     }
 
     /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.
@@ -88,7 +98,9 @@ impl Bakery {
             let signed = self.world.insist(&[1, 2, 3], &self.key, &bytes).await;
             let signature = signed.signature();
             if *kind == Kind::Preattestation {
-                self.chain.facts().inject(self.key.hash(), &bytes, &signature);
+                self.chain
+                    .facts()
+                    .inject(self.key.hash(), &bytes, &signature);
             }
         }
     }
@@ -101,7 +113,12 @@ impl Bakery {
     /// Waits until the status of a node is as expected.
     pub(super) async fn status(&self, id: u64, fits: impl Fn(&Status) -> bool) -> Status {
         let look = || async {
-            let status = self.world.cluster.status(id).await.map_err(|error| error.to_string())?;
+            let status = self
+                .world
+                .cluster
+                .status(id)
+                .await
+                .map_err(|error| error.to_string())?;
             match fits(&status) {
                 true => Ok(status),
                 false => Err(format!("{status:#?}")),

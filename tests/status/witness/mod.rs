@@ -40,12 +40,20 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     let nodes = bakery.world.cluster.nodes();
     for name in ["node.log", "audit"] {
         let texts = nodes.iter().map(|node| node.dir.join(name));
-        let text: String = texts.map(|file| fs::read_to_string(file).unwrap()).collect();
+        let text: String = texts
+            .map(|file| fs::read_to_string(file).unwrap())
+            .collect();
         assert!(text.contains(&signature) && text.contains(&hex::encode(&bytes)));
     }
     let (_, check) = bakery.world.said(3, &["check"]).await;
-    assert!(check.starts_with("Another signer uses your key.\n\n1. "), "{check}");
-    println!("{}", crate::status::page::open(&bakery.world, 3, "other-signer").await);
+    assert!(
+        check.starts_with("Another signer uses your key.\n\n1. "),
+        "{check}"
+    );
+    println!(
+        "{}",
+        crate::status::page::open(&bakery.world, 3, "other-signer").await
+    );
 
     // The alert continues after a power cut.
     let stored = || async {
@@ -63,7 +71,10 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     }
     let next = preattestation(&bakery.key, 130, 0);
     let refused = bakery.world.insist(&[1], &bakery.key, &next).await;
-    assert!(format!("{refused:?}").contains("is disabled"), "{refused:?}");
+    assert!(
+        format!("{refused:?}").contains("is disabled"),
+        "{refused:?}"
+    );
 
     // The key has moved on purpose.
     assert!(bakery.key("disable", &[]).await.0);
@@ -102,7 +113,11 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     let unchanged = async || bakery.world.quorate(1, &apply).await;
     assert!(unchanged().await.contains("nothing to change"));
     let early = preattestation(&bakery.key, 159, 0);
-    bakery.world.insist(&[1], &bakery.key, &early).await.conflict();
+    bakery
+        .world
+        .insist(&[1], &bakery.key, &early)
+        .await
+        .conflict();
     bakery.bake(160, &[Kind::Preattestation]).await;
     assert!(unchanged().await.contains("nothing to change"));
 
@@ -114,8 +129,16 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     assert!(done && said.contains("signs immediately"), "{said}");
     bakery.bake(161, &[Kind::Preattestation]).await;
     assert!(bakery.key("disable", &[]).await.0);
-    let (done, said) = bakery.key("enable", &["--head", &MockOctezNode::start(CHAIN, 170).head()]).await;
-    assert!(done && said.contains("200, but another signer would not be seen"), "{said}");
+    let (done, said) = bakery
+        .key(
+            "enable",
+            &["--head", &MockOctezNode::start(CHAIN, 170).head()],
+        )
+        .await;
+    assert!(
+        done && said.contains("200, but another signer would not be seen"),
+        "{said}"
+    );
 }
 
 #[tokio::test]
@@ -124,7 +147,11 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
     bakery.bake(100, Kind::ALL).await;
     let backup = bakery.world.dir().join("backup.json");
-    fs::write(&backup, bakery.world.quorate(1, &["watermarks", "export"]).await).unwrap();
+    fs::write(
+        &backup,
+        bakery.world.quorate(1, &["watermarks", "export"]).await,
+    )
+    .unwrap();
     (1..=3).for_each(|id| bakery.world.kill(id));
     let process = configure(4, bakery.world.dir());
     let text = fs::read_to_string(process.config()).unwrap();
@@ -133,15 +160,25 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     let member = process.run(&["init"]).await.unwrap();
     let keys = bakery.world.node(1).data_dir().join("keys");
     let new = NewNode::start_with_keys(process, member, &keys).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
-    let recover = ["cluster", "recover", "--yes", "--watermarks", backup.to_str().unwrap()];
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
+    let recover = [
+        "cluster",
+        "recover",
+        "--yes",
+        "--watermarks",
+        backup.to_str().unwrap(),
+    ];
     let said = new.runs(&recover).await;
     assert!(said.contains("from level 201"), "{said}");
     bakery.looked().await;
     bakery.other_signs(174);
     let stopped = || async {
         let status = new.runs(&["cluster", "status"]).await;
-        status.starts_with("another signer uses your key").then_some(()).ok_or(status)
+        status
+            .starts_with("another signer uses your key")
+            .then_some(())
+            .ok_or(status)
     };
     wait_for("the finding", PATIENCE, stopped).await.unwrap();
 }
@@ -158,17 +195,35 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
         chain.asked("header", 4).await;
     }
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
-    let faults =
-        [Fault::None, Fault::Hangs, Fault::Restarts, Fault::Floods, Fault::NoJson, Fault::OtherChain, Fault::Lags];
+    let faults = [
+        Fault::None,
+        Fault::Hangs,
+        Fault::Restarts,
+        Fault::Floods,
+        Fault::NoJson,
+        Fault::OtherChain,
+        Fault::Lags,
+    ];
     for (level, fault) in (101..).step_by(2).zip(faults) {
         bakery.bake(level, Kind::ALL).await;
-        let (at, old) = (level_round(level + 1, 0), preattestation(&bakery.key, 70, 1));
+        let (at, old) = (
+            level_round(level + 1, 0),
+            preattestation(&bakery.key, 70, 1),
+        );
         let next = preattestation(&bakery.key, level + 1, 1);
-        let elsewhere = consensus(hash.curve(), Kind::Preattestation, tezos::ChainId::MAINNET, at, 1);
+        let elsewhere = consensus(
+            hash.curve(),
+            Kind::Preattestation,
+            tezos::ChainId::MAINNET,
+            at,
+            1,
+        );
         chain.facts().inject(hash, &old, &bakery.secret.sign(&old));
         chain.facts().inject(hash, &next, &stranger.sign(&next));
         chain.facts().inject(hash, &next, &bakery.secret.sign(&old));
-        chain.facts().inject(hash, &next, &bakery.secret.sign(&elsewhere));
+        chain
+            .facts()
+            .inject(hash, &next, &bakery.secret.sign(&elsewhere));
         chain.facts().fault = fault;
         match fault {
             Fault::Hangs => chain.asked(LOOK, 1).await,
@@ -192,16 +247,30 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     for lie in [5, 1_000_000] {
         chain.facts().level = lie;
         for id in 1..=3 {
-            reports(&bakery.world, id, &format!("quorate_chain_head_level {lie}")).await;
+            reports(
+                &bakery.world,
+                id,
+                &format!("quorate_chain_head_level {lie}"),
+            )
+            .await;
         }
         let next = preattestation(&bakery.key, 115, 0);
-        bakery.world.insist(&[1], &bakery.key, &next).await.signature();
+        bakery
+            .world
+            .insist(&[1], &bakery.key, &next)
+            .await
+            .signature();
     }
     assert_eq!(bakery.policy().await.generation, 1);
     assert!(bakery.key("edit", &["--ballot", "yay"]).await.0);
     bakery.looked().await;
     chain.facts().level = 116;
-    reports(&bakery.world, bakery.world.leader().await, "quorate_chain_head_level 116").await;
+    reports(
+        &bakery.world,
+        bakery.world.leader().await,
+        "quorate_chain_head_level 116",
+    )
+    .await;
     chain.asked(LOOK, 45).await;
     bakery.other_signs(120);
     bakery.shows("nother signer uses your key").await;
@@ -215,11 +284,17 @@ async fn a_cluster_says_that_it_would_not_see_another_signer_r24() {
     for (fault, is_blind) in [(Fault::NoMempool, true), (Fault::None, false)] {
         bakery.chain.facts().fault = fault;
         let bake = || async {
-            bakery.bake(level.replace(level.get() + 1), &[Kind::Preattestation]).await;
+            bakery
+                .bake(level.replace(level.get() + 1), &[Kind::Preattestation])
+                .await;
             tokio::time::sleep(std::time::Duration::from_millis(90)).await; // the time of a level
             let reason = bakery.status(1, |_| true).await.facts.not_watched;
-            let says_so = reason.as_ref().is_some_and(|it| it.contains("with a mempool"));
-            (says_so == is_blind).then_some(()).ok_or_else(|| format!("{reason:?}"))
+            let says_so = reason
+                .as_ref()
+                .is_some_and(|it| it.contains("with a mempool"));
+            (says_so == is_blind)
+                .then_some(())
+                .ok_or_else(|| format!("{reason:?}"))
         };
         wait_for("the reason", PATIENCE * 2, bake).await.unwrap();
     }

@@ -85,7 +85,9 @@ impl Runs {
             let first = self.enable(round).await;
             let all = self.bake(other, first).await;
             let reports = self.world.cluster.key_reports(1).await.unwrap();
-            let enabled = reports.iter().filter(|key| key.enrolled.as_ref().unwrap().enabled);
+            let enabled = reports
+                .iter()
+                .filter(|key| key.enrolled.as_ref().unwrap().enabled);
             let is_alone = matches!(other, Other::Nobody);
             assert_eq!(enabled.count(), if is_alone { KEYS } else { 0 }, "{round}");
             for signed in all {
@@ -104,7 +106,9 @@ impl Runs {
         let (hashes, head) = (self.hashes(), self.chain.head());
         for hash in &hashes {
             if round > 0 {
-                self.world.quorate(1, &["key", "disable", hash, "--yes"]).await;
+                self.world
+                    .quorate(1, &["key", "disable", hash, "--yes"])
+                    .await;
             }
             let words = match round % 2 {
                 0 => vec!["key", "enroll", hash, "--yes", "--head", &head],
@@ -151,7 +155,13 @@ impl Runs {
     }
 
     /// Lets both bakers of a key ask for different messages at one level.
-    async fn level(&self, secret: &SecretKey, level: u32, other: Option<&Other>, signed: &mut Signed) {
+    async fn level(
+        &self,
+        secret: &SecretKey,
+        level: u32,
+        other: Option<&Other>,
+        signed: &mut Signed,
+    ) {
         let key = secret.public_key();
         let [own, theirs] = [0, 1].map(|content| preattestation(key, level, content));
         let signature = match other {
@@ -177,13 +187,22 @@ impl Runs {
 }
 
 fn print(other: &str, delays: &[u32]) {
-    let (runs, median, longest) = (delays.len(), delays[delays.len() / 2], delays[delays.len() - 1]);
-    println!("{other}: found in {runs} runs, after {median} levels in the median, {longest} at most");
+    let (runs, median, longest) = (
+        delays.len(),
+        delays[delays.len() / 2],
+        delays[delays.len() - 1],
+    );
+    println!(
+        "{other}: found in {runs} runs, after {median} levels in the median, {longest} at most"
+    );
 }
 
 #[tokio::test]
 async fn a_second_signer_is_found_before_the_first_signature_r24() {
-    print("a second signer", &Runs::start(1).await.play(&Other::Signer).await);
+    print(
+        "a second signer",
+        &Runs::start(1).await.play(&Other::Signer).await,
+    );
 }
 
 #[tokio::test]
@@ -191,10 +210,16 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
     let mut runs = Runs::start(2).await;
     let dir = runs.world.dir().join("first");
     std::fs::create_dir(&dir).unwrap();
-    let plan =
-        Plan { dir: dir.canonicalize().unwrap(), settings: watching(&runs.chain, 250, "").settings, ..plan(&[]) };
+    let plan = Plan {
+        dir: dir.canonicalize().unwrap(),
+        settings: watching(&runs.chain, 250, "").settings,
+        ..plan(&[])
+    };
     let mut first = Cluster::create(&plan).await.unwrap();
-    first.nodes().iter().for_each(|node| store(node, &runs.secrets));
+    first
+        .nodes()
+        .iter()
+        .for_each(|node| store(node, &runs.secrets));
     first.start().await.unwrap();
     let (hashes, chain) = (runs.hashes(), format!("{CHAIN}=1000"));
     let mut enroll = vec!["key", "enroll", "--yes", "--chain", &chain];
@@ -203,7 +228,11 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
     let other = Other::Cluster(first.client(&[1, 2, 3]).unwrap());
     print("a second cluster", &runs.play(&other).await);
     let reports = first.key_reports(1).await.unwrap();
-    assert!(reports.iter().all(|key| key.enrolled.as_ref().unwrap().enabled));
+    assert!(
+        reports
+            .iter()
+            .all(|key| key.enrolled.as_ref().unwrap().enabled)
+    );
 }
 
 #[tokio::test]
@@ -211,7 +240,10 @@ async fn no_key_is_disabled_without_a_second_signer_r24() {
     let mut runs = Runs::start(3).await;
     assert_eq!(runs.play(&Other::Nobody).await, [0; 0]);
     assert!(runs.chain.requests(LOOK) > 0);
-    println!("no other signer: nothing disabled in {} runs", runs.rounds * KEYS);
+    println!(
+        "no other signer: nothing disabled in {} runs",
+        runs.rounds * KEYS
+    );
 }
 
 /// The bakers have a turn at every level, at half of them, and never. Levels take 120 ms instead of 6 s.
@@ -228,21 +260,39 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
     levels.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let count = if env::var(RUNS).is_ok() { 400 } else { 100 };
     // The nodes first learn how fast the chain is.
-    for (turns, count) in [(None, 30), (Some(1.0), count), (Some(0.5), count), (Some(0.0), count)] {
+    for (turns, count) in [
+        (None, 30),
+        (Some(1.0), count),
+        (Some(0.5), count),
+        (Some(0.0), count),
+    ] {
         chain.facts().traffic.clear();
         let started = Instant::now();
         for _ in 0..count {
             levels.tick().await;
             let level = chain.facts().level + 1;
             let has_turn = dice.random_bool(turns.unwrap_or(1.0));
-            bakery.bake(level, if has_turn { &[Kind::Preattestation] } else { &[] }).await;
+            bakery
+                .bake(
+                    level,
+                    if has_turn {
+                        &[Kind::Preattestation]
+                    } else {
+                        &[]
+                    },
+                )
+                .await;
         }
         let Some(turns) = turns else { continue };
         let traffic = chain.facts().traffic.clone();
-        let per_day = |sum: u64| u128::from(sum) * 14_400 * level_time.as_millis() / started.elapsed().as_millis();
+        let per_day = |sum: u64| {
+            u128::from(sum) * 14_400 * level_time.as_millis() / started.elapsed().as_millis()
+        };
         let requests = per_day(traffic.values().map(|(count, _)| count).sum());
         let kilobytes = per_day(traffic.values().map(|(_, bytes)| bytes).sum()) / 1000;
-        println!("a turn at {turns} of the levels: {requests} requests and {kilobytes} kB a day, {traffic:?}");
+        println!(
+            "a turn at {turns} of the levels: {requests} requests and {kilobytes} kB a day, {traffic:?}"
+        );
         assert!(kilobytes < 20_000, "{traffic:?}");
     }
 }

@@ -37,20 +37,34 @@ struct Scene {
 }
 
 fn stranger() -> PublicKey {
-    SecretKey::generate(Curve::Ed25519).unwrap().public_key().clone()
+    SecretKey::generate(Curve::Ed25519)
+        .unwrap()
+        .public_key()
+        .clone()
 }
 
 impl Scene {
     /// Starts a cluster without a key, and a baker that is off.
     async fn start(settings: &str) -> Self {
         let bakery = Bakery::start(Curve::Ed25519, 100, settings).await;
-        let (chain, key, baker) = (bakery.chain.clone(), bakery.key.clone(), Arc::new(Mutex::new(Baker::Off)));
+        let (chain, key, baker) = (
+            bakery.chain.clone(),
+            bakery.key.clone(),
+            Arc::new(Mutex::new(Baker::Off)),
+        );
         {
             let mut facts = chain.facts();
-            (facts.baker, facts.keys, facts.has_empty_blocks) =
-                (Some((key.hash(), key.hash())), Some((key.hash(), None)), true);
+            (facts.baker, facts.keys, facts.has_empty_blocks) = (
+                Some((key.hash(), key.hash())),
+                Some((key.hash(), None)),
+                true,
+            );
         }
-        let (ports, does, second) = ([1, 2, 3].map(|id| bakery.world.port(id)), Arc::clone(&baker), stranger());
+        let (ports, does, second) = (
+            [1, 2, 3].map(|id| bakery.world.port(id)),
+            Arc::clone(&baker),
+            stranger(),
+        );
         tokio::spawn(async move {
             for level in 101.. {
                 sleep(Duration::from_millis(300)).await;
@@ -60,12 +74,16 @@ impl Scene {
                     facts.level = level;
                     facts.missed += u32::from(does == Baker::IsLate);
                 }
-                let message = |kind, content| consensus(Curve::Ed25519, kind, CHAIN, level_round(level, 0), content);
+                let message = |kind, content| {
+                    consensus(Curve::Ed25519, kind, CHAIN, level_round(level, 0), content)
+                };
                 let [block, vote] = [Kind::Block, Kind::Attestation].map(|kind| message(kind, 0));
                 let requests = match does {
                     Baker::Off => vec![],
                     Baker::Works | Baker::IsLate => vec![(&key, block), (&key, vote)],
-                    Baker::HasNewProtocol => vec![(&key, block), (&key, [vote, vec![0, 0]].concat())],
+                    Baker::HasNewProtocol => {
+                        vec![(&key, block), (&key, [vote, vec![0, 0]].concat())]
+                    }
                     Baker::HasTwin => vec![(&key, vote), (&key, message(Kind::Attestation, 1))],
                     Baker::HasSecondKey => vec![(&key, vote.clone()), (&second, vote)],
                 };
@@ -86,13 +104,24 @@ impl Scene {
     }
 
     async fn enroll(&self) {
-        self.bakery.enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"]).await;
+        self.bakery
+            .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
+            .await;
         self.baker(Baker::Works);
     }
 
     async fn back_up(&self) {
-        let dir = self.bakery.world.dir().join("backups").display().to_string();
-        self.bakery.world.quorate(1, &["watermarks", "export", "--out", &dir]).await;
+        let dir = self
+            .bakery
+            .world
+            .dir()
+            .join("backups")
+            .display()
+            .to_string();
+        self.bakery
+            .world
+            .quorate(1, &["watermarks", "export", "--out", &dir])
+            .await;
     }
 
     fn baker(&self, does: Baker) {
@@ -120,31 +149,57 @@ impl Scene {
         let running = || (1..=3).filter(|id| world.node(*id).pid().is_some());
         for id in running() {
             let look = || async {
-                let problems = world.cluster.status(id).await.map_err(|error| error.to_string())?.problems();
+                let problems = world
+                    .cluster
+                    .status(id)
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .problems();
                 let first = problems.first().cloned();
                 let mut firsts = Vec::new();
                 for other in running() {
-                    let status = world.cluster.status(other).await.map_err(|error| error.to_string())?;
+                    let status = world
+                        .cluster
+                        .status(other)
+                        .await
+                        .map_err(|error| error.to_string())?;
                     firsts.push(status.problems().first().map(|it| words(&it.what)));
                 }
-                if firsts.iter().any(|other| *other != first.as_ref().map(|it| words(&it.what))) {
+                if firsts
+                    .iter()
+                    .any(|other| *other != first.as_ref().map(|it| words(&it.what)))
+                {
                     return Err(format!("the nodes say {firsts:#?}"));
                 }
-                let wrong = |shown: &str| Err(format!("node {id} has {problems:#?}, and shows\n{shown}"));
+                let wrong =
+                    |shown: &str| Err(format!("node {id} has {problems:#?}, and shows\n{shown}"));
                 if first.as_ref().map(|it| (it.code, it.cost)) != cause {
                     return wrong("");
                 }
-                let (page, metrics) = (self.bakery.get(id, "/").await.body, self.bakery.get(id, "/metrics").await.body);
-                let card = page.split("data-code=\"").nth(1).and_then(|rest| rest.split('"').next());
-                let is_counted =
-                    |code: Code| metrics.contains(&format!("quorate_problem{{code=\"{}\"}} 1", code.name()));
-                if card != cause.map(|(code, _)| code.name()) || !cause.is_none_or(|(code, _)| is_counted(code)) {
+                let (page, metrics) = (
+                    self.bakery.get(id, "/").await.body,
+                    self.bakery.get(id, "/metrics").await.body,
+                );
+                let card = page
+                    .split("data-code=\"")
+                    .nth(1)
+                    .and_then(|rest| rest.split('"').next());
+                let is_counted = |code: Code| {
+                    metrics.contains(&format!("quorate_problem{{code=\"{}\"}} 1", code.name()))
+                };
+                if card != cause.map(|(code, _)| code.name())
+                    || !cause.is_none_or(|(code, _)| is_counted(code))
+                {
                     return wrong(&page);
                 }
-                let (status, (passes, check)) =
-                    (world.said(id, &["cluster", "status"]).await.1, world.said(id, &["check"]).await);
+                let (status, (passes, check)) = (
+                    world.said(id, &["cluster", "status"]).await.1,
+                    world.said(id, &["check"]).await,
+                );
                 for text in [&status, &check] {
-                    let line = text.lines().find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
+                    let line = text
+                        .lines()
+                        .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
                     if line.map(words) != first.as_ref().map(|it| words(&it.what)) {
                         return wrong(text);
                     }
@@ -156,7 +211,11 @@ impl Scene {
                     false => wrong(&format!("{check}\n/baking: {is_baking}")),
                 }
             };
-            shown.extend(wait_for(&format!("{cause:?}"), PATIENCE * 2, look).await.unwrap());
+            shown.extend(
+                wait_for(&format!("{cause:?}"), PATIENCE * 2, look)
+                    .await
+                    .unwrap(),
+            );
         }
         shown
     }
@@ -169,9 +228,13 @@ impl Scene {
             if count != last.0 {
                 *last = (count, Instant::now());
             }
-            (last.1.elapsed() > MINUTE * minutes).then_some(()).ok_or_else(|| format!("{count} heartbeats"))
+            (last.1.elapsed() > MINUTE * minutes)
+                .then_some(())
+                .ok_or_else(|| format!("{count} heartbeats"))
         };
-        wait_for("the heartbeats to stop", PATIENCE * 2, look).await.unwrap();
+        wait_for("the heartbeats to stop", PATIENCE * 2, look)
+            .await
+            .unwrap();
     }
 
     /// Checks the cause, and the phone.
@@ -185,7 +248,9 @@ impl Scene {
                 assert_eq!(self.bakery.get(1, "/baking").await.status, 200);
                 self.bakery.chain.asked("secret", 2).await;
             }
-            Cost::Later | Cost::Little | Cost::Nothing => self.bakery.chain.asked("secret", 2).await,
+            Cost::Later | Cost::Little | Cost::Nothing => {
+                self.bakery.chain.asked("secret", 2).await
+            }
         }
         shown.into_iter().next().unwrap()
     }
@@ -215,11 +280,27 @@ async fn refusals_are_named_while_other_things_are_signed() {
     assert!(refused.next.contains("quorate key edit"), "{refused}");
     // That command would now undo this one.
     scene.baker(Baker::Off);
-    scene.key("edit", &["--kind", "block,attestation", "--operation", "stake"]).await;
-    assert!(!scene.bakery.world.said(1, &["cluster", "status"]).await.1.contains("key edit"));
+    scene
+        .key(
+            "edit",
+            &["--kind", "block,attestation", "--operation", "stake"],
+        )
+        .await;
+    assert!(
+        !scene
+            .bakery
+            .world
+            .said(1, &["cluster", "status"])
+            .await
+            .1
+            .contains("key edit")
+    );
     scene.baker(Baker::HasNewProtocol);
     let unknown = scene.has(Code::UnknownMessage, Cost::Now).await;
-    assert!(unknown.next.contains("new protocol? install a new version"), "{unknown}");
+    assert!(
+        unknown.next.contains("new protocol? install a new version"),
+        "{unknown}"
+    );
     scene.baker(Baker::Works);
     scene.is_well().await;
     scene.baker(Baker::HasSecondKey);
@@ -262,7 +343,10 @@ async fn what_comes_on_a_known_day_rings_before() {
     scene.is_well().await;
     chain.facts().adoption = Some("PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY");
     let new = scene.has(Code::NewProtocol, Cost::Soon).await;
-    assert!(new.what.contains("PtVersai") && new.what.contains(" days"), "{new}");
+    assert!(
+        new.what.contains("PtVersai") && new.what.contains(" days"),
+        "{new}"
+    );
     chain.facts().keys = Some((scene.bakery.key.hash(), Some(stranger().hash())));
     scene.names(Some((Code::KeyNeeded, Cost::Soon))).await;
 }
@@ -293,9 +377,13 @@ async fn a_missing_key_a_second_baker_and_a_second_signer() {
     let found = || async {
         let level = scene.bakery.chain.facts().level;
         scene.bakery.other_signs(level);
-        (!scene.bakery.policy().await.enabled).then_some(()).ok_or_else(String::new)
+        (!scene.bakery.policy().await.enabled)
+            .then_some(())
+            .ok_or_else(String::new)
     };
-    wait_for("the other signer to be found", PATIENCE, found).await.unwrap();
+    wait_for("the other signer to be found", PATIENCE, found)
+        .await
+        .unwrap();
     scene.has(Code::OtherSigner, Cost::Stake).await;
 }
 
@@ -303,22 +391,46 @@ async fn a_missing_key_a_second_baker_and_a_second_signer() {
 async fn what_costs_nothing_yet_does_not_ring() {
     let mut scene = Scene::start("heartbeat_url = \"$URL/ping/secret\"").await;
     scene.has(Code::NoKey, Cost::Now).await;
-    scene.bakery.enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"]).await;
+    scene
+        .bakery
+        .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "consensus"])
+        .await;
     scene.has(Code::NotAsked, Cost::Little).await;
     scene.baker(Baker::Works);
     scene.has(Code::NoBackup, Cost::Little).await;
     scene.back_up().await;
     scene.bakery.chain.facts().pong = "OK (not found)";
-    assert!(scene.has(Code::Setting, Cost::Later).await.what.contains("heartbeat_url"));
+    assert!(
+        scene
+            .has(Code::Setting, Cost::Later)
+            .await
+            .what
+            .contains("heartbeat_url")
+    );
     scene.bakery.chain.facts().pong = "OK";
     scene.is_well().await;
     scene.bakery.chain.facts().fault = Fault::NoJson;
-    assert!(scene.has(Code::Setting, Cost::Later).await.what.contains("octez_node"));
+    assert!(
+        scene
+            .has(Code::Setting, Cost::Later)
+            .await
+            .what
+            .contains("octez_node")
+    );
     scene.bakery.chain.facts().fault = Fault::None;
     scene.restart_with(3, |text| format!("times.drain_wait_ms = 900\n{text}"));
-    assert!(scene.has(Code::SettingsDiffer, Cost::Later).await.what.contains("[times]"));
+    assert!(
+        scene
+            .has(Code::SettingsDiffer, Cost::Later)
+            .await
+            .what
+            .contains("[times]")
+    );
     for id in 1..=3 {
-        scene.restart_with(id, |text| text.replace("times.drain_wait_ms = 900", "").replace("heartbeat_url", "# "));
+        scene.restart_with(id, |text| {
+            text.replace("times.drain_wait_ms = 900", "")
+                .replace("heartbeat_url", "# ")
+        });
     }
     scene.names(Some((Code::NoAlert, Cost::Nothing))).await;
 }

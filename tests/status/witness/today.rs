@@ -26,24 +26,40 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
         facts.made = vec![first + 3, first + 6, 2 * CYCLE];
     }
     let chain = format!("{CHAIN}={first}");
-    bakery.enroll(&["--chain", &chain, "--role", "consensus"]).await;
+    bakery
+        .enroll(&["--chain", &chain, "--role", "consensus"])
+        .await;
     for level in first + 2..first + 10 {
-        bakery.bake(level, &[Kind::Attestation, Kind::Attestation]).await;
+        bakery
+            .bake(level, &[Kind::Attestation, Kind::Attestation])
+            .await;
     }
-    bakery.shows("today 8 attestations, 0 missed; 2 of 3 blocks").await;
+    bakery
+        .shows("today 8 attestations, 0 missed; 2 of 3 blocks")
+        .await;
     bakery.chain.facts().missed = 3;
     let leader = bakery.world.leader().await;
-    let missed = format!("quorate_missed_attestations_total{{key=\"{}\"}} 3", bakery.hash);
+    let missed = format!(
+        "quorate_missed_attestations_total{{key=\"{}\"}} 3",
+        bakery.hash
+    );
     reports(&bakery.world, leader, &missed).await;
-    bakery.shows("today 8 attestations, 3 missed; 2 of 3 blocks").await;
+    bakery
+        .shows("today 8 attestations, 3 missed; 2 of 3 blocks")
+        .await;
 
     // The next leader continues, and the old one learns it.
     bakery.world.kill(leader);
     bakery.bake(first + 10, &[Kind::Attestation]).await;
     bakery.world.start(leader);
     bakery.world.ready().await;
-    bakery.shows("today 9 attestations, 3 missed; 2 of 3 blocks").await;
-    println!("{}", crate::status::page::open(&bakery.world, leader, "today").await);
+    bakery
+        .shows("today 9 attestations, 3 missed; 2 of 3 blocks")
+        .await;
+    println!(
+        "{}",
+        crate::status::page::open(&bakery.world, leader, "today").await
+    );
 
     // In the next cycle, the octez-node hides the rights.
     {
@@ -99,7 +115,9 @@ impl Bakery {
         let before = self.chain.requests("secret");
         let nodes = self.world.cluster.nodes().iter();
         let running = nodes.filter(|node| node.pid().is_some()).count();
-        self.chain.asked("header", 24 * u64::try_from(running).unwrap()).await;
+        self.chain
+            .asked("header", 24 * u64::try_from(running).unwrap())
+            .await;
         assert_eq!(self.chain.requests("secret"), before, "{reason}");
     }
 }
@@ -133,7 +151,9 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
 
     // The octez-node is stuck, so the baker asks for nothing, and nothing counts as missed.
     bakery.chain.facts().fault = Fault::Stuck;
-    bakery.is_silent(leader, "has signed no attestations for").await;
+    bakery
+        .is_silent(leader, "has signed no attestations for")
+        .await;
     bakery.shows("nobody looks for another signer").await;
     bakery.chain.facts().fault = Fault::None;
     bakery.bake(102, Kind::ALL).await;
@@ -149,7 +169,9 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
 #[tokio::test]
 async fn a_companion_key_alone_does_not_bake() {
     let bakery = Bakery::start(Curve::Bls12_381, 100, "").await;
-    bakery.enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "companion"]).await;
+    bakery
+        .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "companion"])
+        .await;
     bakery.shows("its consensus key is not enabled").await;
     assert_eq!(bakery.get(1, "/baking").await.status, 503);
 }
@@ -160,7 +182,10 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     let leader = bakery.world.leader().await;
-    let failed = format!("heartbeat_url has no effect now: {} answers 404", bakery.chain.url);
+    let failed = format!(
+        "heartbeat_url has no effect now: {} answers 404",
+        bakery.chain.url
+    );
     let status = bakery.status(leader, |status| status.warnings.concat().contains(&failed));
     let log = || fs::read_to_string(bakery.world.node(leader).log()).unwrap();
     assert!(!format!("{:?} {}", status.await, log()).contains("ping/"));
@@ -172,5 +197,7 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     bakery.world.kill(follower);
     bakery.world.start(follower);
     bakery.world.ready().await;
-    bakery.shows(&format!("heartbeat_url is missing on n{follower}")).await;
+    bakery
+        .shows(&format!("heartbeat_url is missing on n{follower}"))
+        .await;
 }

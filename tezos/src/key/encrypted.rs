@@ -60,7 +60,8 @@ impl EncryptedSecretKey {
         }
         let mut secret = Zeroizing::new(ciphertext.to_vec());
         cipher.apply_keystream(&mut secret);
-        SecretKey::from_raw(self.curve, &secret).map_err(|_not_a_scalar| DecryptError::NotAKey(self.curve))
+        SecretKey::from_raw(self.curve, &secret)
+            .map_err(|_not_a_scalar| DecryptError::NotAKey(self.curve))
     }
 
     fn from_raw(curve: Curve, raw: &[u8]) -> Result<Self, ParseError> {

@@ -60,4 +60,9 @@ const fn prefix(curve: Curve) -> &'static [u8] {
     }
 }
 
-forms_by_curve!(PublicKeyHash, "public key hash", prefix, "tz1, tz2, tz3 or tz4");
+forms_by_curve!(
+    PublicKeyHash,
+    "public key hash",
+    prefix,
+    "tz1, tz2, tz3 or tz4"
+);

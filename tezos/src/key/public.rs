@@ -65,7 +65,11 @@ impl PublicKey {
         let what = Self::WHAT;
         let (expected, found) = (curve.public_key_len(), bytes.len());
         if found != expected {
-            return Err(ParseError::Length { what, expected, found });
+            return Err(ParseError::Length {
+                what,
+                expected,
+                found,
+            });
         }
         let valid = match curve {
             Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(bytes)
@@ -96,12 +100,15 @@ impl PublicKey {
         let digest = Digest::of(message);
         let digest = digest.as_bytes();
         let right = match self.curve {
-            Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(key)
-                .and_then(|key| key.verify_strict(digest, &ed25519_dalek::Signature::from_slice(raw)?)),
-            Curve::Secp256k1 => k256::ecdsa::VerifyingKey::from_sec1_bytes(key)
-                .and_then(|key| key.verify_prehash(digest, &k256::ecdsa::Signature::from_slice(raw)?)),
-            Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key)
-                .and_then(|key| key.verify_prehash(digest, &p256::ecdsa::Signature::from_slice(raw)?)),
+            Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(key).and_then(|key| {
+                key.verify_strict(digest, &ed25519_dalek::Signature::from_slice(raw)?)
+            }),
+            Curve::Secp256k1 => k256::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
+                key.verify_prehash(digest, &k256::ecdsa::Signature::from_slice(raw)?)
+            }),
+            Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
+                key.verify_prehash(digest, &p256::ecdsa::Signature::from_slice(raw)?)
+            }),
             Curve::Bls12_381 => return self.verify_bls(message, SIGNATURE_TAG, signature),
         };
         match right {
@@ -114,7 +121,11 @@ impl PublicKey {
     ///
     /// # Errors
     /// Returns an error if the proof does not verify or this is not a tz4 key.
-    pub fn verify_possession(&self, message: &[u8], proof: &Signature) -> Result<Verified, VerifyError> {
+    pub fn verify_possession(
+        &self,
+        message: &[u8],
+        proof: &Signature,
+    ) -> Result<Verified, VerifyError> {
         self.check_form(proof)?;
         match self.curve {
             Curve::Bls12_381 => self.verify_bls(message, POSSESSION_TAG, proof),
@@ -126,7 +137,10 @@ impl PublicKey {
     fn check_form(&self, signature: &Signature) -> Result<(), VerifyError> {
         let (key, signature_curve) = (self.curve, signature.curve());
         if key != signature_curve {
-            return Err(VerifyError::Curve { key, signature: signature_curve });
+            return Err(VerifyError::Curve {
+                key,
+                signature: signature_curve,
+            });
         }
         if signature.has_high_s() {
             return Err(VerifyError::HighS(key));
@@ -134,7 +148,12 @@ impl PublicKey {
         Ok(())
     }
 
-    fn verify_bls(&self, message: &[u8], tag: &[u8], signature: &Signature) -> Result<Verified, VerifyError> {
+    fn verify_bls(
+        &self,
+        message: &[u8],
+        tag: &[u8],
+        signature: &Signature,
+    ) -> Result<Verified, VerifyError> {
         let key = blst::min_pk::PublicKey::from_bytes(&self.raw);
         let signature = blst::min_pk::Signature::sig_validate(signature.as_raw(), true);
         let (Ok(key), Ok(signature)) = (key, signature) else {

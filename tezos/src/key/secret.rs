@@ -51,7 +51,9 @@ impl SecretKey {
             Curve::Bls12_381 => blst::min_pk::SecretKey::key_gen(seed.as_slice(), &[])
                 .map_err(|_too_short| invalid(curve))
                 .and_then(|key| Self::own(Secret::Bls12_381(key))),
-            Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => Self::from_raw(curve, seed.as_slice()),
+            Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => {
+                Self::from_raw(curve, seed.as_slice())
+            }
         };
         key.map_err(|_too_large| RandomnessError::Unusable)
     }
@@ -69,7 +71,8 @@ impl SecretKey {
         let decoded = base58::decode(what, text.strip_prefix("unencrypted:").unwrap_or(text))?;
         if let Some(pair) = decoded.strip_prefix(ED25519_PAIR) {
             let pair = pair.try_into().ok();
-            let key = pair.and_then(|pair| ed25519_dalek::SigningKey::from_keypair_bytes(pair).ok());
+            let key =
+                pair.and_then(|pair| ed25519_dalek::SigningKey::from_keypair_bytes(pair).ok());
             return Self::own(Secret::Ed25519(key.ok_or_else(|| invalid(Curve::Ed25519))?));
         }
         for curve in Curve::ALL {
@@ -85,11 +88,16 @@ impl SecretKey {
     /// as in Octez.
     pub(super) fn from_raw(curve: Curve, raw: &[u8]) -> Result<Self, ParseError> {
         let secret = match curve {
-            Curve::Ed25519 => {
-                raw.try_into().ok().map(|seed| Secret::Ed25519(ed25519_dalek::SigningKey::from_bytes(seed)))
-            }
-            Curve::Secp256k1 => k256::ecdsa::SigningKey::from_slice(raw).ok().map(Secret::Secp256k1),
-            Curve::P256 => p256::ecdsa::SigningKey::from_slice(raw).ok().map(Secret::P256),
+            Curve::Ed25519 => raw
+                .try_into()
+                .ok()
+                .map(|seed| Secret::Ed25519(ed25519_dalek::SigningKey::from_bytes(seed))),
+            Curve::Secp256k1 => k256::ecdsa::SigningKey::from_slice(raw)
+                .ok()
+                .map(Secret::Secp256k1),
+            Curve::P256 => p256::ecdsa::SigningKey::from_slice(raw)
+                .ok()
+                .map(Secret::P256),
             Curve::Bls12_381 => {
                 let mut big_endian = Zeroizing::new(raw.to_vec());
                 big_endian.reverse();
@@ -208,9 +216,13 @@ const fn invalid(curve: Curve) -> ParseError {
 }
 
 /// Signs `digest` with the nonce of RFC 6979 (SHA-256, no additional data).
-#[expect(clippy::expect_used, reason = "RFC 6979 draws nonces until one gives a signature")]
+#[expect(
+    clippy::expect_used,
+    reason = "RFC 6979 draws nonces until one gives a signature"
+)]
 fn deterministic<S>(key: &impl PrehashSigner<S>, digest: Digest) -> S {
-    key.sign_prehash(digest.as_bytes()).expect("every 32-byte digest has a signature")
+    key.sign_prehash(digest.as_bytes())
+        .expect("every 32-byte digest has a signature")
 }
 
 impl fmt::Debug for SecretKey {

@@ -42,12 +42,17 @@ pub struct SplitNumber {
 impl SplitNumber {
     /// Gives a split of this key its number.
     pub fn new(key: &SecretKey, id: Digest, number: u64) -> Self {
-        Self { number, id, signature: key.sign(Self::text(number, id).as_bytes()) }
+        Self {
+            number,
+            id,
+            signature: key.sign(Self::text(number, id).as_bytes()),
+        }
     }
 
     /// Returns whether this key has signed it.
     pub fn is_of(&self, key: &PublicKey) -> bool {
-        key.verify(Self::text(self.number, self.id).as_bytes(), &self.signature).is_ok()
+        key.verify(Self::text(self.number, self.id).as_bytes(), &self.signature)
+            .is_ok()
     }
 
     /// No message of Tezos starts with a `Q`.
@@ -83,7 +88,10 @@ impl Sharing {
         if holders.contains(&0) || count > HOLDERS_MAX {
             return Err(SharingError::Holders);
         }
-        if coefficients.iter().any(|key| key.curve() != Curve::Bls12_381) {
+        if coefficients
+            .iter()
+            .any(|key| key.curve() != Curve::Bls12_381)
+        {
             return Err(SharingError::Curve);
         }
         let fits = (2..=count).contains(&threshold) && threshold.saturating_mul(2) > count;
@@ -92,7 +100,12 @@ impl Sharing {
         let mut bytes = format!("quorate sharing 1: {threshold} of {count}").into_bytes();
         bytes.extend(coefficients.iter().flat_map(PublicKey::as_raw));
         bytes.extend(holders.iter().flat_map(|holder| holder.to_be_bytes()));
-        Ok(Self { public_key: public_key.clone(), others: others.to_vec(), holders, id: Digest::of(&bytes) })
+        Ok(Self {
+            public_key: public_key.clone(),
+            others: others.to_vec(),
+            holders,
+            id: Digest::of(&bytes),
+        })
     }
 
     /// Splits a key, so that any `threshold` of the holders can sign. Returns the share of each holder. Shares of
@@ -167,7 +180,9 @@ impl Sharing {
     pub fn public_share(&self, holder: u64) -> Option<PublicKey> {
         let powers = Scalar::powers(*self.holders.get(&holder)?).take(self.threshold());
         let weights: Vec<u8> = powers.flat_map(Scalar::to_bytes).collect();
-        let points = self.coefficients().map(|key| min_pk::PublicKey::from_bytes(key.as_raw()));
+        let points = self
+            .coefficients()
+            .map(|key| min_pk::PublicKey::from_bytes(key.as_raw()));
         let points: Vec<_> = points.collect::<Result<_, _>>().ok()?;
         let sum = points.mult(&weights, BITS).to_public_key();
         PublicKey::from_raw(Curve::Bls12_381, &sum.compress()).ok()
@@ -176,7 +191,10 @@ impl Sharing {
     /// Adds up the parts of the first holders. If all of these are valid, the sum is the signature of the whole key,
     /// so the caller must verify it. Returns `None` if there are too few, or one is no point of the group.
     pub fn combine(&self, parts: &BTreeMap<u64, Signature>) -> Option<Signature> {
-        let parts = parts.iter().filter(|(node, _)| self.holders.contains(node)).take(self.threshold());
+        let parts = parts
+            .iter()
+            .filter(|(node, _)| self.holders.contains(node))
+            .take(self.threshold());
         let (mut points, mut weights) = (Vec::new(), Vec::new());
         for (holder, part) in parts.clone() {
             let all = parts.clone().map(|(holder, _)| *holder);

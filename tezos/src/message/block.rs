@@ -25,13 +25,22 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     reader.slice("payload hash", 32)?;
     let payload_round: Round = reader.non_negative("payload round")?;
     if payload_round > round {
-        return Err(DecodeError::Inconsistent(format!("the payload round {payload_round} is above the round {round}")));
+        return Err(DecodeError::Inconsistent(format!(
+            "the payload round {payload_round} is above the round {round}"
+        )));
     }
     reader.slice("proof of work nonce", 8)?;
-    reader.optional("seed nonce hash", |reader| reader.slice("seed nonce hash", 32))?;
+    reader.optional("seed nonce hash", |reader| {
+        reader.slice("seed nonce hash", 32)
+    })?;
     // One vote on protocol parameters in 025, two in 024 and before.
     reader.slice("per-block votes", 1)?;
-    Ok(Header { kind: Kind::Block, chain, level_round: LevelRound::new(level, round), bls_mode: false })
+    Ok(Header {
+        kind: Kind::Block,
+        chain,
+        level_round: LevelRound::new(level, round),
+        bls_mode: false,
+    })
 }
 
 /// Reads the five items of the fitness: version, level, locked round, -1 - predecessor round, round. Returns
@@ -72,15 +81,19 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
     read_length(reader, "round length", 4)?;
     let round: Round = reader.non_negative("round")?;
     match locked_round {
-        Some(locked) if locked >= round => {
-            Err(DecodeError::Inconsistent(format!("the locked round {locked} is not below the round {round}")))
-        }
+        Some(locked) if locked >= round => Err(DecodeError::Inconsistent(format!(
+            "the locked round {locked} is not below the round {round}"
+        ))),
         Some(_) | None => Ok(round),
     }
 }
 
 /// Reads the length of an item, which must be `expected`.
-fn read_length(reader: &mut Reader<'_>, field: &'static str, expected: u32) -> Result<(), DecodeError> {
+fn read_length(
+    reader: &mut Reader<'_>,
+    field: &'static str,
+    expected: u32,
+) -> Result<(), DecodeError> {
     let at = reader.at();
     match reader.u32(field)? {
         found if found == expected => Ok(()),
@@ -89,5 +102,9 @@ fn read_length(reader: &mut Reader<'_>, field: &'static str, expected: u32) -> R
 }
 
 fn unexpected(field: &'static str, at: usize, found: u32, expected: &str) -> DecodeError {
-    DecodeError::Fitness { field, at, problem: format!("is {found}, not {expected}") }
+    DecodeError::Fitness {
+        field,
+        at,
+        problem: format!("is {found}, not {expected}"),
+    }
 }

@@ -16,7 +16,11 @@ pub(super) const BLS_PREATTESTATION: u8 = 40;
 const BLS_ATTESTATION: u8 = 41;
 
 /// Reads what follows the magic byte of a message of this `kind`.
-pub(super) fn read(reader: &mut Reader<'_>, kind: Kind, curve: Curve) -> Result<Header, DecodeError> {
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    kind: Kind,
+    curve: Curve,
+) -> Result<Header, DecodeError> {
     let chain = ChainId(reader.array("chain id")?);
     reader.slice("branch", 32)?;
     let tag = reader.u8("operation tag")?;
@@ -29,23 +33,36 @@ pub(super) fn read(reader: &mut Reader<'_>, kind: Kind, curve: Curve) -> Result<
     if tag == ATTESTATION_WITH_DAL {
         natural::read_bitset(reader, "DAL bitset")?;
     }
-    Ok(Header { kind, chain, level_round, bls_mode })
+    Ok(Header {
+        kind,
+        chain,
+        level_round,
+        bls_mode,
+    })
 }
 
 /// Returns whether the tag is for the layout of tz4 keys. It must match the kind and the key.
 fn read_layout(kind: Kind, tag: u8, curve: Curve) -> Result<bool, DecodeError> {
     let (bls_mode, signers) = match (kind, tag) {
-        (Kind::Preattestation, PREATTESTATION) | (Kind::Attestation, ATTESTATION | ATTESTATION_WITH_DAL) => {
-            (false, "tz1, tz2 and tz3")
+        (Kind::Preattestation, PREATTESTATION)
+        | (Kind::Attestation, ATTESTATION | ATTESTATION_WITH_DAL) => (false, "tz1, tz2 and tz3"),
+        (Kind::Preattestation, BLS_PREATTESTATION) | (Kind::Attestation, BLS_ATTESTATION) => {
+            (true, "tz4")
         }
-        (Kind::Preattestation, BLS_PREATTESTATION) | (Kind::Attestation, BLS_ATTESTATION) => (true, "tz4"),
         _ => {
-            return Err(DecodeError::ConsensusTag { tag, expected: kind });
+            return Err(DecodeError::ConsensusTag {
+                tag,
+                expected: kind,
+            });
         }
     };
     if bls_mode == (curve == Curve::Bls12_381) {
         Ok(bls_mode)
     } else {
-        Err(DecodeError::ConsensusCurve { tag, signers, curve })
+        Err(DecodeError::ConsensusCurve {
+            tag,
+            signers,
+            curve,
+        })
     }
 }

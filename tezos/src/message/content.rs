@@ -54,11 +54,19 @@ impl Content {
                 OperationName::FailingNoop
             }
             107 | 108 | 110 | 112 | 114 | 115 => {
-                return Ok(Self { name: read_manager_operation(reader, tag)?, ballot, is_manager: true });
+                return Ok(Self {
+                    name: read_manager_operation(reader, tag)?,
+                    ballot,
+                    is_manager: true,
+                });
             }
             _ => return Err(not_signed(tag)),
         };
-        Ok(Self { name, ballot, is_manager: false })
+        Ok(Self {
+            name,
+            ballot,
+            is_manager: false,
+        })
     }
 
     /// Returns what the operation does.
@@ -126,8 +134,9 @@ fn read_proved_key(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
 fn read_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
     let at = reader.at();
     let found = reader.u8("ballot")?;
-    Ballot::from_code(found)
-        .map_err(|_unknown| DecodeError::unknown("ballot", at, found, "0 (yay), 1 (nay) and 2 (pass)"))
+    Ballot::from_code(found).map_err(|_unknown| {
+        DecodeError::unknown("ballot", at, found, "0 (yay), 1 (nay) and 2 (pass)")
+    })
 }
 
 fn read_proposals(reader: &mut Reader<'_>) -> Result<(), DecodeError> {

@@ -12,7 +12,11 @@ pub enum DecodeError {
     Empty,
     /// The message ends within a field.
     #[error("the message ends in its {field} at byte {at}, short by {missing}")]
-    Truncated { field: &'static str, at: usize, missing: usize },
+    Truncated {
+        field: &'static str,
+        at: usize,
+        missing: usize,
+    },
     /// The message continues after its last field.
     #[error("the message should end at byte {at} and is longer by {count}")]
     Trailing { at: usize, count: usize },
@@ -24,13 +28,25 @@ pub enum DecodeError {
     ConsensusTag { tag: u8, expected: Kind },
     /// A preattestation or attestation has the layout of another kind of key.
     #[error("tag {tag} is for {signers} keys, and this key is {curve}")]
-    ConsensusCurve { tag: u8, signers: &'static str, curve: Curve },
+    ConsensusCurve {
+        tag: u8,
+        signers: &'static str,
+        curve: Curve,
+    },
     /// The fitness is not that of a known protocol.
     #[error("the fitness is not that of {PROTOCOLS}: its {field} at byte {at} {problem}")]
-    Fitness { field: &'static str, at: usize, problem: String },
+    Fitness {
+        field: &'static str,
+        at: usize,
+        problem: String,
+    },
     /// A field has a wrong value.
     #[error("the {field} at byte {at} {problem}")]
-    Field { field: &'static str, at: usize, problem: String },
+    Field {
+        field: &'static str,
+        at: usize,
+        problem: String,
+    },
     /// Two fields do not fit together.
     #[error("{0}")]
     Inconsistent(String),
@@ -51,12 +67,26 @@ pub enum DecodeError {
 impl DecodeError {
     /// Returns whether a later protocol could have such a message. The others are known, and never signed.
     pub const fn may_be_new(&self) -> bool {
-        let is_old = matches!(self, Self::Magic { magic: 1 | 2 | 4 | 5, .. });
-        !is_old && !matches!(self, Self::Empty | Self::OperationRefused { .. } | Self::NotAlone { .. })
+        let is_old = matches!(
+            self,
+            Self::Magic {
+                magic: 1 | 2 | 4 | 5,
+                ..
+            }
+        );
+        !is_old
+            && !matches!(
+                self,
+                Self::Empty | Self::OperationRefused { .. } | Self::NotAlone { .. }
+            )
     }
 
     pub(super) fn field(field: &'static str, at: usize, problem: impl Into<String>) -> Self {
-        Self::Field { field, at, problem: problem.into() }
+        Self::Field {
+            field,
+            at,
+            problem: problem.into(),
+        }
     }
 
     pub(super) fn length(field: &'static str, at: usize, found: usize, expected: &str) -> Self {

@@ -110,7 +110,11 @@ impl SignableMessage {
             }
         };
         reader.finish()?;
-        Ok(Self::Consensus(ConsensusMessage { header, digest: Digest::of(&bytes), bytes }))
+        Ok(Self::Consensus(ConsensusMessage {
+            header,
+            digest: Digest::of(&bytes),
+            bytes,
+        }))
     }
 
     /// Returns the BLAKE2b-256 hash of the whole message.

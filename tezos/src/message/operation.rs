@@ -27,16 +27,21 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Vec<Content>, DecodeError> 
     let not_manager = contents.iter().find(|content| !content.is_manager());
     match not_manager {
         _ if contents.is_empty() => Err(DecodeError::NoContent),
-        Some(content) if contents.len() > 1 => {
-            Err(DecodeError::NotAlone { name: content.name(), count: contents.len() })
-        }
+        Some(content) if contents.len() > 1 => Err(DecodeError::NotAlone {
+            name: content.name(),
+            count: contents.len(),
+        }),
         Some(_) | None => Ok(contents),
     }
 }
 
 impl Operation {
     pub(super) fn new(contents: Vec<Content>, bytes: Vec<u8>) -> Self {
-        Self { contents, digest: Digest::of(&bytes), bytes }
+        Self {
+            contents,
+            digest: Digest::of(&bytes),
+            bytes,
+        }
     }
 
     /// Returns the operations in their order. There is at least one.

@@ -28,16 +28,27 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    pub(super) fn slice(&mut self, field: &'static str, count: usize) -> Result<&'a [u8], DecodeError> {
+    pub(super) fn slice(
+        &mut self,
+        field: &'static str,
+        count: usize,
+    ) -> Result<&'a [u8], DecodeError> {
         let Some((taken, rest)) = self.rest.split_at_checked(count) else {
-            return Err(DecodeError::Truncated { field, at: self.at, missing: count.saturating_sub(self.rest.len()) });
+            return Err(DecodeError::Truncated {
+                field,
+                at: self.at,
+                missing: count.saturating_sub(self.rest.len()),
+            });
         };
         self.rest = rest;
         self.at = self.at.saturating_add(count);
         Ok(taken)
     }
 
-    pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
+    pub(super) fn array<const N: usize>(
+        &mut self,
+        field: &'static str,
+    ) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         array.copy_from_slice(self.slice(field, N)?);
         Ok(array)
@@ -52,9 +63,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a level, a round or a voting period: a signed 32-bit number that is not negative.
-    pub(super) fn non_negative<T: TryFrom<u32>>(&mut self, field: &'static str) -> Result<T, DecodeError> {
+    pub(super) fn non_negative<T: TryFrom<u32>>(
+        &mut self,
+        field: &'static str,
+    ) -> Result<T, DecodeError> {
         let at = self.at;
-        T::try_from(self.u32(field)?).map_err(|_above_i32_max| DecodeError::field(field, at, "is negative"))
+        T::try_from(self.u32(field)?)
+            .map_err(|_above_i32_max| DecodeError::field(field, at, "is negative"))
     }
 
     /// Reads an optional field: 0x00 if it is absent, or 0xff and the field.
@@ -80,7 +95,10 @@ impl<'a> Reader<'a> {
         self.slice(field, usize::try_from(length).unwrap_or(usize::MAX))
     }
 
-    pub(super) fn public_key_hash(&mut self, field: &'static str) -> Result<PublicKeyHash, DecodeError> {
+    pub(super) fn public_key_hash(
+        &mut self,
+        field: &'static str,
+    ) -> Result<PublicKeyHash, DecodeError> {
         let at = self.at;
         let bytes: [u8; PublicKeyHash::LEN] = self.array(field)?;
         PublicKeyHash::from_bytes(&bytes).map_err(|_unknown_curve| {
@@ -93,13 +111,22 @@ impl<'a> Reader<'a> {
     pub(super) fn public_key(&mut self) -> Result<PublicKey, DecodeError> {
         let (field, at) = ("public key", self.at);
         let found = self.u8(field)?;
-        let curve = Curve::from_code(found).map_err(|_unknown| DecodeError::unknown(field, at, found, KNOWN_CURVES))?;
-        PublicKey::from_raw(curve, self.slice(field, curve.public_key_len())?)
-            .map_err(|_not_a_point| DecodeError::field(field, at, format!("is not a {curve} public key")))
+        let curve = Curve::from_code(found)
+            .map_err(|_unknown| DecodeError::unknown(field, at, found, KNOWN_CURVES))?;
+        PublicKey::from_raw(curve, self.slice(field, curve.public_key_len())?).map_err(
+            |_not_a_point| DecodeError::field(field, at, format!("is not a {curve} public key")),
+        )
     }
 
     /// Checks that the message ends here.
     pub(super) const fn finish(self) -> Result<(), DecodeError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing { at: self.at, count: self.rest.len() }) }
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(DecodeError::Trailing {
+                at: self.at,
+                count: self.rest.len(),
+            })
+        }
     }
 }

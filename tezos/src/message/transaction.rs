@@ -26,7 +26,10 @@ const NAME_LEN_MAX: u8 = 31;
 
 /// Reads a transaction, and returns what it does when `source` signs it. Staking is a transaction to
 /// oneself. To any other account it is a transaction, because a contract may have its own "stake".
-pub(super) fn read(reader: &mut Reader<'_>, source: &PublicKeyHash) -> Result<OperationName, DecodeError> {
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    source: &PublicKeyHash,
+) -> Result<OperationName, DecodeError> {
     natural::read(reader, "amount")?;
     let account = read_destination(reader)?;
     let entrypoint = reader.optional("parameters", |reader| {

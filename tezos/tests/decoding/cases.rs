@@ -14,7 +14,9 @@ pub(crate) fn of(group: &str) -> Vec<Value> {
 }
 
 pub(crate) fn text<'a>(entry: &'a Value, field: &str) -> &'a str {
-    entry[field].as_str().unwrap_or_else(|| panic!("{field} is missing in {entry}"))
+    entry[field]
+        .as_str()
+        .unwrap_or_else(|| panic!("{field} is missing in {entry}"))
 }
 
 pub(crate) fn bytes(entry: &Value, field: &str) -> Vec<u8> {
@@ -22,7 +24,12 @@ pub(crate) fn bytes(entry: &Value, field: &str) -> Vec<u8> {
 }
 
 pub(crate) fn number(entry: &Value, field: &str) -> u32 {
-    u32::try_from(entry[field].as_u64().unwrap_or_else(|| panic!("{field} in {entry}"))).unwrap()
+    u32::try_from(
+        entry[field]
+            .as_u64()
+            .unwrap_or_else(|| panic!("{field} in {entry}")),
+    )
+    .unwrap()
 }
 
 pub(crate) fn curve(entry: &Value) -> Curve {

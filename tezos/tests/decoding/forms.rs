@@ -7,8 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tezos::message::SignableMessage;
 use tezos::{
-    Ballot, ChainId, Curve, Digest, EncryptedSecretKey, Kind, Level, LevelRound, OperationName, PublicKey,
-    PublicKeyHash, Round, SecretKey, Signature,
+    Ballot, ChainId, Curve, Digest, EncryptedSecretKey, Kind, Level, LevelRound, OperationName,
+    PublicKey, PublicKeyHash, Round, SecretKey, Signature,
 };
 
 fn json<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
@@ -46,9 +46,15 @@ fn values_are_text_in_json_and_bytes_in_bincode() {
         both_ways(&sealed, &quoted(&sealed));
         both_ways(curve, &quoted(curve));
 
-        assert_eq!(binary(&public.hash()), [&[21][..], &public.hash().to_bytes()].concat());
+        assert_eq!(
+            binary(&public.hash()),
+            [&[21][..], &public.hash().to_bytes()].concat()
+        );
         let len = u8::try_from(signature.as_raw().len()).unwrap();
-        assert_eq!(binary(&signature), [&[len + 1, curve.code()], signature.as_raw()].concat());
+        assert_eq!(
+            binary(&signature),
+            [&[len + 1, curve.code()], signature.as_raw()].concat()
+        );
     }
     both_ways(&ChainId::MAINNET, "\"NetXdQprcVkpaWU\"");
     assert_eq!(binary(&ChainId::MAINNET), [4, 0x7a, 0x06, 0xa7, 0x70]);
@@ -66,8 +72,14 @@ fn values_are_text_in_json_and_bytes_in_bincode() {
 #[test]
 fn values_can_be_keys_of_a_json_map() {
     let map = BTreeMap::from([(ChainId::MAINNET, 1)]);
-    assert_eq!(serde_json::to_string(&map).unwrap(), "{\"NetXdQprcVkpaWU\":1}");
-    assert_eq!(json::<BTreeMap<ChainId, u8>>("{\"NetXdQprcVkpaWU\":1}").unwrap(), map);
+    assert_eq!(
+        serde_json::to_string(&map).unwrap(),
+        "{\"NetXdQprcVkpaWU\":1}"
+    );
+    assert_eq!(
+        json::<BTreeMap<ChainId, u8>>("{\"NetXdQprcVkpaWU\":1}").unwrap(),
+        map
+    );
 }
 
 #[test]
@@ -121,14 +133,24 @@ fn levels_and_rounds_end_at_i32_max_r35() {
     assert_eq!(Level::new(2_147_483_648), None);
     assert_eq!(Level::MAX.next(), None);
     assert_eq!(Round::ZERO.next(), Round::new(1));
-    assert_eq!("4294967295".parse::<Level>().unwrap_err().to_string(), "level 4294967295 is above 2147483647");
-    assert_eq!("x".parse::<Round>().unwrap_err().to_string(), "round is not a number");
-    assert_eq!("-1".parse::<Round>().unwrap_err().to_string(), "round is not a number");
+    assert_eq!(
+        "4294967295".parse::<Level>().unwrap_err().to_string(),
+        "level 4294967295 is above 2147483647"
+    );
+    assert_eq!(
+        "x".parse::<Round>().unwrap_err().to_string(),
+        "round is not a number"
+    );
+    assert_eq!(
+        "-1".parse::<Round>().unwrap_err().to_string(),
+        "round is not a number"
+    );
 }
 
 #[test]
 fn levels_sort_before_rounds() {
-    let level_round = |level, round| LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap());
+    let level_round =
+        |level, round| LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap());
     assert!(level_round(1, 9) < level_round(2, 0));
     assert!(level_round(2, 0) < level_round(2, 1));
     assert_eq!(level_round(2, 1).to_string(), "level 2 round 1");

@@ -10,10 +10,16 @@ fn every_key_has_the_public_key_and_hash_of_taquito() {
         let key = SecretKey::parse(text(&entry, "secret_key")).unwrap();
         assert_eq!(key.public_key().curve(), curve(&entry));
         assert_eq!(key.public_key().to_string(), text(&entry, "public_key"));
-        assert_eq!(key.public_key().hash().to_string(), text(&entry, "public_key_hash"));
+        assert_eq!(
+            key.public_key().hash().to_string(),
+            text(&entry, "public_key_hash")
+        );
         assert_eq!(key.reveal().as_str(), text(&entry, "secret_key"));
         let prefixed = format!("unencrypted:{}", text(&entry, "secret_key"));
-        assert_eq!(SecretKey::parse(&prefixed).unwrap().public_key(), key.public_key());
+        assert_eq!(
+            SecretKey::parse(&prefixed).unwrap().public_key(),
+            key.public_key()
+        );
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         assert_eq!(public, *key.public_key());
         let hash: PublicKeyHash = text(&entry, "public_key_hash").parse().unwrap();
@@ -27,7 +33,9 @@ fn a_secret_key_has_the_bytes_of_its_seed() {
         let seed = bytes(&entry, "seed_hex");
         let raw = match curve(&entry) {
             Curve::Bls12_381 => {
-                let mut scalar = blst::min_pk::SecretKey::key_gen(&seed, &[]).unwrap().to_bytes();
+                let mut scalar = blst::min_pk::SecretKey::key_gen(&seed, &[])
+                    .unwrap()
+                    .to_bytes();
                 scalar.reverse();
                 scalar.to_vec()
             }
@@ -43,15 +51,31 @@ fn an_encrypted_key_is_decrypted_only_with_its_password() {
         let text_form = text(entry, "encrypted_secret_key");
         let encrypted: EncryptedSecretKey = text_form.parse().unwrap();
         assert_eq!(encrypted.to_string(), format!("encrypted:{text_form}"));
-        assert_eq!(encrypted.to_string().parse::<EncryptedSecretKey>().unwrap(), encrypted);
+        assert_eq!(
+            encrypted.to_string().parse::<EncryptedSecretKey>().unwrap(),
+            encrypted
+        );
         assert_eq!(encrypted.curve(), curve(entry));
-        let key = encrypted.decrypt(text(entry, "password").as_bytes()).unwrap();
+        let key = encrypted
+            .decrypt(text(entry, "password").as_bytes())
+            .unwrap();
         assert_eq!(key.public_key().to_string(), text(entry, "public_key"));
         let wrong = encrypted.decrypt(b"another password").unwrap_err();
-        assert_eq!(wrong.to_string(), format!("wrong password for this {} key, or the key was altered", curve(entry)));
-        assert_eq!(SecretKey::parse(text_form).unwrap_err(), ParseError::Encrypted);
         assert_eq!(
-            SecretKey::parse(&encrypted.to_string()).unwrap_err().to_string(),
+            wrong.to_string(),
+            format!(
+                "wrong password for this {} key, or the key was altered",
+                curve(entry)
+            )
+        );
+        assert_eq!(
+            SecretKey::parse(text_form).unwrap_err(),
+            ParseError::Encrypted
+        );
+        assert_eq!(
+            SecretKey::parse(&encrypted.to_string())
+                .unwrap_err()
+                .to_string(),
             "this secret key is encrypted: it needs its password"
         );
     }
@@ -71,7 +95,9 @@ fn an_altered_encrypted_key_is_refused() {
 
         let text_form = sealed.to_string();
         let content = cases::from_base58(5, text_form.strip_prefix("encrypted:").unwrap());
-        let prefix = &bs58::decode(&text_form["encrypted:".len()..]).into_vec().unwrap()[..5];
+        let prefix = &bs58::decode(&text_form["encrypted:".len()..])
+            .into_vec()
+            .unwrap()[..5];
         for byte in [0, 8, 24, 55] {
             let mut altered = content.clone();
             altered[byte] ^= 1;
@@ -84,7 +110,10 @@ fn an_altered_encrypted_key_is_refused() {
 #[test]
 fn two_new_keys_differ() {
     for curve in Curve::ALL {
-        let (one, other) = (SecretKey::generate(*curve).unwrap(), SecretKey::generate(*curve).unwrap());
+        let (one, other) = (
+            SecretKey::generate(*curve).unwrap(),
+            SecretKey::generate(*curve).unwrap(),
+        );
         assert_ne!(one.public_key(), other.public_key());
         assert_eq!(one.public_key().curve(), *curve);
     }
@@ -95,7 +124,10 @@ fn nothing_that_is_printed_shows_a_secret_r32() {
     let entry = &cases::of("keys")[0];
     let text_form = text(entry, "secret_key");
     let key = SecretKey::parse(text_form).unwrap();
-    assert_eq!(format!("{key:?}"), format!("SecretKey(of {})", text(entry, "public_key_hash")));
+    assert_eq!(
+        format!("{key:?}"),
+        format!("SecretKey(of {})", text(entry, "public_key_hash"))
+    );
     let mut mistyped = text_form.to_owned();
     mistyped.pop();
     mistyped.push('1');
@@ -109,13 +141,19 @@ fn nothing_that_is_printed_shows_a_secret_r32() {
 fn two_halves_of_different_ed25519_keys_are_refused() {
     let entry = &cases::of("key_pairs")[0];
     let pair = text(entry, "secret_key");
-    assert_eq!(SecretKey::parse(pair).unwrap().public_key().to_string(), text(entry, "public_key"));
+    assert_eq!(
+        SecretKey::parse(pair).unwrap().public_key().to_string(),
+        text(entry, "public_key")
+    );
     let mut halves = cases::from_base58(4, pair);
     halves[40] ^= 1;
     let other = cases::to_base58(&[0x2b, 0xf6, 0x4e, 0x07], &halves);
     assert_eq!(
         SecretKey::parse(&other).unwrap_err(),
-        ParseError::Invalid { what: "secret key", curve: Curve::Ed25519 }
+        ParseError::Invalid {
+            what: "secret key",
+            curve: Curve::Ed25519
+        }
     );
 }
 
@@ -128,7 +166,13 @@ fn scalars_out_of_range_are_refused() {
     ] {
         for raw in [[0; 32], [0xff; 32]] {
             let text_form = cases::to_base58(&prefix, &raw);
-            assert_eq!(SecretKey::parse(&text_form).unwrap_err(), ParseError::Invalid { what: "secret key", curve });
+            assert_eq!(
+                SecretKey::parse(&text_form).unwrap_err(),
+                ParseError::Invalid {
+                    what: "secret key",
+                    curve
+                }
+            );
         }
     }
 }
@@ -136,7 +180,13 @@ fn scalars_out_of_range_are_refused() {
 #[test]
 fn bytes_that_are_not_a_point_are_not_a_public_key() {
     let refused = |curve, bytes: &[u8]| {
-        assert_eq!(PublicKey::from_raw(curve, bytes), Err(ParseError::Invalid { what: "public key", curve }));
+        assert_eq!(
+            PublicKey::from_raw(curve, bytes),
+            Err(ParseError::Invalid {
+                what: "public key",
+                curve
+            })
+        );
     };
     // y = 2 is on no point of Edwards25519; y = 1 is its neutral element.
     let mut y = [0; 32];
@@ -165,11 +215,18 @@ fn bytes_that_are_not_a_point_are_not_a_public_key() {
     let mut outside = [0; 48];
     outside[0] = 0x80;
     outside[47] = 4;
-    assert!(blst::min_pk::PublicKey::uncompress(&outside).is_ok(), "x = 4 is on the curve");
+    assert!(
+        blst::min_pk::PublicKey::uncompress(&outside).is_ok(),
+        "x = 4 is on the curve"
+    );
     refused(Curve::Bls12_381, &outside);
     assert_eq!(
         PublicKey::from_raw(Curve::P256, &[2; 32]),
-        Err(ParseError::Length { what: "public key", expected: 33, found: 32 })
+        Err(ParseError::Length {
+            what: "public key",
+            expected: 33,
+            found: 32
+        })
     );
 }
 

@@ -10,7 +10,9 @@ use crate::cases::{self, bytes};
 /// attestation, both from the cases, to be changed byte by byte.
 fn genuine(kind: &str, locked: &Value) -> Vec<u8> {
     let entries = cases::of("consensus");
-    let entry = entries.iter().find(|entry| entry["kind"] == kind && entry["locked_round"] == *locked);
+    let entry = entries
+        .iter()
+        .find(|entry| entry["kind"] == kind && entry["locked_round"] == *locked);
     bytes(entry.unwrap(), "message_hex")
 }
 
@@ -43,13 +45,25 @@ fn check(message: &[u8], changes: &[Change<'_>]) {
 fn an_unknown_fitness_is_refused_with_its_wrong_part() {
     const HEAD: &str = "the fitness is not that of {protocols}: its ";
     for (at, change, part) in [
-        (83, &[0, 0, 0, 38][..], "length at byte 83 is 38, not 33 or 37"),
+        (
+            83,
+            &[0, 0, 0, 38][..],
+            "length at byte 83 is 38, not 33 or 37",
+        ),
         (87, &[0, 0, 0, 2], "version length at byte 87 is 2, not 1"),
         (91, &[1], "version at byte 91 is 1, not 2"),
         (91, &[3], "version at byte 91 is 3, not 2"),
         (92, &[0, 0, 0, 8], "level length at byte 92 is 8, not 4"),
-        (100, &[0, 0, 0, 0], "locked round length at byte 100 is 0, not 4"),
-        (108, &[0, 0, 0, 5], "predecessor round length at byte 108 is 5, not 4"),
+        (
+            100,
+            &[0, 0, 0, 0],
+            "locked round length at byte 100 is 0, not 4",
+        ),
+        (
+            108,
+            &[0, 0, 0, 5],
+            "predecessor round length at byte 108 is 5, not 4",
+        ),
         (116, &[0, 0, 0, 5], "round length at byte 116 is 5, not 4"),
     ] {
         check(&locked_block(), &[(at, change, &format!("{HEAD}{part}"))]);
@@ -62,24 +76,58 @@ fn impossible_levels_and_rounds_are_refused_r35() {
         &locked_block(),
         &[
             (5, &[0x80, 0, 0, 7], "the level at byte 5 is negative"),
-            (5, &[0, 0, 0, 8], "the header has level 8, but its fitness has level 7"),
-            (96, &[0, 0, 0, 8], "the header has level 7, but its fitness has level 8"),
-            (96, &[0x80, 0, 0, 7], "the fitness level at byte 96 is negative"),
+            (
+                5,
+                &[0, 0, 0, 8],
+                "the header has level 8, but its fitness has level 7",
+            ),
+            (
+                96,
+                &[0, 0, 0, 8],
+                "the header has level 7, but its fitness has level 8",
+            ),
+            (
+                96,
+                &[0x80, 0, 0, 7],
+                "the fitness level at byte 96 is negative",
+            ),
             (104, &[0xff; 4], "the locked round at byte 104 is negative"),
-            (104, &[0, 0, 0, 6], "the locked round 6 is not below the round 5"),
-            (104, &[0, 0, 0, 5], "the locked round 5 is not below the round 5"),
-            (112, &[0; 4], "the predecessor round at byte 112 is not negative, as fitness stores it"),
+            (
+                104,
+                &[0, 0, 0, 6],
+                "the locked round 6 is not below the round 5",
+            ),
+            (
+                104,
+                &[0, 0, 0, 5],
+                "the locked round 5 is not below the round 5",
+            ),
+            (
+                112,
+                &[0; 4],
+                "the predecessor round at byte 112 is not negative, as fitness stores it",
+            ),
             (120, &[0x80, 0, 0, 5], "the round at byte 120 is negative"),
-            (188, &[0, 0, 0, 6], "the payload round 6 is above the round 5"),
+            (
+                188,
+                &[0, 0, 0, 6],
+                "the payload round 6 is above the round 5",
+            ),
             (188, &[0xff; 4], "the payload round at byte 188 is negative"),
-            (200, &[1], "the seed nonce hash at byte 200 starts with 0x01, not with 0x00 (absent) or 0xFF"),
+            (
+                200,
+                &[1],
+                "the seed nonce hash at byte 200 starts with 0x01, not with 0x00 (absent) or 0xFF",
+            ),
         ],
     );
 }
 
 #[test]
 fn the_round_of_a_block_is_that_of_its_fitness() {
-    let SignableMessage::Consensus(block) = altered(locked_block(), 188, &[0; 4]).unwrap() else { panic!() };
+    let SignableMessage::Consensus(block) = altered(locked_block(), 188, &[0; 4]).unwrap() else {
+        panic!()
+    };
     assert_eq!(block.level_round().round.get(), 5);
 }
 
@@ -89,13 +137,21 @@ fn attestations_with_a_wrong_tag_or_key_are_refused_r35() {
     check(
         &attestation(),
         &[
-            (0, &[0x12], &format!("tag 21 is no preattestation {no_such}")),
+            (
+                0,
+                &[0x12],
+                &format!("tag 21 is no preattestation {no_such}"),
+            ),
             (37, &[20], &format!("tag 20 is no attestation {no_such}")),
             (37, &[22], &format!("tag 22 is no attestation {no_such}")),
             (37, &[0], &format!("tag 0 is no attestation {no_such}")),
             (37, &[40], &format!("tag 40 is no attestation {no_such}")),
             (37, &[41], "tag 41 is for tz4 keys, and this key is ed25519"),
-            (37, &[23], "the message ends in its DAL bitset at byte 80, short by 1"),
+            (
+                37,
+                &[23],
+                "the message ends in its DAL bitset at byte 80, short by 1",
+            ),
             (40, &[0x80], "the level at byte 40 is negative"),
             (44, &[0xff], "the round at byte 44 is negative"),
         ],
@@ -114,29 +170,63 @@ fn a_dal_bitset_has_one_form() {
         message.extend(dal);
         SignableMessage::decode(Curve::Ed25519, message)
     };
-    for good in [&[0x00][..], &[0x3f], &[0x80, 0x01], &[0xbf, 0xff, 0x7f], &[0x80, 0x80, 0x20]] {
+    for good in [
+        &[0x00][..],
+        &[0x3f],
+        &[0x80, 0x01],
+        &[0xbf, 0xff, 0x7f],
+        &[0x80, 0x80, 0x20],
+    ] {
         with(good).unwrap();
     }
     // Other encodings of zero and one, minus zero, minus one.
-    for bad in [&[0x80, 0x00][..], &[0x81, 0x00], &[0x81, 0x80, 0x00], &[0x40], &[0x41]] {
+    for bad in [
+        &[0x80, 0x00][..],
+        &[0x81, 0x00],
+        &[0x81, 0x80, 0x00],
+        &[0x40],
+        &[0x41],
+    ] {
         assert_eq!(
             with(bad).unwrap_err().to_string(),
             "the DAL bitset at byte 80 is not a natural number in its shortest form"
         );
     }
-    assert_eq!(with(&[0x80]).unwrap_err().to_string(), "the message ends in its DAL bitset at byte 81, short by 1");
-    assert_eq!(with(&[0x01, 0x00]).unwrap_err().to_string(), "the message should end at byte 81 and is longer by 1");
+    assert_eq!(
+        with(&[0x80]).unwrap_err().to_string(),
+        "the message ends in its DAL bitset at byte 81, short by 1"
+    );
+    assert_eq!(
+        with(&[0x01, 0x00]).unwrap_err().to_string(),
+        "the message should end at byte 81 and is longer by 1"
+    );
 }
 
 #[test]
 fn unknown_and_old_messages_are_refused_with_their_byte() {
-    let refused = |bytes: &[u8]| SignableMessage::decode(Curve::P256, bytes.to_vec()).unwrap_err().to_string();
+    let refused = |bytes: &[u8]| {
+        SignableMessage::decode(Curve::P256, bytes.to_vec())
+            .unwrap_err()
+            .to_string()
+    };
     assert_eq!(refused(&[]), "can't sign empty data");
     let legacy = format!("which no protocol since 012 has; this version knows {PROTOCOLS}");
-    assert_eq!(refused(&[1; 200]), format!("magic byte 0x01 not allowed: an Emmy block, {legacy}"));
-    assert_eq!(refused(&[2; 43]), format!("magic byte 0x02 not allowed: an Emmy endorsement, {legacy}"));
-    assert_eq!(refused(&[4, 1]), "magic byte 0x04 not allowed: a signer authentication request");
-    assert_eq!(refused(&[5]), "magic byte 0x05 not allowed: packed Micheline");
+    assert_eq!(
+        refused(&[1; 200]),
+        format!("magic byte 0x01 not allowed: an Emmy block, {legacy}")
+    );
+    assert_eq!(
+        refused(&[2; 43]),
+        format!("magic byte 0x02 not allowed: an Emmy endorsement, {legacy}")
+    );
+    assert_eq!(
+        refused(&[4, 1]),
+        "magic byte 0x04 not allowed: a signer authentication request"
+    );
+    assert_eq!(
+        refused(&[5]),
+        "magic byte 0x05 not allowed: packed Micheline"
+    );
     for magic in (0..=255_u8).filter(|magic| !matches!(magic, 1..=5 | 0x11..=0x13)) {
         assert_eq!(
             refused(&[magic; 80]),

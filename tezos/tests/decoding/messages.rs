@@ -13,23 +13,31 @@ use crate::cases::{self, bytes, number, text};
 fn signers(tag: u8) -> (&'static [Curve], &'static str) {
     match tag {
         40 | 41 => (&[Curve::Bls12_381], "tz4"),
-        20 | 21 | 23 => (&[Curve::Ed25519, Curve::Secp256k1, Curve::P256], "tz1, tz2 and tz3"),
+        20 | 21 | 23 => (
+            &[Curve::Ed25519, Curve::Secp256k1, Curve::P256],
+            "tz1, tz2 and tz3",
+        ),
         _ => (Curve::ALL, "all"),
     }
 }
 
 fn tag(entry: &Value) -> u8 {
-    entry["tag"].as_u64().map_or(0, |tag| tag.try_into().unwrap())
+    entry["tag"]
+        .as_u64()
+        .map_or(0, |tag| tag.try_into().unwrap())
 }
 
 #[test]
 fn every_consensus_message_is_decoded() {
-    let (mut tags, mut block_lengths, mut rebuilt) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let (mut tags, mut block_lengths, mut rebuilt) =
+        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for entry in cases::of("consensus") {
         let (message, tag) = (bytes(&entry, "message_hex"), tag(&entry));
         for curve in signers(tag).0 {
             let decoded = SignableMessage::decode(*curve, message.clone());
-            let Ok(SignableMessage::Consensus(consensus)) = decoded else { panic!("{entry}: {decoded:?}") };
+            let Ok(SignableMessage::Consensus(consensus)) = decoded else {
+                panic!("{entry}: {decoded:?}")
+            };
             let kind: Kind = text(&entry, "kind").parse().unwrap();
             let chain: ChainId = text(&entry, "chain").parse().unwrap();
             assert_eq!((consensus.kind(), consensus.chain()), (kind, chain));
@@ -44,7 +52,9 @@ fn every_consensus_message_is_decoded() {
             if kind == Kind::Preattestation {
                 let fields = Preattestation {
                     branch: text(&entry, "branch"),
-                    slot: entry["slot"].as_u64().map_or(9, |slot| slot.try_into().unwrap()),
+                    slot: entry["slot"]
+                        .as_u64()
+                        .map_or(9, |slot| slot.try_into().unwrap()),
                     level_round: consensus.level_round(),
                     payload_hash: text(&entry, "payload_hash"),
                 };
@@ -66,7 +76,11 @@ fn a_key_cannot_sign_the_layout_of_other_keys() {
         for &curve in Curve::ALL.iter().filter(|curve| !curves.contains(curve)) {
             assert_eq!(
                 SignableMessage::decode(curve, bytes(&entry, "message_hex")),
-                Err(DecodeError::ConsensusCurve { tag, signers, curve })
+                Err(DecodeError::ConsensusCurve {
+                    tag,
+                    signers,
+                    curve
+                })
             );
         }
     }
@@ -77,11 +91,19 @@ fn every_operation_of_taquito_gets_its_name() {
     let mut unseen = OperationName::ALL.to_vec();
     for entry in cases::of("operations") {
         let decoded = SignableMessage::decode(Curve::Ed25519, bytes(&entry, "message_hex"));
-        let Ok(SignableMessage::Operation(operation)) = decoded else { panic!("{entry}: {decoded:?}") };
-        let [content] = operation.contents() else { panic!("{entry}: {operation:?}") };
+        let Ok(SignableMessage::Operation(operation)) = decoded else {
+            panic!("{entry}: {decoded:?}")
+        };
+        let [content] = operation.contents() else {
+            panic!("{entry}: {operation:?}")
+        };
         let name: OperationName = text(&entry, "name").parse().unwrap();
         let ballot: Option<Ballot> = entry["ballot"].as_str().map(|it| it.parse().unwrap());
-        assert_eq!((content.name(), content.ballot()), (name, ballot), "{entry}");
+        assert_eq!(
+            (content.name(), content.ballot()),
+            (name, ballot),
+            "{entry}"
+        );
         unseen.retain(|other| *other != name);
     }
     // taquito cannot write this one.
@@ -92,7 +114,9 @@ fn every_operation_of_taquito_gets_its_name() {
 fn other_operations_are_refused_with_their_name() {
     for entry in cases::of("refused_operations") {
         let decoded = SignableMessage::decode(Curve::Ed25519, bytes(&entry, "message_hex"));
-        let Err(DecodeError::OperationRefused { tag: found, name }) = decoded else { panic!("{entry}: {decoded:?}") };
+        let Err(DecodeError::OperationRefused { tag: found, name }) = decoded else {
+            panic!("{entry}: {decoded:?}")
+        };
         assert_eq!((found, name), (tag(&entry), text(&entry, "refused")));
     }
 }
@@ -104,7 +128,10 @@ fn a_ballot_cannot_hide_a_refused_operation() {
     let message = [bytes(ballot.unwrap(), "message_hex"), vec![7]].concat();
     assert_eq!(
         SignableMessage::decode(Curve::Secp256k1, message),
-        Err(DecodeError::OperationRefused { tag: 7, name: "double_preattestation_evidence (before 023)" })
+        Err(DecodeError::OperationRefused {
+            tag: 7,
+            name: "double_preattestation_evidence (before 023)"
+        })
     );
 }
 
@@ -126,7 +153,10 @@ fn a_block_after_the_magic_byte_of_operations_is_refused() {
     message[0] = 0x03;
     // This byte of the predecessor is not the tag of any operation.
     let tag = message[33];
-    assert_eq!(SignableMessage::decode(Curve::Ed25519, message), Err(DecodeError::OperationUnknown { tag }));
+    assert_eq!(
+        SignableMessage::decode(Curve::Ed25519, message),
+        Err(DecodeError::OperationUnknown { tag })
+    );
 }
 
 #[test]

@@ -21,8 +21,14 @@ fn oneself() -> Vec<u8> {
 }
 
 fn names(decoded: &SignableMessage) -> Vec<&'static str> {
-    let SignableMessage::Operation(operation) = decoded else { panic!("{decoded:?}") };
-    operation.contents().iter().map(|content| content.name().name()).collect()
+    let SignableMessage::Operation(operation) = decoded else {
+        panic!("{decoded:?}")
+    };
+    operation
+        .contents()
+        .iter()
+        .map(|content| content.name().name())
+        .collect()
 }
 
 #[test]
@@ -55,7 +61,12 @@ fn every_other_operation_is_refused_with_its_tag() {
 fn staking_is_a_transaction_to_oneself_and_only_that() {
     let other = [&[0][..], &[2; 21]].concat();
     let contract = [&[1][..], &[1; 20], &[0]].concat();
-    for (tag, name) in [(6, "stake"), (7, "unstake"), (8, "finalize_unstake"), (9, "set_delegate_parameters")] {
+    for (tag, name) in [
+        (6, "stake"),
+        (7, "unstake"),
+        (8, "finalize_unstake"),
+        (9, "set_delegate_parameters"),
+    ] {
         let parameters = [0xff, tag, 0, 0, 0, 2, 3, 11];
         let to = |destination: &[u8]| operation(&[&transaction(destination, &parameters)]).unwrap();
         assert_eq!(names(&to(&oneself())), [name]);
@@ -64,13 +75,22 @@ fn staking_is_a_transaction_to_oneself_and_only_that() {
         assert_eq!(names(&to(&other)), ["transaction"]);
         assert_eq!(names(&to(&contract)), ["transaction"]);
         // There is no second encoding of the same call either.
-        let spelled = [&[0xff, 255, u8::try_from(name.len()).unwrap()], name.as_bytes(), &[0; 4]];
+        let spelled = [
+            &[0xff, 255, u8::try_from(name.len()).unwrap()],
+            name.as_bytes(),
+            &[0; 4],
+        ];
         assert_eq!(
-            operation(&[&transaction(&oneself(), &spelled.concat())]).unwrap_err().to_string(),
+            operation(&[&transaction(&oneself(), &spelled.concat())])
+                .unwrap_err()
+                .to_string(),
             "the entrypoint name at byte 84 has a tag of its own and must be written by it"
         );
     }
-    assert_eq!(names(&operation(&[&transaction(&oneself(), &[0])]).unwrap()), ["transaction"]);
+    assert_eq!(
+        names(&operation(&[&transaction(&oneself(), &[0])]).unwrap()),
+        ["transaction"]
+    );
 }
 
 #[test]
@@ -96,14 +116,26 @@ fn reason(content: &[u8]) -> String {
 #[test]
 fn the_fields_of_an_operation_have_one_form() {
     let with = |rest: &[u8]| reason(&[&[110][..], &SOURCE, rest].concat());
-    assert_eq!(with(&[0x80, 0x00]), "the fee at byte 55 is not a natural number in its shortest form");
-    assert_eq!(with(&[0xff; 10]), "the fee at byte 55 is above 9223372036854775807");
-    assert_eq!(with(&[1, 2, 3, 4, 1]), "the delegate at byte 59 starts with 0x01, not with 0x00 (absent) or 0xFF");
+    assert_eq!(
+        with(&[0x80, 0x00]),
+        "the fee at byte 55 is not a natural number in its shortest form"
+    );
+    assert_eq!(
+        with(&[0xff; 10]),
+        "the fee at byte 55 is above 9223372036854775807"
+    );
+    assert_eq!(
+        with(&[1, 2, 3, 4, 1]),
+        "the delegate at byte 59 starts with 0x01, not with 0x00 (absent) or 0xFF"
+    );
     assert_eq!(
         with(&[&MONEY[..], &[0xff, 4], &[0; 20]].concat()),
         "the delegate at byte 60 is 4, this version knows the curves 0 (tz1) to 3 (tz4)"
     );
-    assert_eq!(with(&MONEY), "the message ends in its delegate at byte 59, short by 1");
+    assert_eq!(
+        with(&MONEY),
+        "the message ends in its delegate at byte 59, short by 1"
+    );
 }
 
 #[test]
@@ -129,14 +161,26 @@ fn a_transaction_is_refused_with_its_wrong_field_r35() {
 #[test]
 fn an_operation_is_refused_with_its_wrong_field_r35() {
     let ballot = [&[6][..], &SOURCE, &[0, 0, 0, 1], &[5; 32], &[3]].concat();
-    assert_eq!(reason(&ballot), "the ballot at byte 91 is 3, this version knows 0 (yay), 1 (nay) and 2 (pass)");
+    assert_eq!(
+        reason(&ballot),
+        "the ballot at byte 91 is 3, this version knows 0 (yay), 1 (nay) and 2 (pass)"
+    );
     let period = [&[6][..], &SOURCE, &[0x80, 0, 0, 1], &[5; 32], &[2]].concat();
     assert_eq!(reason(&period), "the voting period at byte 55 is negative");
     let proposals = [&[5][..], &SOURCE, &[0, 0, 0, 1], &[0, 0, 0, 33], &[5; 33]].concat();
-    assert_eq!(reason(&proposals), "the proposals at byte 59 has 33 bytes, not a multiple of 32");
+    assert_eq!(
+        reason(&proposals),
+        "the proposals at byte 59 has 33 bytes, not a multiple of 32"
+    );
     // A length that no message has is refused before that much memory is allocated.
     let endless = [&[17][..], &[0xff; 4], &[5; 33]].concat();
-    assert_eq!(reason(&endless), "the message ends in its arbitrary bytes at byte 38, short by 4294967262");
+    assert_eq!(
+        reason(&endless),
+        "the message ends in its arbitrary bytes at byte 38, short by 4294967262"
+    );
     let reveal = [&[107][..], &SOURCE, &MONEY, &[2], &[2], &[0xff; 32], &[0]].concat();
-    assert_eq!(reason(&reveal), "the public key at byte 59 is not a p256 public key");
+    assert_eq!(
+        reason(&reveal),
+        "the public key at byte 59 is not a p256 public key"
+    );
 }

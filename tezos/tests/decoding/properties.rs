@@ -4,13 +4,17 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tezos::message::{DecodeError, SignableMessage};
-use tezos::{ChainId, Curve, Digest, EncryptedSecretKey, Kind, PublicKey, PublicKeyHash, SecretKey, Signature};
+use tezos::{
+    ChainId, Curve, Digest, EncryptedSecretKey, Kind, PublicKey, PublicKeyHash, SecretKey,
+    Signature,
+};
 
 use crate::written::operations::operations;
 use crate::written::{Says, Written, any_curve, any_message, block, consensus_operation};
 
 fn decode(written: &Written) -> SignableMessage {
-    SignableMessage::decode(written.curve, written.bytes.clone()).unwrap_or_else(|error| panic!("{error}: {written:?}"))
+    SignableMessage::decode(written.curve, written.bytes.clone())
+        .unwrap_or_else(|error| panic!("{error}: {written:?}"))
 }
 
 /// The prefixes of a tz1 hash, a chain id, two public keys and a signature, and an empty one.

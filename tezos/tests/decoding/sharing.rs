@@ -14,9 +14,15 @@ fn generate() -> SecretKey {
 
 /// Returns the parts of each group of holders, also of the empty one.
 fn groups(shares: &BTreeMap<u64, SecretKey>, message: &[u8]) -> Vec<BTreeMap<u64, Signature>> {
-    let parts: Vec<_> = shares.iter().map(|(id, share)| (*id, share.sign(message))).collect();
+    let parts: Vec<_> = shares
+        .iter()
+        .map(|(id, share)| (*id, share.sign(message)))
+        .collect();
     let group = |bits: u32| {
-        let chosen = parts.iter().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
+        let chosen = parts
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| bits >> at & 1 == 1);
         chosen.map(|(_, part)| part.clone()).collect()
     };
     (0..1 << parts.len()).map(group).collect()
@@ -34,7 +40,10 @@ fn every_large_enough_group_makes_the_signature_of_the_key() {
             assert_eq!(sharing.combine(&parts), expected, "{:?}", parts.keys());
         }
         for (holder, share) in &shares {
-            assert_eq!(sharing.public_share(*holder).as_ref(), Some(share.public_key()));
+            assert_eq!(
+                sharing.public_share(*holder).as_ref(),
+                Some(share.public_key())
+            );
             assert_ne!(share.public_key(), key.public_key());
         }
         assert_eq!(sharing.public_share(0), None);
@@ -45,13 +54,22 @@ fn every_large_enough_group_makes_the_signature_of_the_key() {
 fn shares_make_the_signatures_of_taquito() {
     let mut made = 0;
     for entry in cases::of("signatures") {
-        let Some(secret) = entry["secret_key"].as_str().filter(|_| curve(&entry) == Curve::Bls12_381) else {
+        let Some(secret) = entry["secret_key"]
+            .as_str()
+            .filter(|_| curve(&entry) == Curve::Bls12_381)
+        else {
             continue;
         };
         let key = SecretKey::parse(secret).unwrap();
         let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
-        for parts in groups(&shares, &bytes(&entry, "message_hex")).iter().filter(|it| it.len() == 2) {
-            assert_eq!(sharing.combine(parts).unwrap().to_string(), text(&entry, "signature"));
+        for parts in groups(&shares, &bytes(&entry, "message_hex"))
+            .iter()
+            .filter(|it| it.len() == 2)
+        {
+            assert_eq!(
+                sharing.combine(parts).unwrap().to_string(),
+                text(&entry, "signature")
+            );
             made += 1;
         }
     }
@@ -75,7 +93,11 @@ fn the_shares_of_two_splits_do_not_fit_together() {
     let split = || Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
     let ((old, old_shares), (new, new_shares)) = (split(), split());
     assert_ne!(old.id(), new.id());
-    let parts = [(1, old_shares[&1].sign(MESSAGE)), (2, new_shares[&2].sign(MESSAGE))].into();
+    let parts = [
+        (1, old_shares[&1].sign(MESSAGE)),
+        (2, new_shares[&2].sign(MESSAGE)),
+    ]
+    .into();
     assert_ne!(new.combine(&parts).unwrap(), key.sign(MESSAGE));
 }
 
@@ -96,13 +118,28 @@ fn a_part_must_be_a_point_of_a_holder() {
 #[test]
 fn a_split_that_gives_away_the_key_is_refused() {
     let key = generate();
-    let split =
-        |threshold, holders: &[u64]| Sharing::split(&key, threshold, &holders.iter().copied().collect()).unwrap_err();
+    let split = |threshold, holders: &[u64]| {
+        Sharing::split(&key, threshold, &holders.iter().copied().collect()).unwrap_err()
+    };
     assert!(matches!(split(2, &[0, 1, 2]), SharingError::Holders));
-    for (threshold, count) in [(0, 3), (1, 3), (1, 1), (4, 3), (2, 4), (2, 5), (usize::MAX, 3)] {
+    for (threshold, count) in [
+        (0, 3),
+        (1, 3),
+        (1, 1),
+        (4, 3),
+        (2, 4),
+        (2, 5),
+        (usize::MAX, 3),
+    ] {
         let error = split(threshold, &[1, 2, 3, 4, 5][..count]);
-        assert!(matches!(error, SharingError::Threshold), "{threshold} of {count}");
+        assert!(
+            matches!(error, SharingError::Threshold),
+            "{threshold} of {count}"
+        );
     }
     let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
-    assert!(matches!(Sharing::split(&tz1, 2, &[1, 2, 3].into()), Err(SharingError::Curve)));
+    assert!(matches!(
+        Sharing::split(&tz1, 2, &[1, 2, 3].into()),
+        Err(SharingError::Curve)
+    ));
 }

@@ -1,7 +1,9 @@
 //! Tests that signatures are the same as in Octez, and that each message has exactly one.
 
 use tezos::possession::ProofOfPossession;
-use tezos::{Curve, Digest, PublicKey, PublicKeyHash, SecretKey, Signature, VerifyError, authentication};
+use tezos::{
+    Curve, Digest, PublicKey, PublicKeyHash, SecretKey, Signature, VerifyError, authentication,
+};
 
 use crate::cases::{self, bytes, curve, text};
 
@@ -24,7 +26,11 @@ fn signatures_of_taquito_are_reproduced_and_verified_r14() {
             let secret = SecretKey::parse(secret).unwrap();
             assert_eq!(secret.public_key(), &public);
             let ours = secret.sign(&message);
-            assert_eq!(ours, secret.sign(&message), "signing twice gives one signature");
+            assert_eq!(
+                ours,
+                secret.sign(&message),
+                "signing twice gives one signature"
+            );
             assert_eq!(ours, signature, "{entry}");
             made += 1;
         }
@@ -42,7 +48,10 @@ fn a_high_s_is_refused_and_can_be_normalized() {
         let low = Signature::from_raw(curve, &bytes(&entry, "low")).unwrap();
         let high = Signature::from_raw(curve, &bytes(&entry, "high")).unwrap();
         public.verify(&message, &low).unwrap();
-        assert_eq!(public.verify(&message, &high), Err(VerifyError::HighS(curve)));
+        assert_eq!(
+            public.verify(&message, &high),
+            Err(VerifyError::HighS(curve))
+        );
         assert_eq!(high.normalized(), low);
         assert_eq!(low.clone().normalized(), low);
     }
@@ -72,7 +81,10 @@ fn no_bit_of_message_or_signature_can_change() {
             }
         }
         let stranger = SecretKey::generate(*curve).unwrap();
-        assert_eq!(stranger.public_key().verify(message, &signature), Err(VerifyError::Mismatch));
+        assert_eq!(
+            stranger.public_key().verify(message, &signature),
+            Err(VerifyError::Mismatch)
+        );
     }
 }
 
@@ -81,7 +93,10 @@ fn a_signature_of_another_curve_is_refused_as_that() {
     let [ed, p256] = [Curve::Ed25519, Curve::P256].map(|curve| SecretKey::generate(curve).unwrap());
     assert_eq!(
         ed.public_key().verify(b"m", &p256.sign(b"m")),
-        Err(VerifyError::Curve { key: Curve::Ed25519, signature: Curve::P256 })
+        Err(VerifyError::Curve {
+            key: Curve::Ed25519,
+            signature: Curve::P256
+        })
     );
 }
 
@@ -94,7 +109,9 @@ fn a_generic_signature_needs_a_curve() {
     generic.parse::<Signature>().unwrap_err();
     Signature::parse(Curve::Bls12_381, &generic).unwrap_err();
     assert_eq!(
-        Signature::parse(Curve::P256, &raw.to_string()).unwrap_err().to_string(),
+        Signature::parse(Curve::P256, &raw.to_string())
+            .unwrap_err()
+            .to_string(),
         "signature does not start with p2sig or sig"
     );
 }
@@ -135,9 +152,15 @@ fn a_proof_is_never_a_signature_and_a_signature_never_a_proof() {
     let key = SecretKey::generate(Curve::Bls12_381).unwrap();
     let public = key.public_key();
     let proof = key.prove_possession(public.as_raw()).unwrap();
-    assert_eq!(public.verify(public.as_raw(), &proof), Err(VerifyError::Mismatch));
+    assert_eq!(
+        public.verify(public.as_raw(), &proof),
+        Err(VerifyError::Mismatch)
+    );
     let signature = key.sign(public.as_raw());
-    assert_eq!(public.verify_possession(public.as_raw(), &signature), Err(VerifyError::Mismatch));
+    assert_eq!(
+        public.verify_possession(public.as_raw(), &signature),
+        Err(VerifyError::Mismatch)
+    );
 }
 
 #[test]
@@ -147,12 +170,20 @@ fn a_proof_can_be_over_another_tz4_key_and_over_no_other() {
     let over = ProofOfPossession::new(key.public_key(), Some(other.public_key().clone())).unwrap();
     assert_eq!(over.bytes(), other.public_key().as_raw());
     let proof = key.prove_possession(over.bytes()).unwrap();
-    key.public_key().verify_possession(over.bytes(), &proof).unwrap();
-    other.public_key().verify_possession(over.bytes(), &proof).unwrap_err();
+    key.public_key()
+        .verify_possession(over.bytes(), &proof)
+        .unwrap();
+    other
+        .public_key()
+        .verify_possession(over.bytes(), &proof)
+        .unwrap_err();
 
     let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
     assert_eq!(ProofOfPossession::new(tz1.public_key(), None), None);
-    assert_eq!(ProofOfPossession::new(key.public_key(), Some(tz1.public_key().clone())), None);
+    assert_eq!(
+        ProofOfPossession::new(key.public_key(), Some(tz1.public_key().clone())),
+        None
+    );
     assert_eq!(tz1.prove_possession(over.bytes()), None);
 }
 
@@ -164,7 +195,10 @@ fn the_bytes_to_authenticate_are_those_of_octez() {
         assert_eq!(message, bytes(&entry, "bytes_to_sign_hex"));
         let client = SecretKey::parse(text(&entry, "client_secret")).unwrap();
         assert_eq!(client.public_key().to_string(), text(&entry, "client_key"));
-        assert_eq!(client.sign(&message).to_string(), text(&entry, "authentication"));
+        assert_eq!(
+            client.sign(&message).to_string(),
+            text(&entry, "authentication")
+        );
     }
 }
 

@@ -17,10 +17,22 @@ pub(super) struct Agreement<'c> {
 }
 
 impl<'c> Check<'c> for Agreement<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        _history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
-            Event::Durable { node, entry, watermark: Some(watermark) } => {
-                let (first, line) = self.durable.entry(*entry).or_insert((watermark, parsed.line));
+            Event::Durable {
+                node,
+                entry,
+                watermark: Some(watermark),
+            } => {
+                let (first, line) = self
+                    .durable
+                    .entry(*entry)
+                    .or_insert((watermark, parsed.line));
                 if *first != watermark {
                     let text = format!(
                         "entry {} of term {} has another content on node {node} than on another node",
@@ -29,7 +41,11 @@ impl<'c> Check<'c> for Agreement<'c> {
                     found.add(Invariant::I12, parsed, &[*line], text);
                 }
             }
-            Event::Applied { node, entry, watermark } => self.applied(*node, *entry, watermark, parsed, found),
+            Event::Applied {
+                node,
+                entry,
+                watermark,
+            } => self.applied(*node, *entry, watermark, parsed, found),
             _ => {}
         }
     }
@@ -45,7 +61,10 @@ impl<'c> Agreement<'c> {
         found: &mut Findings,
     ) {
         let index = entry.index;
-        let (term, line) = self.applied.entry(index).or_insert((entry.term, parsed.line));
+        let (term, line) = self
+            .applied
+            .entry(index)
+            .or_insert((entry.term, parsed.line));
         if *term != entry.term {
             let text = format!(
                 "node {node} applies entry {index} of term {}, but another node applied term {term}",
@@ -58,7 +77,9 @@ impl<'c> Agreement<'c> {
         let first = self.watermarks.entry((index, watermark_key));
         let (first, line) = first.or_insert((watermark, parsed.line));
         if *first != watermark {
-            let text = format!("entry {index} sets another high watermark of {watermark_key} on node {node}");
+            let text = format!(
+                "entry {index} sets another high watermark of {watermark_key} on node {node}"
+            );
             found.add(Invariant::I12, parsed, &[*line], text);
         }
     }

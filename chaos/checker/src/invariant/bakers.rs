@@ -32,29 +32,69 @@ struct Votes<'c> {
 }
 
 impl<'c> Check<'c> for Bakers<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         if let Event::Bakers { key } = parsed.event {
             self.keys.insert(key);
         }
-        let Some((id, message)) = history.message(parsed).filter(|(_, it)| self.keys.contains(it.key)) else { return };
-        let Some((of, at)) = message.consensus() else { return };
-        let (askers, votes) =
-            (self.askers.entry(id).or_default(), self.votes.entry((of.key, of.chain, at.level)).or_default());
+        let Some((id, message)) = history
+            .message(parsed)
+            .filter(|(_, it)| self.keys.contains(it.key))
+        else {
+            return;
+        };
+        let Some((of, at)) = message.consensus() else {
+            return;
+        };
+        let (askers, votes) = (
+            self.askers.entry(id).or_default(),
+            self.votes.entry((of.key, of.chain, at.level)).or_default(),
+        );
         match (parsed.event, of.kind) {
-            (Event::Asked { request, client, .. }, kind) => {
+            (
+                Event::Asked {
+                    request, client, ..
+                },
+                kind,
+            ) => {
                 self.clients.insert(*request, *client);
                 askers.insert(*client);
                 if kind == Kind::Block {
-                    self.blocks.entry(of).or_default().entry(at).or_default().push((*client, id));
+                    self.blocks
+                        .entry(of)
+                        .or_default()
+                        .entry(at)
+                        .or_default()
+                        .push((*client, id));
                 }
             }
-            (Event::Answered { request, status: 200, .. }, Kind::Attestation) => {
+            (
+                Event::Answered {
+                    request,
+                    status: 200,
+                    ..
+                },
+                Kind::Attestation,
+            ) => {
                 if let Some(client) = self.clients.get(request) {
-                    votes.attestations.entry((*client, at.round)).or_insert(parsed.line);
+                    votes
+                        .attestations
+                        .entry((*client, at.round))
+                        .or_insert(parsed.line);
                 }
             }
-            (Event::Released { .. } | Event::Answered { status: 200, .. }, Kind::Preattestation) => {
-                votes.preattestations.entry(at.round).or_insert_with(|| (*parsed, askers.clone()));
+            (
+                Event::Released { .. } | Event::Answered { status: 200, .. },
+                Kind::Preattestation,
+            ) => {
+                votes
+                    .preattestations
+                    .entry(at.round)
+                    .or_insert_with(|| (*parsed, askers.clone()));
             }
             (Event::Refused { reason, .. }, Kind::Block) => {
                 let blocks = self.blocks.entry(of).or_default();

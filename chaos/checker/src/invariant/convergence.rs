@@ -32,7 +32,12 @@ struct Lacking {
 }
 
 impl<'c> Check<'c> for Convergence<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, _found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        _found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Healed { nodes, .. } => {
                 self.lacking = Some(nodes.iter().map(|node| (*node, Vec::new())).collect());
@@ -48,7 +53,13 @@ impl<'c> Check<'c> for Convergence<'c> {
     }
 
     fn end(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        for lacks in self.lacking.take().into_iter().flatten().flat_map(|(_, lacks)| lacks) {
+        for lacks in self
+            .lacking
+            .take()
+            .into_iter()
+            .flatten()
+            .flat_map(|(_, lacks)| lacks)
+        {
             found.add_at(Invariant::I4, lacks.reported, &[lacks.released], lacks.text);
         }
     }
@@ -56,20 +67,32 @@ impl<'c> Check<'c> for Convergence<'c> {
 
 impl<'c> Convergence<'c> {
     fn released(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>) {
-        let Some(signed) = history.signed_message(parsed).filter(|signed| signed.stage != Stage::Made) else {
+        let Some(signed) = history
+            .signed_message(parsed)
+            .filter(|signed| signed.stage != Stage::Made)
+        else {
             return;
         };
         let Some((watermark_key, level_round)) = signed.message.consensus() else {
             return;
         };
-        let this = Highest { level_round, digest: &signed.message.digest, line: parsed.line };
+        let this = Highest {
+            level_round,
+            digest: &signed.message.digest,
+            line: parsed.line,
+        };
         let highest = self.highest.entry(watermark_key).or_insert(this);
         if level_round > highest.level_round {
             *highest = this;
         }
     }
 
-    fn lacks(&self, node: u64, watermarks: &[HighWatermark], parsed: &ParsedLine<'_>) -> Vec<Lacking> {
+    fn lacks(
+        &self,
+        node: u64,
+        watermarks: &[HighWatermark],
+        parsed: &ParsedLine<'_>,
+    ) -> Vec<Lacking> {
         let reported: BTreeMap<_, _> = watermarks
             .iter()
             .map(|watermark| {
@@ -84,7 +107,9 @@ impl<'c> Convergence<'c> {
                     format!("a watermark at {level_round}")
                 }
                 Some((level_round, digest))
-                    if *level_round == released.level_round && !digest.is_empty() && *digest != released.digest =>
+                    if *level_round == released.level_round
+                        && !digest.is_empty()
+                        && *digest != released.digest =>
                 {
                     "another message".to_owned()
                 }
@@ -94,7 +119,11 @@ impl<'c> Convergence<'c> {
                 "{watermark_key} was released at {}, but after healing node {node} has {stands}",
                 released.level_round
             );
-            Some(Lacking { released: released.line, reported: (parsed.line, parsed.at_us), text })
+            Some(Lacking {
+                released: released.line,
+                reported: (parsed.line, parsed.at_us),
+                text,
+            })
         });
         lacks.collect()
     }

@@ -27,7 +27,12 @@ struct Disabled<'c> {
 }
 
 impl<'c> Check<'c> for DisabledInLog<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, _history: &'c ParsedHistory<'c>, _found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        _history: &'c ParsedHistory<'c>,
+        _found: &mut Findings,
+    ) {
         match parsed.event {
             Event::OperatorAsked { command, action } => {
                 self.commands.insert(*command, (parsed.line, action));
@@ -45,10 +50,18 @@ impl<'c> Check<'c> for DisabledInLog<'c> {
             }
             Event::Decided { command, entry } => {
                 if let Some((ordered, Action::Disable { key })) = self.commands.get(command) {
-                    self.disabled.push(Disabled { key, ordered: *ordered, entry: *entry });
+                    self.disabled.push(Disabled {
+                        key,
+                        ordered: *ordered,
+                        entry: *entry,
+                    });
                 }
             }
-            Event::Released { key, entry: Some(entry), .. } => self.released.push((parsed.line, key, *entry)),
+            Event::Released {
+                key,
+                entry: Some(entry),
+                ..
+            } => self.released.push((parsed.line, key, *entry)),
             _ => {}
         }
     }
@@ -56,7 +69,9 @@ impl<'c> Check<'c> for DisabledInLog<'c> {
     fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
         for (line, key, entry) in &self.released {
             let disabled = self.disabled.iter().find(|disabled| {
-                disabled.key == *key && entry.index > disabled.entry.index && !self.may_be_enabled(disabled, *line)
+                disabled.key == *key
+                    && entry.index > disabled.entry.index
+                    && !self.may_be_enabled(disabled, *line)
             });
             let parsed = || history.lines.iter().find(|parsed| parsed.line == *line);
             if let Some((disabled, parsed)) = disabled.and_then(|it| Some((it, parsed()?))) {

@@ -28,10 +28,18 @@ struct Sent {
 }
 
 impl<'c> Check<'c> for Evidence {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         let mut say = |text: String| found.add(Invariant::Evidence, parsed, &[], text);
         if parsed.at_us < self.at_us {
-            say(format!("the time goes back from {} us to {} us", self.at_us, parsed.at_us));
+            say(format!(
+                "the time goes back from {} us to {} us",
+                self.at_us, parsed.at_us
+            ));
         }
         self.at_us = self.at_us.max(parsed.at_us);
         let first = history.lines.first().map(|first| first.line);
@@ -52,17 +60,24 @@ impl<'c> Check<'c> for Evidence {
     }
 
     fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        let last = history.lines.last().map_or((0, 0), |parsed| (parsed.line, parsed.at_us));
+        let last = history
+            .lines
+            .last()
+            .map_or((0, 0), |parsed| (parsed.line, parsed.at_us));
         let mut say = |text: String| found.add_at(Invariant::Evidence, last, &[], text);
         if self.signed == 0 {
             say("nothing was signed, so the run proves nothing".to_owned());
         }
         match &self.healed {
-            None if self.signed > 0 => say("the run was not healed, so there are no final states".to_owned()),
+            None if self.signed > 0 => {
+                say("the run was not healed, so there are no final states".to_owned())
+            }
             None => {}
             Some(nodes) => {
                 for (node, _) in nodes.iter().filter(|(_, reply)| !**reply) {
-                    say(format!("node {node} was healed but did not report its state"));
+                    say(format!(
+                        "node {node} was healed but did not report its state"
+                    ));
                 }
             }
         }
@@ -71,7 +86,12 @@ impl<'c> Check<'c> for Evidence {
 
 impl Evidence {
     /// Checks that requests, answers and signatures have the events that must precede them.
-    fn traffic(&mut self, parsed: &ParsedLine<'_>, history: &ParsedHistory<'_>, say: &mut impl FnMut(String)) {
+    fn traffic(
+        &mut self,
+        parsed: &ParsedLine<'_>,
+        history: &ParsedHistory<'_>,
+        say: &mut impl FnMut(String),
+    ) {
         match parsed.event {
             Event::Asked { request, .. } => {
                 let sent = Sent { answered: false };
@@ -79,7 +99,12 @@ impl Evidence {
                     say(format!("request {request} was sent twice"));
                 }
             }
-            Event::Answered { request, status, signature, .. } => {
+            Event::Answered {
+                request,
+                status,
+                signature,
+                ..
+            } => {
                 match self.requests.get_mut(request) {
                     None => say(format!("request {request} was answered but not sent")),
                     Some(sent) if sent.answered => {
@@ -89,8 +114,12 @@ impl Evidence {
                 }
                 match (status, signature) {
                     (200, Some(_)) => self.answered(parsed, say),
-                    (200, None) => say(format!("request {request} has status 200 but no signature")),
-                    (_, Some(_)) => say(format!("request {request} has a signature but status {status}")),
+                    (200, None) => {
+                        say(format!("request {request} has status 200 but no signature"))
+                    }
+                    (_, Some(_)) => say(format!(
+                        "request {request} has a signature but status {status}"
+                    )),
                     (_, None) => {}
                 }
             }
@@ -111,7 +140,9 @@ impl Evidence {
             },
             _ => {}
         }
-        if let Some(Signature::Unreadable(text)) = parsed.signature.and_then(|id| history.signature(id)) {
+        if let Some(Signature::Unreadable(text)) =
+            parsed.signature.and_then(|id| history.signature(id))
+        {
             say(format!("`{text}` is not a signature"));
         }
     }
@@ -130,7 +161,9 @@ impl Evidence {
     /// Checks commands and their replies.
     fn operators(&mut self, parsed: &ParsedLine<'_>, say: &mut impl FnMut(String)) {
         match parsed.event {
-            Event::OperatorAsked { command, .. } if self.commands.insert(*command, None).is_some() => {
+            Event::OperatorAsked { command, .. }
+                if self.commands.insert(*command, None).is_some() =>
+            {
                 say(format!("command {command} was sent twice"));
             }
             Event::OperatorReplied { command, reply } => match self.commands.get_mut(command) {
@@ -138,9 +171,9 @@ impl Evidence {
                 Some(before) => {
                     match (&before, reply) {
                         (None, _) | (Some(OperatorReply::Committed), OperatorReply::Drained) => {}
-                        (Some(earlier), _) => {
-                            say(format!("command {command} got the reply {reply:?} after {earlier:?}"))
-                        }
+                        (Some(earlier), _) => say(format!(
+                            "command {command} got the reply {reply:?} after {earlier:?}"
+                        )),
                     }
                     *before = Some(*reply);
                 }
@@ -189,7 +222,10 @@ fn check_key(key: &Key, say: &mut impl FnMut(String)) {
     match PublicKey::read(&key.public_key) {
         None => say(format!("`{}` is not a public key", key.public_key)),
         Some(public) if !public.hashes_to(&key.key) => {
-            say(format!("{} is not the public key of {}", key.public_key, key.key));
+            say(format!(
+                "{} is not the public key of {}",
+                key.public_key, key.key
+            ));
         }
         Some(_) => {}
     }
@@ -228,7 +264,12 @@ fn nodes_of(event: &Event) -> Vec<u64> {
         | Event::Proved { node, .. }
         | Event::OtherSigner { node, .. }
         | Event::State { node, .. } => vec![*node],
-        Event::Vote { node, candidate, .. } | Event::VoteDurable { node, candidate, .. } => vec![*node, *candidate],
+        Event::Vote {
+            node, candidate, ..
+        }
+        | Event::VoteDurable {
+            node, candidate, ..
+        } => vec![*node, *candidate],
         Event::Fault { nodes, .. } | Event::Healed { nodes, .. } => nodes.clone(),
     }
 }

@@ -18,8 +18,19 @@ pub(super) struct Members<'c> {
 }
 
 impl<'c> Check<'c> for Members<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        let Event::Membership { entry, voters, keys, .. } = parsed.event else {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
+        let Event::Membership {
+            entry,
+            voters,
+            keys,
+            ..
+        } = parsed.event
+        else {
             return;
         };
         if self.reported.contains_key(&entry.index) {
@@ -42,13 +53,20 @@ impl<'c> Check<'c> for Members<'c> {
             let text = format!("the nodes {set:?} are the voters, but there must be 1, 3 or 5");
             found.add(Invariant::I16, parsed, &[], text);
         }
-        let before = history.memberships.committed.range(..entry.index).next_back();
+        let before = history
+            .memberships
+            .committed
+            .range(..entry.index)
+            .next_back();
         let Some((index, before)) = before else {
             return;
         };
         // Either a set stays, or a second one is added, or the second one replaces the first.
         if voters.first() != before.voters.first() && Some(&**voters) != before.voters.get(1..) {
-            let text = format!("the voters {voters:?} replace {:?} in one step", before.voters);
+            let text = format!(
+                "the voters {voters:?} replace {:?} in one step",
+                before.voters
+            );
             let line = self.reported.get(index).copied();
             found.add(Invariant::I16, parsed, line.as_slice(), text);
         }

@@ -33,7 +33,12 @@ use crate::parsed::{ParsedHistory, ParsedLine};
 /// The check of an invariant.
 pub(crate) trait Check<'c> {
     /// Checks the next line.
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings);
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    );
 
     /// Checks the whole history at the end.
     fn end(&mut self, _history: &'c ParsedHistory<'c>, _found: &mut Findings) {}

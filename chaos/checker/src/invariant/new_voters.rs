@@ -24,7 +24,12 @@ pub(super) struct NewVoters {
 }
 
 impl<'c> Check<'c> for NewVoters {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         let until_us = parsed.at_us.saturating_sub(BEFORE_US);
         while let Some((_, index)) = self.applied.pop_front_if(|(at_us, _)| *at_us <= until_us) {
             self.committed = self.committed.max(index);
@@ -53,7 +58,13 @@ impl<'c> Check<'c> for NewVoters {
 }
 
 impl NewVoters {
-    fn check(&self, index: u64, parsed: &ParsedLine<'_>, history: &ParsedHistory<'_>, found: &mut Findings) {
+    fn check(
+        &self,
+        index: u64,
+        parsed: &ParsedLine<'_>,
+        history: &ParsedHistory<'_>,
+        found: &mut Findings,
+    ) {
         let before = history.memberships.voters_at(index.saturating_sub(1));
         let voters = history.memberships.voters_at(index).iter();
         for node in voters.filter(|node| !before.contains(node)) {

@@ -22,18 +22,26 @@ struct First {
 }
 
 impl<'c> Check<'c> for OneMessage<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         let Some(signed) = history.signed_message(parsed) else {
             return;
         };
         let Some((watermark_key, level_round)) = signed.message.consensus() else {
             return;
         };
-        let first = self.first.entry((watermark_key, level_round)).or_insert(First {
-            message: signed.id,
-            line: parsed.line,
-            reported: false,
-        });
+        let first = self
+            .first
+            .entry((watermark_key, level_round))
+            .or_insert(First {
+                message: signed.id,
+                line: parsed.line,
+                reported: false,
+            });
         if first.message != signed.id && !first.reported {
             first.reported = true;
             let text = format!("two messages are signed for {watermark_key} at {level_round}");

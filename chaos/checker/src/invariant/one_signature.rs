@@ -23,18 +23,33 @@ struct First {
 }
 
 impl<'c> Check<'c> for OneSignature {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        let Some(signed) = history.signed_message(parsed).filter(|signed| signed.stage != Stage::Made) else {
-            return;
-        };
-        let (Some(signature), Some((watermark_key, level_round))) = (signed.signature, signed.message.consensus())
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
+        let Some(signed) = history
+            .signed_message(parsed)
+            .filter(|signed| signed.stage != Stage::Made)
         else {
             return;
         };
-        let first = self.first.entry(signed.id).or_insert(First { signature, line: parsed.line, reported: false });
+        let (Some(signature), Some((watermark_key, level_round))) =
+            (signed.signature, signed.message.consensus())
+        else {
+            return;
+        };
+        let first = self.first.entry(signed.id).or_insert(First {
+            signature,
+            line: parsed.line,
+            reported: false,
+        });
         if first.signature != signature && !first.reported {
             first.reported = true;
-            let text = format!("two signatures of one message are released: {watermark_key} at {level_round}");
+            let text = format!(
+                "two signatures of one message are released: {watermark_key} at {level_round}"
+            );
             found.add(Invariant::I7, parsed, &[first.line], text);
         }
     }

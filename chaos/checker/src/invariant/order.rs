@@ -26,11 +26,18 @@ struct Released {
 }
 
 impl<'c> Check<'c> for Order<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         if let Event::Asked { .. } = parsed.event {
             let message = history.message(parsed);
             let watermark_key = message.and_then(|(_, message)| message.consensus());
-            if let Some(highest) = watermark_key.and_then(|(watermark_key, _)| self.highest.get(&watermark_key)) {
+            if let Some(highest) =
+                watermark_key.and_then(|(watermark_key, _)| self.highest.get(&watermark_key))
+            {
                 self.when_asked.insert(parsed.line, *highest);
             }
         }
@@ -42,7 +49,12 @@ impl<'c> Check<'c> for Order<'c> {
 }
 
 impl<'c> Order<'c> {
-    fn released(&mut self, parsed: &ParsedLine<'_>, signed: SignedMessage<'c>, found: &mut Findings) {
+    fn released(
+        &mut self,
+        parsed: &ParsedLine<'_>,
+        signed: SignedMessage<'c>,
+        found: &mut Findings,
+    ) {
         let Some((watermark_key, level_round)) = signed.message.consensus() else {
             return;
         };
@@ -61,7 +73,10 @@ impl<'c> Order<'c> {
             );
             found.add(Invariant::I8, parsed, &[before.line, asked], text);
         }
-        let this = Released { level_round, line: parsed.line };
+        let this = Released {
+            level_round,
+            line: parsed.line,
+        };
         let highest = self.highest.entry(watermark_key).or_insert(this);
         if level_round > highest.level_round {
             *highest = this;

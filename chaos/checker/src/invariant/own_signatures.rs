@@ -15,7 +15,12 @@ pub(super) struct OwnSignatures<'c> {
 }
 
 impl<'c> Check<'c> for OwnSignatures<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        _history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Released { key, bytes, .. } => {
                 self.released.entry((key, bytes)).or_insert(parsed.line);

@@ -43,7 +43,8 @@ impl Node<'_> {
     /// A hacked leader can replace the entries that a restarted node has not applied again. That is the only excuse
     /// for a second part: a node that has kept its entry must remember it.
     fn replace(&mut self, is_gone: impl Fn(Entry) -> bool) {
-        self.made.retain(|_, made| !(made.is_open && made.entry.is_some_and(&is_gone)));
+        self.made
+            .retain(|_, made| !(made.is_open && made.entry.is_some_and(&is_gone)));
     }
 }
 
@@ -53,25 +54,50 @@ impl<'c> Parts<'c> {
         let has_traitor = !self.traitors.is_empty();
         match event {
             Event::Boot { node, .. } => {
-                self.nodes.entry(*node).or_default().made.values_mut().for_each(|made| made.is_open = true);
+                self.nodes
+                    .entry(*node)
+                    .or_default()
+                    .made
+                    .values_mut()
+                    .for_each(|made| made.is_open = true);
             }
-            Event::Durable { node, entry, .. } => drop(self.nodes.entry(*node).or_default().durable.insert(*entry)),
+            Event::Durable { node, entry, .. } => {
+                drop(self.nodes.entry(*node).or_default().durable.insert(*entry))
+            }
             Event::Truncated { node, from } if has_traitor => {
-                self.nodes.entry(*node).or_default().replace(|entry| entry.index >= *from);
+                self.nodes
+                    .entry(*node)
+                    .or_default()
+                    .replace(|entry| entry.index >= *from);
             }
             Event::SnapshotDurable { node, upto } if has_traitor => {
                 let node = self.nodes.entry(*node).or_default();
                 let is_foreign = !node.durable.contains(upto);
                 node.replace(|_| is_foreign);
             }
-            Event::Applied { node, entry, watermark } => {
-                let (node, place) = (self.nodes.entry(*node).or_default(), WatermarkKey::of(watermark));
-                let (is_foreign, durable) = (!node.durable.contains(entry), std::mem::take(&mut node.durable));
+            Event::Applied {
+                node,
+                entry,
+                watermark,
+            } => {
+                let (node, place) = (
+                    self.nodes.entry(*node).or_default(),
+                    WatermarkKey::of(watermark),
+                );
+                let (is_foreign, durable) = (
+                    !node.durable.contains(entry),
+                    std::mem::take(&mut node.durable),
+                );
                 // A snapshot has replaced the log, or the entry had not reached this disk before the crash.
-                node.replace(|granted| has_traitor && granted != *entry && (is_foreign || !durable.contains(&granted)));
+                node.replace(|granted| {
+                    has_traitor && granted != *entry && (is_foreign || !durable.contains(&granted))
+                });
                 node.durable = durable;
                 node.granted.insert(place, *entry);
-                node.made.values_mut().filter(|made| made.entry == Some(*entry)).for_each(|made| made.is_open = false);
+                node.made
+                    .values_mut()
+                    .filter(|made| made.entry == Some(*entry))
+                    .for_each(|made| made.is_open = false);
             }
             _ => {}
         }
@@ -79,7 +105,12 @@ impl<'c> Parts<'c> {
 }
 
 impl<'c> Check<'c> for Parts<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         self.follow(parsed.event);
         match (parsed.event, history.message(parsed)) {
             (Event::Traitor { node }, _) => drop(self.traitors.insert(*node)),
@@ -94,11 +125,21 @@ impl<'c> Check<'c> for Parts<'c> {
                     return;
                 };
                 let (own, place) = (self.nodes.entry(*node).or_default(), (key, level_round));
-                let new =
-                    Made { message: id, line: parsed.line, entry: own.granted.get(&place).copied(), is_open: false };
-                let &mut Made { message: first, line, .. } = own.made.entry(place).or_insert(new);
+                let new = Made {
+                    message: id,
+                    line: parsed.line,
+                    entry: own.granted.get(&place).copied(),
+                    is_open: false,
+                };
+                let &mut Made {
+                    message: first,
+                    line,
+                    ..
+                } = own.made.entry(place).or_insert(new);
                 if first != id {
-                    let text = format!("node {node} makes parts for two messages for {key} at {level_round}");
+                    let text = format!(
+                        "node {node} makes parts for two messages for {key} at {level_round}"
+                    );
                     found.add(Invariant::I22, parsed, &[line], text);
                 }
             }
@@ -117,7 +158,11 @@ impl<'c> Check<'c> for Parts<'c> {
     }
 
     fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        if let Some(last) = history.lines.last().filter(|_| !self.traitors.is_empty() && !self.has_parts) {
+        if let Some(last) = history
+            .lines
+            .last()
+            .filter(|_| !self.traitors.is_empty() && !self.has_parts)
+        {
             let text = "no honest node made a part, so the run proves nothing".to_owned();
             found.add(Invariant::Evidence, last, &[], text);
         }
@@ -127,7 +172,10 @@ impl<'c> Check<'c> for Parts<'c> {
 /// Says why a shared key must not have signed a message at this line.
 fn forbidden(message: &Message<'_>, line: usize) -> Option<String> {
     let key = message.key;
-    match (message.consensus(), message.first_asked.is_some_and(|asked| asked < line)) {
+    match (
+        message.consensus(),
+        message.first_asked.is_some_and(|asked| asked < line),
+    ) {
         (None, _) => Some(format!("something of {key} that is no consensus message")),
         (Some(_), false) => Some(format!("a message of {key} that no baker requested")),
         (Some(_), true) => None,

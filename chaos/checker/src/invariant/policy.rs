@@ -36,21 +36,31 @@ struct FirstLevels<'c> {
 }
 
 impl<'c> Check<'c> for Policies<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Run { keys, .. } => {
                 for key in keys {
                     self.enroll(key, None, 0);
                 }
             }
-            Event::OperatorAsked { command, action: Action::Enroll(key) } => {
+            Event::OperatorAsked {
+                command,
+                action: Action::Enroll(key),
+            } => {
                 // Nothing was signed with a new key, so its first levels apply immediately.
                 let is_known = self.keys.contains_key(&*key.key);
                 let closed_from = if is_known { usize::MAX } else { 0 };
                 self.enroll(key, Some(*command), closed_from);
                 self.commands.insert(*command, key);
             }
-            Event::OperatorReplied { command, reply } => self.replied(*command, *reply, parsed.line),
+            Event::OperatorReplied { command, reply } => {
+                self.replied(*command, *reply, parsed.line)
+            }
             _ => {}
         }
         if let Some(signed) = history.signed_message(parsed)
@@ -66,7 +76,11 @@ impl<'c> Policies<'c> {
     fn enroll(&mut self, key: &'c Key, command: Option<u64>, closed_from: usize) {
         let policy = self.keys.entry(&key.key).or_default();
         let until = None;
-        policy.first_levels.push(FirstLevels { key, command, until });
+        policy.first_levels.push(FirstLevels {
+            key,
+            command,
+            until,
+        });
         policy.close(key, closed_from);
     }
 
@@ -78,13 +92,16 @@ impl<'c> Policies<'c> {
         match reply {
             OperatorReply::Committed | OperatorReply::Drained => {
                 let others = policy.first_levels.iter_mut();
-                let before = others.take_while(|first_levels| first_levels.command != Some(command));
+                let before =
+                    others.take_while(|first_levels| first_levels.command != Some(command));
                 for first_levels in before.filter(|first_levels| first_levels.until.is_none()) {
                     first_levels.until = Some(line);
                 }
                 policy.close(key, line);
             }
-            OperatorReply::Refused => policy.first_levels.retain(|first_levels| first_levels.command != Some(command)),
+            OperatorReply::Refused => policy
+                .first_levels
+                .retain(|first_levels| first_levels.command != Some(command)),
             OperatorReply::Unknown => {}
         }
     }
@@ -97,7 +114,9 @@ impl<'c> Policies<'c> {
             (Some(policy), Some(consensus)) => (policy, consensus),
             (Some(_), None) => return None,
             (None, Some((watermark_key, level_round))) => {
-                return Some(format!("{watermark_key} is signed at {level_round}, but the key is not enrolled"));
+                return Some(format!(
+                    "{watermark_key} is signed at {level_round}, but the key is not enrolled"
+                ));
             }
             (None, None) => {
                 return Some(format!("{} signs, but is not enrolled", message.key));
@@ -107,10 +126,13 @@ impl<'c> Policies<'c> {
             let until = first_levels.until.unwrap_or(usize::MAX);
             !message.is_asked_only_after(until)
         });
-        let first_levels = in_force.filter_map(|first_levels| first_level(first_levels.key, watermark_key.chain));
+        let first_levels =
+            in_force.filter_map(|first_levels| first_level(first_levels.key, watermark_key.chain));
         match first_levels.min() {
             None => {
-                return Some(format!("{watermark_key} is signed, but the chain is not allowed"));
+                return Some(format!(
+                    "{watermark_key} is signed, but the chain is not allowed"
+                ));
             }
             Some(first_level) if level_round.level < first_level => {
                 return Some(format!(
@@ -121,8 +143,12 @@ impl<'c> Policies<'c> {
         }
         let mut closed = policy.closed.get(&watermark_key).into_iter().flatten();
         closed
-            .find(|(closed, from)| level_round <= *closed && (*from == 0 || message.is_asked_only_after(*from)))
-            .map(|(closed, _)| format!("{watermark_key} is signed at {level_round}, but is closed up to {closed}"))
+            .find(|(closed, from)| {
+                level_round <= *closed && (*from == 0 || message.is_asked_only_after(*from))
+            })
+            .map(|(closed, _)| {
+                format!("{watermark_key} is signed at {level_round}, but is closed up to {closed}")
+            })
     }
 }
 
@@ -130,12 +156,17 @@ impl<'c> Policy<'c> {
     fn close(&mut self, key: &'c Key, from: usize) {
         for watermark in &key.closed {
             let (watermark_key, level_round) = WatermarkKey::of(watermark);
-            self.closed.entry(watermark_key).or_default().push((level_round, from));
+            self.closed
+                .entry(watermark_key)
+                .or_default()
+                .push((level_round, from));
         }
     }
 }
 
 fn first_level(key: &Key, chain: &str) -> Option<i64> {
     let of = |name: &str| key.first_levels.iter().find(|(chain, _)| chain == name);
-    of(chain).or_else(|| of(ANY)).map(|(_, first_level)| *first_level)
+    of(chain)
+        .or_else(|| of(ANY))
+        .map(|(_, first_level)| *first_level)
 }

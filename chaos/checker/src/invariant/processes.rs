@@ -30,7 +30,12 @@ struct ProcessState {
 }
 
 impl<'c> Check<'c> for Processes {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         let (node, what) = match parsed.event {
             Event::Boot { node, .. } | Event::Ended { node, .. } => (*node, ""),
             // A signer may finish after its node has ended, so `Signed` does not count.
@@ -39,7 +44,11 @@ impl<'c> Check<'c> for Processes {
             Event::BecameLeader { node, .. } => (*node, "leads"),
             _ => return,
         };
-        if self.doubled.get_or_insert_with(|| doubled(history)).contains(&node) {
+        if self
+            .doubled
+            .get_or_insert_with(|| doubled(history))
+            .contains(&node)
+        {
             return;
         }
         let process = self.nodes.entry(node).or_default();
@@ -49,7 +58,9 @@ impl<'c> Check<'c> for Processes {
                 process.ended = None;
                 let before = process.counted.replace((*counter, parsed.line));
                 if let Some((before, line)) = before.filter(|(before, _)| before >= counter) {
-                    let text = format!("node {node} has boot {counter} after boot {before} on the same disk");
+                    let text = format!(
+                        "node {node} has boot {counter} after boot {before} on the same disk"
+                    );
                     found.add(Invariant::I6, parsed, &[line], text);
                 }
             }
@@ -73,10 +84,18 @@ impl<'c> Check<'c> for Processes {
 pub(super) fn doubled(history: &ParsedHistory<'_>) -> BTreeSet<u64> {
     let of_event = |event: &Event| match event {
         Event::OtherDisk { node } => vec![*node],
-        Event::Fault { name, nodes, .. } if ["clone", "swap", "copy"].iter().any(|word| name.contains(word)) => {
+        Event::Fault { name, nodes, .. }
+            if ["clone", "swap", "copy"]
+                .iter()
+                .any(|word| name.contains(word)) =>
+        {
             nodes.clone()
         }
         _ => Vec::new(),
     };
-    history.lines.iter().flat_map(|parsed| of_event(parsed.event)).collect()
+    history
+        .lines
+        .iter()
+        .flat_map(|parsed| of_event(parsed.event))
+        .collect()
 }

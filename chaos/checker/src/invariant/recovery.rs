@@ -35,16 +35,28 @@ struct Deadline<'c> {
 
 impl Deadline<'_> {
     fn is_fresh(&self, (watermark_key, level_round): (WatermarkKey<'_>, LevelRound)) -> bool {
-        self.before.get(&watermark_key).is_none_or(|before| level_round > *before)
+        self.before
+            .get(&watermark_key)
+            .is_none_or(|before| level_round > *before)
     }
 }
 
 impl<'c> Check<'c> for Recovery<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        if let Some(deadline) = self.deadline.take_if(|deadline| parsed.at_us > deadline.until_us) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
+        if let Some(deadline) = self
+            .deadline
+            .take_if(|deadline| parsed.at_us > deadline.until_us)
+        {
             broken(&deadline, parsed, found);
         }
-        let consensus = history.message(parsed).and_then(|(_, message)| message.consensus());
+        let consensus = history
+            .message(parsed)
+            .and_then(|(_, message)| message.consensus());
         match (parsed.event, consensus) {
             (Event::Healed { bound_us, nodes }, _) => {
                 self.healed = Some(parsed.line);
@@ -53,7 +65,10 @@ impl<'c> Check<'c> for Recovery<'c> {
                 let voters = history.memberships.last_voters();
                 let healed = whole.iter().filter(|node| voters.contains(node)).count();
                 if !is_majority(healed, voters) {
-                    let text = format!("only {healed} of {} nodes were healed, which is no majority", voters.len());
+                    let text = format!(
+                        "only {healed} of {} nodes were healed, which is no majority",
+                        voters.len()
+                    );
                     found.add(Invariant::Evidence, parsed, &[], text);
                 }
                 let has_changed = voters != history.nodes;
@@ -84,7 +99,8 @@ impl<'c> Check<'c> for Recovery<'c> {
             }
             (Event::Answered { status: 200, .. }, Some(consensus)) => {
                 self.deadline.take_if(|deadline| {
-                    deadline.is_fresh(consensus) && parsed.asked.is_some_and(|asked| asked > deadline.line)
+                    deadline.is_fresh(consensus)
+                        && parsed.asked.is_some_and(|asked| asked > deadline.line)
                 });
             }
             _ => {}
@@ -110,7 +126,10 @@ impl<'c> Check<'c> for Recovery<'c> {
 fn broken(deadline: &Deadline<'_>, parsed: &ParsedLine<'_>, found: &mut Findings) {
     match deadline.first {
         Some(first) => {
-            let text = format!("no new level was signed until {} us, the bound after healing", deadline.until_us);
+            let text = format!(
+                "no new level was signed until {} us, the bound after healing",
+                deadline.until_us
+            );
             found.add(deadline.promise, parsed, &[deadline.line, first], text);
         }
         None => {

@@ -10,14 +10,30 @@ use crate::result::Invariant;
 pub(super) struct Removed;
 
 impl<'c> Check<'c> for Removed {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        let Event::Released { node, entry: Some(entry), .. } = parsed.event else {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
+        let Event::Released {
+            node,
+            entry: Some(entry),
+            ..
+        } = parsed.event
+        else {
             return;
         };
-        let membership = history.memberships.committed.range(..entry.index).next_back();
+        let membership = history
+            .memberships
+            .committed
+            .range(..entry.index)
+            .next_back();
         if let Some((index, _)) = membership.filter(|(_, membership)| !membership.has(*node)) {
-            let text =
-                format!("node {node} releases a signature for entry {}, but entry {index} removed it", entry.index);
+            let text = format!(
+                "node {node} releases a signature for entry {}, but entry {index} removed it",
+                entry.index
+            );
             found.add(Invariant::I18, parsed, &[], text);
         }
     }

@@ -19,7 +19,12 @@ pub(super) struct Reported {
 }
 
 impl<'c> Check<'c> for Reported {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, _found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        _found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Boot { node, .. } => {
                 self.started.insert(*node, true);
@@ -47,7 +52,11 @@ impl<'c> Check<'c> for Reported {
             let text = "a signature was released, but no node applied a watermark".to_owned();
             found.add(Invariant::Evidence, last, &[released], text);
         }
-        for (node, _) in self.started.iter().filter(|(node, started)| !**started && history.nodes.contains(node)) {
+        for (node, _) in self
+            .started
+            .iter()
+            .filter(|(node, started)| !**started && history.nodes.contains(node))
+        {
             let text = format!("node {node} is active but never started");
             found.add(Invariant::Evidence, last, &[], text);
         }

@@ -20,14 +20,25 @@ pub(super) struct Requested {
 }
 
 impl<'c> Check<'c> for Requested {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::BecameLeader { node, term } => {
                 self.leaders.entry(*term).or_default().insert(*node);
             }
-            Event::Released { node, entry: Some(entry), .. } => {
+            Event::Released {
+                node,
+                entry: Some(entry),
+                ..
+            } => {
                 let by = (entry.term, *node);
-                self.released.entry(by).or_insert((parsed.line, parsed.at_us));
+                self.released
+                    .entry(by)
+                    .or_insert((parsed.line, parsed.at_us));
             }
             _ => {}
         }
@@ -36,10 +47,16 @@ impl<'c> Check<'c> for Requested {
         };
         let text = match (&signed.message.content, signed.stage) {
             (Content::Unreadable(why), _) => {
-                format!("{} signed an invalid consensus message: {why}", signed.message.key)
+                format!(
+                    "{} signed an invalid consensus message: {why}",
+                    signed.message.key
+                )
             }
             (Content::Consensus { .. } | Content::Other, Stage::Made | Stage::Released)
-                if signed.message.first_asked.is_none_or(|asked| asked > parsed.line) =>
+                if signed
+                    .message
+                    .first_asked
+                    .is_none_or(|asked| asked > parsed.line) =>
             {
                 let key = signed.message.key;
                 format!("{key} signs a message that no baker requested")
@@ -53,9 +70,14 @@ impl<'c> Check<'c> for Requested {
 
     fn end(&mut self, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
         for ((term, node), at) in &self.released {
-            let leads = self.leaders.get(term).is_some_and(|leaders| leaders.contains(node));
+            let leads = self
+                .leaders
+                .get(term)
+                .is_some_and(|leaders| leaders.contains(node));
             if !leads {
-                let text = format!("node {node} releases a signature for term {term}, but was not its leader");
+                let text = format!(
+                    "node {node} releases a signature for term {term}, but was not its leader"
+                );
                 found.add_at(Invariant::I13, *at, &[], text);
             }
         }

@@ -15,14 +15,20 @@ pub(super) struct StateHashes<'c> {
 }
 
 impl<'c> Check<'c> for StateHashes<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        _history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         let Event::StateHash { node, index, hash } = parsed.event else {
             return;
         };
         let this = (&**hash, *node, parsed.line);
         let (first, other, line) = *self.first.entry(*index).or_insert(this);
         if first != hash {
-            let text = format!("nodes {other} and {node} have different states after entry {index}");
+            let text =
+                format!("nodes {other} and {node} have different states after entry {index}");
             found.add(Invariant::I20, parsed, &[line], text);
         }
     }

@@ -32,7 +32,12 @@ struct Leader {
 }
 
 impl<'c> Check<'c> for Terms {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Boot { node, .. } => {
                 let starts = self.starts.entry(*node).or_default();
@@ -41,10 +46,18 @@ impl<'c> Check<'c> for Terms {
             Event::OtherDisk { node } => {
                 self.votes.remove(node);
             }
-            Event::VoteDurable { node, term, candidate } => {
+            Event::VoteDurable {
+                node,
+                term,
+                candidate,
+            } => {
                 self.durable.insert((*node, *term, *candidate));
             }
-            Event::Vote { node, term, candidate } => self.votes((*node, *term, *candidate), parsed, history, found),
+            Event::Vote {
+                node,
+                term,
+                candidate,
+            } => self.votes((*node, *term, *candidate), parsed, history, found),
             Event::BecameLeader { node, term } => self.leads(*node, *term, parsed, history, found),
             _ => {}
         }
@@ -65,11 +78,14 @@ impl Terms {
         let votes = self.votes.entry(node).or_default();
         let (first, line) = *votes.entry(term).or_insert((candidate, parsed.line));
         if first != candidate {
-            let text =
-                format!("node {node} votes for node {candidate} in term {term}, but voted for node {first} before");
+            let text = format!(
+                "node {node} votes for node {candidate} in term {term}, but voted for node {first} before"
+            );
             found.add(Invariant::I6, parsed, &[line], text);
         } else if history.disks_tell_votes && !self.durable.contains(&vote) {
-            let text = format!("node {node} votes for node {candidate} in term {term} before the vote is durable");
+            let text = format!(
+                "node {node} votes for node {candidate} in term {term} before the vote is durable"
+            );
             found.add(Invariant::I6, parsed, &[], text);
         }
     }
@@ -90,7 +106,9 @@ impl Terms {
                 return;
             }
             Some(first) if first.start != start => {
-                let text = format!("node {node} leads term {term} again after a restart, without an election");
+                let text = format!(
+                    "node {node} leads term {term} again after a restart, without an election"
+                );
                 found.add(Invariant::I6, parsed, &[first.line], text);
                 return;
             }
@@ -102,11 +120,18 @@ impl Terms {
         let Some(electors) = history.memberships.electors(term) else {
             return;
         };
-        let votes =
-            self.voters.get(&(term, node)).into_iter().flatten().filter(|voter| electors.contains(voter)).count();
+        let votes = self
+            .voters
+            .get(&(term, node))
+            .into_iter()
+            .flatten()
+            .filter(|voter| electors.contains(voter))
+            .count();
         if !is_majority(votes, electors) {
-            let text =
-                format!("node {node} leads term {term} with the votes of only {votes} of {} nodes", electors.len());
+            let text = format!(
+                "node {node} leads term {term} with the votes of only {votes} of {} nodes",
+                electors.len()
+            );
             found.add(Invariant::I6, parsed, &[], text);
         }
     }

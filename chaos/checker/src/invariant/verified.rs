@@ -18,8 +18,16 @@ pub(super) struct Verified<'c> {
 }
 
 impl<'c> Check<'c> for Verified<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        let Some(signed) = history.signed_message(parsed).filter(|signed| signed.stage != Stage::Made) else {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
+        let Some(signed) = history
+            .signed_message(parsed)
+            .filter(|signed| signed.stage != Stage::Made)
+        else {
             return;
         };
         let key = signed.message.key;
@@ -29,9 +37,13 @@ impl<'c> Check<'c> for Verified<'c> {
         if !self.known.insert((signed.id, id)) {
             return;
         }
-        let public = self.keys.entry(key).or_insert_with(|| PublicKey::read(public));
+        let public = self
+            .keys
+            .entry(key)
+            .or_insert_with(|| PublicKey::read(public));
         // `evidence.rs` reports invalid keys and texts that are not signatures.
-        let (Some(public), Some(Signature::Bytes(signature))) = (public, history.signature(id)) else {
+        let (Some(public), Some(Signature::Bytes(signature))) = (public, history.signature(id))
+        else {
             return;
         };
         if !public.verifies(&signed.message.bytes, signature) {

@@ -32,8 +32,22 @@ struct Highest {
 }
 
 impl<'c> Check<'c> for VoteTerms {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        let (Event::Vote { node, term, candidate } | Event::VoteDurable { node, term, candidate }) = parsed.event
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
+        let (Event::Vote {
+            node,
+            term,
+            candidate,
+        }
+        | Event::VoteDurable {
+            node,
+            term,
+            candidate,
+        }) = parsed.event
         else {
             return;
         };
@@ -41,7 +55,11 @@ impl<'c> Check<'c> for VoteTerms {
         if doubled.contains(node) {
             return;
         }
-        let this = Highest { term: *term, at_us: parsed.at_us, line: parsed.line };
+        let this = Highest {
+            term: *term,
+            at_us: parsed.at_us,
+            line: parsed.line,
+        };
         let is_told_late = matches!(parsed.event, Event::Vote { .. }) && candidate != node;
         let votes = match parsed.event {
             Event::VoteDurable { .. } => &mut self.durable,
@@ -54,7 +72,10 @@ impl<'c> Check<'c> for VoteTerms {
         }
         let patience = if is_told_late { LEAVES_WITHIN_US } else { 0 };
         if this.term < highest.term && this.at_us.saturating_sub(highest.at_us) >= patience {
-            let text = format!("node {node} votes in term {term} after it voted in term {}", highest.term);
+            let text = format!(
+                "node {node} votes in term {term} after it voted in term {}",
+                highest.term
+            );
             found.add(Invariant::I6, parsed, &[highest.line], text);
         }
     }

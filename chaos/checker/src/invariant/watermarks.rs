@@ -36,18 +36,31 @@ impl<'c> Seen<'c> {
     fn of(watermark: &'c HighWatermark, line: usize) -> (WatermarkKey<'c>, Self) {
         let (watermark_key, level_round) = WatermarkKey::of(watermark);
         let digest = &watermark.digest;
-        (watermark_key, Self { level_round, digest, line })
+        (
+            watermark_key,
+            Self {
+                level_round,
+                digest,
+                line,
+            },
+        )
     }
 
     /// Returns whether a watermark may change to `next`: it may go up or become closed.
     fn may_become(&self, next: &Self) -> bool {
         next.level_round > self.level_round
-            || (next.level_round == self.level_round && (next.digest == self.digest || next.digest.is_empty()))
+            || (next.level_round == self.level_round
+                && (next.digest == self.digest || next.digest.is_empty()))
     }
 }
 
 impl<'c> Check<'c> for Watermarks<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, _history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        _history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Boot { node, .. } => {
                 self.nodes.entry(*node).or_default().latest.clear();
@@ -55,7 +68,11 @@ impl<'c> Check<'c> for Watermarks<'c> {
             Event::OtherDisk { node } => {
                 self.nodes.remove(node);
             }
-            Event::Applied { node, entry, watermark } => {
+            Event::Applied {
+                node,
+                entry,
+                watermark,
+            } => {
                 let (watermark_key, seen) = Seen::of(watermark, parsed.line);
                 let of_node = self.nodes.entry(*node).or_default();
                 if let Some((before, after)) = of_node.fall(watermark_key, entry.index, seen) {
@@ -76,21 +93,41 @@ impl<'c> Check<'c> for Watermarks<'c> {
 
 impl<'c> Node<'c> {
     /// Adds a watermark. If one went down, returns it before and after.
-    fn fall(&mut self, watermark_key: WatermarkKey<'c>, index: u64, seen: Seen<'c>) -> Option<(Seen<'c>, Seen<'c>)> {
+    fn fall(
+        &mut self,
+        watermark_key: WatermarkKey<'c>,
+        index: u64,
+        seen: Seen<'c>,
+    ) -> Option<(Seen<'c>, Seen<'c>)> {
         let by_index = self.applied.entry(watermark_key).or_default();
         let below = by_index.range(..index).next_back().map(|(_, at)| *at);
-        let above = index.checked_add(1).and_then(|next| by_index.range(next..).next()).map(|(_, at)| *at);
+        let above = index
+            .checked_add(1)
+            .and_then(|next| by_index.range(next..).next())
+            .map(|(_, at)| *at);
         by_index.insert(index, seen);
         let before = self.latest.insert(watermark_key, seen);
-        let steps =
-            [below.map(|below| (below, seen)), before.map(|before| (before, seen)), above.map(|above| (seen, above))];
+        let steps = [
+            below.map(|below| (below, seen)),
+            before.map(|before| (before, seen)),
+            above.map(|above| (seen, above)),
+        ];
         let mut steps = steps.into_iter().flatten();
         steps.find(|(before, after)| !before.may_become(after))
     }
 
     /// Compares the reported state with the applied watermarks.
-    fn reported(&self, node: u64, watermarks: &'c [HighWatermark], parsed: &ParsedLine<'_>, found: &mut Findings) {
-        let reported: BTreeMap<_, _> = watermarks.iter().map(|watermark| Seen::of(watermark, parsed.line)).collect();
+    fn reported(
+        &self,
+        node: u64,
+        watermarks: &'c [HighWatermark],
+        parsed: &ParsedLine<'_>,
+        found: &mut Findings,
+    ) {
+        let reported: BTreeMap<_, _> = watermarks
+            .iter()
+            .map(|watermark| Seen::of(watermark, parsed.line))
+            .collect();
         for (watermark_key, by_index) in &self.applied {
             let Some((_, applied)) = by_index.last_key_value() else {
                 continue;

@@ -41,7 +41,10 @@ impl Baker {
         let pair = p256::ecdsa::SigningKey::from_slice(&[seed; 32]).unwrap();
         let public = pair.verifying_key().to_sec1_point(true);
         Self {
-            address: base58(&[0x06, 0xa1, 0xa4], &Blake2b::<U20>::digest(public.as_bytes())),
+            address: base58(
+                &[0x06, 0xa1, 0xa4],
+                &Blake2b::<U20>::digest(public.as_bytes()),
+            ),
             public_key: base58(&[0x03, 0xb2, 0x8b, 0x7f], public.as_bytes()),
             signatures: SignatureMode::Recorded,
             secret: Secret::P256(pair),
@@ -67,7 +70,9 @@ impl Baker {
     pub(crate) fn sign_bytes(&self, bytes: &[u8]) -> String {
         let digest = Blake2b::<U32>::digest(bytes);
         match &self.secret {
-            Secret::Ed25519(pair) => base58(&[0x09, 0xf5, 0xcd, 0x86, 0x12], pair.sign(&digest).as_ref()),
+            Secret::Ed25519(pair) => {
+                base58(&[0x09, 0xf5, 0xcd, 0x86, 0x12], pair.sign(&digest).as_ref())
+            }
             Secret::P256(pair) => p2sig(&self.ecdsa(pair, &digest)),
         }
     }
@@ -115,7 +120,12 @@ impl Message {
         bytes.extend(level.to_be_bytes());
         bytes.extend(round.to_be_bytes());
         bytes.extend([choice; 32]);
-        Self { kind: Kind::Attestation, level: level.into(), round: round.into(), bytes }
+        Self {
+            kind: Kind::Attestation,
+            level: level.into(),
+            round: round.into(),
+            bytes,
+        }
     }
 
     /// Creates a preattestation at round 0.
@@ -145,7 +155,10 @@ impl Message {
 
     /// Returns its high watermark, closed.
     pub(crate) fn closed(&self, baker: &Baker) -> HighWatermark {
-        HighWatermark { digest: String::new(), ..self.watermark(baker) }
+        HighWatermark {
+            digest: String::new(),
+            ..self.watermark(baker)
+        }
     }
 }
 

@@ -10,14 +10,19 @@ use crate::world::{FRESH, NODES, World, accepted, rejected, rejected_at};
 fn a_lower_watermark_is_a_violation_r2() {
     let mut world = World::new();
     world.sign(&Message::attestation(6, 1));
-    let before = world.lines.iter().rposition(|line| matches!(line.event, Event::Applied { node: 3, .. }));
+    let before = world
+        .lines
+        .iter()
+        .rposition(|line| matches!(line.event, Event::Applied { node: 3, .. }));
     let entry = world.next_entry();
     let lower = Message::attestation(5, 1).watermark(&world.baker);
     let fallen = world.applied(3, entry, lower);
     let lines = [before.unwrap() + 1, fallen];
     let mut result = world.end();
     // The final state is what the node applied last.
-    result.violations.retain(|found| found.lines.contains(&fallen));
+    result
+        .violations
+        .retain(|found| found.lines.contains(&fallen));
     rejected_at(&result, Invariant::I2, "from level 6 round 0", &lines);
 }
 
@@ -25,7 +30,10 @@ fn a_lower_watermark_is_a_violation_r2() {
 fn a_restart_keeps_all_watermarks_r2() {
     let mut world = World::new();
     world.sign(&Message::attestation(6, 1));
-    world.say(Event::Boot { node: 3, counter: 2 });
+    world.say(Event::Boot {
+        node: 3,
+        counter: 2,
+    });
     let entry = world.next_entry();
     world.applied(3, entry, Message::attestation(5, 1).watermark(&world.baker));
     rejected(&world.end(), Invariant::I2, "node 3");
@@ -36,7 +44,10 @@ fn an_earlier_entry_cannot_set_a_higher_watermark_r2() {
     let mut world = World::new();
     let earlier = world.next_entry();
     world.sign(&Message::attestation(6, 1));
-    world.say(Event::Boot { node: 3, counter: 2 });
+    world.say(Event::Boot {
+        node: 3,
+        counter: 2,
+    });
     let higher = Message::attestation(7, 1);
     world.applied(3, earlier, higher.watermark(&world.baker));
     rejected(&world.end(), Invariant::I2, "from level 7 round 0");
@@ -55,7 +66,8 @@ fn a_snapshot_with_an_old_watermark_is_a_violation_r2() {
 #[test]
 fn a_watermark_may_be_closed_but_not_reopened_or_replaced() {
     let message = Message::attestation(5, 1);
-    let steps = |second: fn(&Message, &Baker) -> HighWatermark, third: fn(&Message, &Baker) -> HighWatermark| {
+    let steps = |second: fn(&Message, &Baker) -> HighWatermark,
+                 third: fn(&Message, &Baker) -> HighWatermark| {
         let mut world = World::new();
         world.ask(&message);
         world.grant(&message);
@@ -113,7 +125,12 @@ fn a_release_with_one_durable_copy_is_a_violation_r5() {
     for node in NODES {
         world.applied(node, entry, watermark.clone());
     }
-    rejected_at(&world.end(), Invariant::I3, "durable on 1 of 3 disks", &[released]);
+    rejected_at(
+        &world.end(),
+        Invariant::I3,
+        "durable on 1 of 3 disks",
+        &[released],
+    );
 }
 
 #[test]
@@ -123,7 +140,10 @@ fn entries_lost_in_a_power_cut_are_not_durable_r5() {
     let request = world.ask(&message);
     let entry = world.grant(&message);
     for node in [2, 3] {
-        world.say(Event::Truncated { node, from: entry.index });
+        world.say(Event::Truncated {
+            node,
+            from: entry.index,
+        });
     }
     let signature = world.baker.sign(&message);
     world.made(1, &message, &signature);
@@ -173,7 +193,12 @@ fn after_healing_every_node_knows_all_releases() {
     world.heal();
     let reply = world.lines.len();
     let result = world.result();
-    rejected_at(&result, Invariant::I4, "node 3 has no watermark", &[released, reply]);
+    rejected_at(
+        &result,
+        Invariant::I4,
+        "node 3 has no watermark",
+        &[released, reply],
+    );
 }
 
 #[test]
@@ -193,15 +218,25 @@ fn after_healing_no_node_has_another_message() {
     }
     let other = Message::preattestation(5, 2).watermark(&world.baker);
     let fresh = Message::attestation(FRESH, 0).watermark(&world.baker);
-    world.say(Event::State { node: 3, watermarks: vec![other.clone(), fresh.clone()] });
+    world.say(Event::State {
+        node: 3,
+        watermarks: vec![other.clone(), fresh.clone()],
+    });
     rejected(&world.result(), Invariant::I4, "another message");
 
     // A closed or a higher watermark is sufficient too.
     for (level, digest) in [(5, ""), (6, &*other.digest)] {
         let (digest, watermark) = (digest.to_owned(), other.clone());
-        let watermark = HighWatermark { level, digest, ..watermark };
+        let watermark = HighWatermark {
+            level,
+            digest,
+            ..watermark
+        };
         let watermarks = vec![watermark, fresh.clone()];
-        world.say(Event::State { node: 3, watermarks });
+        world.say(Event::State {
+            node: 3,
+            watermarks,
+        });
         accepted(&world.result());
     }
 }
@@ -211,8 +246,16 @@ fn two_contents_of_one_log_entry_are_a_violation() {
     let mut world = World::new();
     world.sign(&Message::attestation(5, 1));
     let entry = world.next_entry();
-    let first = world.durable(1, entry, Some(Message::attestation(6, 1).watermark(&world.baker)));
-    let second = world.durable(2, entry, Some(Message::attestation(6, 2).watermark(&world.baker)));
+    let first = world.durable(
+        1,
+        entry,
+        Some(Message::attestation(6, 1).watermark(&world.baker)),
+    );
+    let second = world.durable(
+        2,
+        entry,
+        Some(Message::attestation(6, 2).watermark(&world.baker)),
+    );
     let text = "has another content on node 2";
     rejected_at(&world.end(), Invariant::I12, text, &[first, second]);
 }

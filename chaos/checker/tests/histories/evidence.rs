@@ -34,7 +34,11 @@ fn the_first_line_is_the_start_of_a_run() {
     world.heal();
     world.lines.remove(0);
     let found = check(&world.lines);
-    assert!(found.violations[0].text.contains("is not the start of a run"));
+    assert!(
+        found.violations[0]
+            .text
+            .contains("is not the start of a run")
+    );
 }
 
 #[test]
@@ -55,11 +59,20 @@ fn only_nodes_of_the_run_have_events() {
 #[test]
 fn every_request_has_at_most_one_answer() {
     let signature = Baker::tz1(1).sign(&Message::attestation(5, 1));
-    unsound(|world| world.answered(77, 502, None), "request 77 was answered but not sent");
-    unsound(|world| world.answered(1, 200, Some(&signature)), "request 1 was answered twice");
+    unsound(
+        |world| world.answered(77, 502, None),
+        "request 77 was answered but not sent",
+    );
+    unsound(
+        |world| world.answered(1, 200, Some(&signature)),
+        "request 1 was answered twice",
+    );
     unsound(
         |world| {
-            let asked = world.lines.iter().find(|line| matches!(line.event, Event::Asked { .. }));
+            let asked = world
+                .lines
+                .iter()
+                .find(|line| matches!(line.event, Event::Asked { .. }));
             let event = asked.unwrap().event.clone();
             world.say(event);
         },
@@ -124,9 +137,20 @@ fn every_answer_needs_a_release_and_a_signature() {
 
 #[test]
 fn commands_and_faults_start_before_they_end() {
-    let raise = Action::Raise { key: Baker::tz1(1).address, chain: "NetXnHfVqm9iesp".to_owned(), level: 3 };
-    unsound(|world| world.replied(9, OperatorReply::Committed), "command 9 got a reply but was not sent");
-    for reply in [OperatorReply::Committed, OperatorReply::Refused, OperatorReply::Unknown] {
+    let raise = Action::Raise {
+        key: Baker::tz1(1).address,
+        chain: "NetXnHfVqm9iesp".to_owned(),
+        level: 3,
+    };
+    unsound(
+        |world| world.replied(9, OperatorReply::Committed),
+        "command 9 got a reply but was not sent",
+    );
+    for reply in [
+        OperatorReply::Committed,
+        OperatorReply::Refused,
+        OperatorReply::Unknown,
+    ] {
         unsound(
             |world| {
                 let command = world.command(raise.clone());
@@ -136,7 +160,10 @@ fn commands_and_faults_start_before_they_end() {
             "after Drained",
         );
     }
-    unsound(|world| world.say(Event::FaultEnded { fault: 3 }), "fault 3 ended but did not start");
+    unsound(
+        |world| world.say(Event::FaultEnded { fault: 3 }),
+        "fault 3 ended but did not start",
+    );
     let fault = |proof: &str| Event::Fault {
         fault: 3,
         name: "kill".to_owned(),
@@ -150,7 +177,10 @@ fn commands_and_faults_start_before_they_end() {
         },
         "fault 3 started twice",
     );
-    unsound(|world| world.say(fault(" ")), "nothing proves that fault 3 had an effect");
+    unsound(
+        |world| world.say(fault(" ")),
+        "nothing proves that fault 3 had an effect",
+    );
 }
 
 #[test]
@@ -162,7 +192,11 @@ fn every_healed_node_reports_its_state() {
     let mut world = World::new();
     world.heal();
     world.lines.pop();
-    rejected(&world.result(), Invariant::Evidence, "node 3 was healed but did not report");
+    rejected(
+        &world.result(),
+        Invariant::Evidence,
+        "node 3 was healed but did not report",
+    );
 }
 
 #[test]
@@ -171,7 +205,11 @@ fn a_new_level_is_requested_after_healing() {
     world.sign(&Message::attestation(5, 1));
     world.healed();
     world.states();
-    rejected(&world.result(), Invariant::Evidence, "no new level was requested");
+    rejected(
+        &world.result(),
+        Invariant::Evidence,
+        "no new level was requested",
+    );
     world.wait_us(2_000_000);
     world.states();
     rejected(&world.result(), Invariant::Evidence, "within the bound");
@@ -181,7 +219,11 @@ fn a_new_level_is_requested_after_healing() {
     world.healed();
     world.ask(&Message::attestation(6, 1));
     world.states();
-    rejected(&world.result(), Invariant::Evidence, "ends before the bound");
+    rejected(
+        &world.result(),
+        Invariant::Evidence,
+        "ends before the bound",
+    );
 }
 
 #[test]
@@ -190,13 +232,21 @@ fn every_key_needs_its_public_key() {
     let mut key = one.enrolled(0, Vec::new());
     key.public_key = "edpk".to_owned();
     let world = World::with(Baker::tz1(1), vec![key.clone()]);
-    rejected(&world.end(), Invariant::Evidence, "`edpk` is not a public key");
+    rejected(
+        &world.end(),
+        Invariant::Evidence,
+        "`edpk` is not a public key",
+    );
 
     key.public_key = other.public_key;
     let mut world = World::with(Baker::tz1(1), vec![key]);
     world.healed();
     let found = world.result();
-    assert!(found.violations[0].text.contains("is not the public key of"));
+    assert!(
+        found.violations[0]
+            .text
+            .contains("is not the public key of")
+    );
 }
 
 #[test]

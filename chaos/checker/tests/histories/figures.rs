@@ -16,7 +16,13 @@ fn requests_are_counted_by_result() {
     }
     world.ask(&Message::attestation(6, 1));
     let figures = Figures::of(&world.lines);
-    let counts = [figures.asked, figures.signed, figures.refused, figures.failed, figures.unanswered];
+    let counts = [
+        figures.asked,
+        figures.signed,
+        figures.refused,
+        figures.failed,
+        figures.unanswered,
+    ];
     assert_eq!(counts, [7, 1, 2, 3, 1]);
 }
 
@@ -47,7 +53,10 @@ fn a_gap_without_end_lasts_until_the_last_line() {
     world.wait_us(700_000);
     world.answered(open, 502, None);
     let to_us = world.lines.last().unwrap().at_us;
-    assert_eq!(Figures::of(&world.lines).longest_gap, Gap { from_us, to_us });
+    assert_eq!(
+        Figures::of(&world.lines).longest_gap,
+        Gap { from_us, to_us }
+    );
 }
 
 #[test]
@@ -55,7 +64,12 @@ fn a_fault_has_an_impact_until_a_new_request_is_signed() {
     let mut world = World::new();
     let before = Message::attestation(5, 1);
     let request = world.ask(&before);
-    world.say(Event::Fault { fault: 1, name: "kill".to_owned(), nodes: vec![1], proof: "signal 9".to_owned() });
+    world.say(Event::Fault {
+        fault: 1,
+        name: "kill".to_owned(),
+        nodes: vec![1],
+        proof: "signal 9".to_owned(),
+    });
     let from_us = world.lines.last().unwrap().at_us;
     // Sent before the fault, so it does not count.
     world.serve(request, &before);

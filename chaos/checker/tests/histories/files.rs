@@ -22,9 +22,18 @@ fn every_event() -> Vec<Line> {
         Action::Enroll(baker.enrolled(3, closed)),
         Action::Disable { key: key.clone() },
         Action::Enable { key: key.clone() },
-        Action::Raise { key: key.clone(), chain: "NetX".to_owned(), level: 4 },
+        Action::Raise {
+            key: key.clone(),
+            chain: "NetX".to_owned(),
+            level: 4,
+        },
     ];
-    let replies = [OperatorReply::Committed, OperatorReply::Drained, OperatorReply::Refused, OperatorReply::Unknown];
+    let replies = [
+        OperatorReply::Committed,
+        OperatorReply::Drained,
+        OperatorReply::Refused,
+        OperatorReply::Unknown,
+    ];
     for (action, reply) in actions.into_iter().zip(replies) {
         let command = world.command(action);
         world.replied(command, reply);
@@ -32,15 +41,33 @@ fn every_event() -> Vec<Line> {
     let (term, candidate) = (3, 1);
     let reason = "below_watermark".to_owned();
     for event in [
-        Event::Ended { node, code: Some(74) },
+        Event::Ended {
+            node,
+            code: Some(74),
+        },
         Event::Ended { node, code: None },
-        Event::VoteDurable { node, term, candidate },
+        Event::VoteDurable {
+            node,
+            term,
+            candidate,
+        },
         Event::SnapshotDurable { node, upto: entry },
         Event::Truncated { node, from: 4 },
         Event::OtherDisk { node },
-        Event::Refused { node, entry: Some(entry), key: key.clone(), bytes, reason },
+        Event::Refused {
+            node,
+            entry: Some(entry),
+            key: key.clone(),
+            bytes,
+            reason,
+        },
         Event::Proved { node, key, entry },
-        Event::Fault { fault: 1, name: "pause".to_owned(), nodes: vec![1, 2], proof: "state T in /proc".to_owned() },
+        Event::Fault {
+            fault: 1,
+            name: "pause".to_owned(),
+            nodes: vec![1, 2],
+            proof: "state T in /proc".to_owned(),
+        },
         Event::FaultEnded { fault: 1 },
         Event::Decided { command: 1, entry },
     ] {
@@ -61,7 +88,8 @@ fn every_event_survives_encoding_and_decoding() {
 
 #[test]
 fn additional_fields_of_audit_files_are_ignored() {
-    let text = r#"{"at_us":5,"event":"became_leader","node":1,"term":2,"time":"2026-11-21T11:00:00Z"}"#;
+    let text =
+        r#"{"at_us":5,"event":"became_leader","node":1,"term":2,"time":"2026-11-21T11:00:00Z"}"#;
     let event = Event::BecameLeader { node: 1, term: 2 };
     assert_eq!(read(text.as_bytes()).unwrap(), [Line { at_us: 5, event }]);
     for text in [
@@ -77,9 +105,18 @@ fn additional_fields_of_audit_files_are_ignored() {
 #[test]
 fn unknown_and_missing_fields_are_errors() {
     for (bad, why) in [
-        (r#"{"at_us":5,"zzz":4,"event":"became_leader","node":1,"term":2}"#, "unknown field `zzz`"),
-        (r#"{"at_us":5,"event":"became_leader","node":1,"term":2,"recorded":null}"#, "unknown field `recorded`"),
-        (r#"{"at_us":5,"event":"truncated","node":1,"from":2,"form":1}"#, "unknown field `form`"),
+        (
+            r#"{"at_us":5,"zzz":4,"event":"became_leader","node":1,"term":2}"#,
+            "unknown field `zzz`",
+        ),
+        (
+            r#"{"at_us":5,"event":"became_leader","node":1,"term":2,"recorded":null}"#,
+            "unknown field `recorded`",
+        ),
+        (
+            r#"{"at_us":5,"event":"truncated","node":1,"from":2,"form":1}"#,
+            "unknown field `form`",
+        ),
         (
             r#"{"at_us":5,"event":"snapshot_durable","node":1,"upto":{"term":1,"index":2,"idx":3}}"#,
             "unknown field `idx`",
@@ -92,7 +129,10 @@ fn unknown_and_missing_fields_are_errors() {
             r#"{"at_us":5,"event":"released","node":1,"key":"tz1","bytes":"12","signature":"sig"}"#,
             "missing field `entry`",
         ),
-        (r#"{"at_us":5,"event":"durable","node":1,"entry":{"term":1,"index":2}}"#, "missing field `watermark`"),
+        (
+            r#"{"at_us":5,"event":"durable","node":1,"entry":{"term":1,"index":2}}"#,
+            "missing field `watermark`",
+        ),
     ] {
         let fault = read(bad.as_bytes()).unwrap_err();
         let source = fault.source().unwrap().to_string();
@@ -105,15 +145,30 @@ fn an_invalid_line_is_an_error_with_its_number() {
     let good = r#"{"at_us":5,"event":"became_leader","node":1,"term":2}"#;
     for (bad, why) in [
         ("{\"at_us\":5,\"event\":\"became", "EOF"),
-        (r#"{"at_us":5,"event":"dances"}"#, "unknown variant `dances`"),
-        (r#"{"at_us":5,"event":"became_leader","node":1}"#, "missing field `term`"),
-        (r#"{"event":"became_leader","node":1,"term":2}"#, "missing field `at_us`"),
+        (
+            r#"{"at_us":5,"event":"dances"}"#,
+            "unknown variant `dances`",
+        ),
+        (
+            r#"{"at_us":5,"event":"became_leader","node":1}"#,
+            "missing field `term`",
+        ),
+        (
+            r#"{"event":"became_leader","node":1,"term":2}"#,
+            "missing field `at_us`",
+        ),
     ] {
         let text = format!("{good}\n\n{bad}\n{good}\n");
         let fault = read(text.as_bytes()).unwrap_err();
-        assert!(matches!(fault, ReadError::Event { line: 3, .. }), "{fault:?}");
+        assert!(
+            matches!(fault, ReadError::Event { line: 3, .. }),
+            "{fault:?}"
+        );
         assert!(fault.to_string().contains("line 3"), "{fault}");
-        assert!(fault.source().unwrap().to_string().contains(why), "{fault:?}");
+        assert!(
+            fault.source().unwrap().to_string().contains(why),
+            "{fault:?}"
+        );
     }
 }
 

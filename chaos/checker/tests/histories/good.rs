@@ -45,7 +45,10 @@ fn the_next_leader_may_sign_an_unreleased_message_again() {
     let message = Message::attestation(5, 1);
     world.ask(&message);
     world.grant(&message);
-    let (first, second) = (world.baker.sign(&message), world.baker.other_signature(&message));
+    let (first, second) = (
+        world.baker.sign(&message),
+        world.baker.other_signature(&message),
+    );
     // The first signature is lost with node 1.
     world.made(1, &message, &first);
     world.elect(2);
@@ -66,7 +69,10 @@ fn a_restarted_node_may_apply_entries_again() {
         world.ask(message);
         world.grant(message)
     });
-    world.say(Event::Boot { node: 3, counter: 2 });
+    world.say(Event::Boot {
+        node: 3,
+        counter: 2,
+    });
     for (message, entry) in messages.iter().zip(entries) {
         world.applied(3, entry, message.watermark(&world.baker));
     }
@@ -98,7 +104,10 @@ fn a_snapshot_replaces_missing_log_entries() {
     let message = Message::attestation(5, 1);
     let request = world.ask(&message);
     let entry = world.grant_on(&message, &[1]);
-    world.say(Event::SnapshotDurable { node: 3, upto: entry });
+    world.say(Event::SnapshotDurable {
+        node: 3,
+        upto: entry,
+    });
     let watermark = message.watermark(&world.baker);
     world.applied(3, entry, watermark.clone());
     let signature = world.baker.sign(&message);
@@ -114,7 +123,9 @@ fn a_key_may_be_enrolled_during_the_run() {
     let mut world = World::new();
     world.sign(&Message::attestation(2, 1));
     let first = std::mem::replace(&mut world.baker, Baker::tz1(2));
-    let command = world.command(checker::history::Action::Enroll(world.baker.enrolled(50, Vec::new())));
+    let command = world.command(checker::history::Action::Enroll(
+        world.baker.enrolled(50, Vec::new()),
+    ));
     world.replied(command, OperatorReply::Committed);
     world.sign(&Message::attestation(50, 1));
     world.baker = first;
@@ -128,18 +139,36 @@ fn durable_votes_are_accepted() {
     world.elect(2);
     let votes = world.lines.split_off(before);
     for line in votes {
-        if let Event::Vote { node, term, candidate } = line.event {
-            world.say(Event::VoteDurable { node, term, candidate });
+        if let Event::Vote {
+            node,
+            term,
+            candidate,
+        } = line.event
+        {
+            world.say(Event::VoteDurable {
+                node,
+                term,
+                candidate,
+            });
             world.vote(node, term, candidate);
         }
     }
     world.leads(2, 2);
     // The disks did not report the votes of term 1 either.
-    let first = world.lines.iter().position(|line| matches!(line.event, Event::Vote { .. }));
+    let first = world
+        .lines
+        .iter()
+        .position(|line| matches!(line.event, Event::Vote { .. }));
     for node in [1, 2] {
-        let event = Event::VoteDurable { node, term: 1, candidate: 1 };
+        let event = Event::VoteDurable {
+            node,
+            term: 1,
+            candidate: 1,
+        };
         let at_us = world.lines[first.unwrap()].at_us;
-        world.lines.insert(first.unwrap(), checker::history::Line { at_us, event });
+        world
+            .lines
+            .insert(first.unwrap(), checker::history::Line { at_us, event });
     }
     accepted(&world.end());
 }

@@ -9,7 +9,10 @@ use crate::world::{FRESH, World, accepted, rejected};
 /// Returns a run in which these nodes are healed.
 fn healed(nodes: &[u64]) -> World {
     let mut world = World::new();
-    world.say(Event::Healed { bound_us: 1_000_000, nodes: nodes.to_vec() });
+    world.say(Event::Healed {
+        bound_us: 1_000_000,
+        nodes: nodes.to_vec(),
+    });
     world.sign(&Message::attestation(FRESH, 0));
     world.states();
     world

@@ -17,18 +17,31 @@ fn membership(world: &mut World, voters: &[&[u64]], nodes: &[u64]) -> usize {
     member_keys(world, entry, voters, keys.collect())
 }
 
-fn member_keys(world: &mut World, entry: Entry, voters: &[&[u64]], keys: Vec<(u64, String)>) -> usize {
+fn member_keys(
+    world: &mut World,
+    entry: Entry,
+    voters: &[&[u64]],
+    keys: Vec<(u64, String)>,
+) -> usize {
     let voters: Vec<_> = voters.iter().map(|set| set.to_vec()).collect();
     for node in voters.iter().flatten() {
         world.durable(*node, entry, None);
     }
-    world.say(Event::Membership { node: 1, entry, voters, keys })
+    world.say(Event::Membership {
+        node: 1,
+        entry,
+        voters,
+        keys,
+    })
 }
 
 /// Returns a run in which node 4 replaces node 3.
 fn replaced() -> World {
     let mut world = World::new();
-    world.say(Event::Boot { node: 4, counter: 1 });
+    world.say(Event::Boot {
+        node: 4,
+        counter: 1,
+    });
     for (voters, nodes) in [
         (&[OLD][..], OLD),
         (&[OLD], &[1, 2, 3, 4]),
@@ -64,9 +77,10 @@ fn a_replaced_node_no_longer_counts_r38() {
 
 #[test]
 fn a_node_has_one_key_and_a_key_one_node_r38() {
-    for (node, key, text) in
-        [(4, "key 9", "node 4 has the key key 9"), (9, "key 3", "the key of node 3 now belongs to node 9")]
-    {
+    for (node, key, text) in [
+        (4, "key 9", "node 4 has the key key 9"),
+        (9, "key 3", "the key of node 3 now belongs to node 9"),
+    ] {
         let mut world = replaced();
         let entry = world.next_entry();
         member_keys(&mut world, entry, &[NEW], vec![(node, key.to_owned())]);
@@ -99,7 +113,10 @@ fn two_or_four_voters_are_a_violation_r38() {
 #[test]
 fn a_new_voter_needs_the_committed_entries_r38() {
     let mut world = World::new();
-    world.say(Event::Boot { node: 4, counter: 1 });
+    world.say(Event::Boot {
+        node: 4,
+        counter: 1,
+    });
     membership(&mut world, &[OLD], OLD);
     world.sign(&Message::attestation(5, 1));
     world.wait_us(2_000_000);
@@ -109,7 +126,12 @@ fn a_new_voter_needs_the_committed_entries_r38() {
     }
     let voters = vec![OLD.to_vec(), NEW.to_vec()];
     let keys = (1..=4).map(|node| (node, format!("key {node}"))).collect();
-    world.say(Event::Membership { node: 1, entry, voters, keys });
+    world.say(Event::Membership {
+        node: 1,
+        entry,
+        voters,
+        keys,
+    });
     membership(&mut world, &[NEW], &[1, 2, 3, 4]);
     rejected(&world.end(), Invariant::I17, "node 4 becomes a voter");
 }
@@ -126,7 +148,10 @@ fn a_removed_node_releases_nothing_r38() {
 #[test]
 fn one_new_voter_may_fail_r38() {
     let mut world = replaced();
-    world.say(Event::Healed { bound_us: 1_000_000, nodes: vec![1, 2] });
+    world.say(Event::Healed {
+        bound_us: 1_000_000,
+        nodes: vec![1, 2],
+    });
     world.ask(&Message::attestation(FRESH, 0));
     world.wait_us(2_000_000);
     world.sign(&Message::attestation(FRESH, 0));
@@ -137,8 +162,13 @@ fn one_new_voter_may_fail_r38() {
 #[test]
 fn different_states_after_one_entry_are_a_violation_r37() {
     let mut world = World::new();
-    let state =
-        |world: &mut World, node, index, hash: &str| world.say(Event::StateHash { node, index, hash: hash.to_owned() });
+    let state = |world: &mut World, node, index, hash: &str| {
+        world.say(Event::StateHash {
+            node,
+            index,
+            hash: hash.to_owned(),
+        })
+    };
     let first = state(&mut world, 1, 7, "aa");
     state(&mut world, 2, 7, "aa");
     state(&mut world, 3, 8, "bb");

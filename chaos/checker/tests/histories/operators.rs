@@ -34,7 +34,11 @@ fn requests_after_disable_are_not_signed_r25() {
     let command = disable(&mut world);
     world.replied(command, OperatorReply::Committed);
     world.sign(&Message::attestation(5, 1));
-    rejected(&end(world), Invariant::I10, "committed, and requested after");
+    rejected(
+        &end(world),
+        Invariant::I10,
+        "committed, and requested after",
+    );
 }
 
 #[test]
@@ -218,7 +222,11 @@ fn requests_up_to_a_raised_level_are_not_signed() {
     let command = raise(&mut world, 7);
     world.replied(command, OperatorReply::Committed);
     world.sign(&Message::attestation(7, 1));
-    rejected(&world.end(), Invariant::I10, "after it was raised to level 7");
+    rejected(
+        &world.end(),
+        Invariant::I10,
+        "after it was raised to level 7",
+    );
 
     let mut world = World::new();
     let command = raise(&mut world, 7);

@@ -16,7 +16,11 @@ fn key() -> String {
 }
 
 fn part(world: &mut World, node: u64, bytes: String) -> usize {
-    world.say(Event::Part { node, key: key(), bytes })
+    world.say(Event::Part {
+        node,
+        key: key(),
+        bytes,
+    })
 }
 
 /// Returns a history in which a baker has asked for two messages in one round, and node 2 has made its part of the first.
@@ -40,10 +44,18 @@ fn a_node_makes_parts_for_one_message_in_each_round() {
     for restarts in [false, true] {
         let (mut world, [_, second], first) = asked();
         if restarts {
-            world.say(Event::Boot { node: 2, counter: 7 });
+            world.say(Event::Boot {
+                node: 2,
+                counter: 7,
+            });
         }
         let second = part(&mut world, 2, second);
-        rejected_at(&world.end(), Invariant::I22, "parts for two messages", &[first, second]);
+        rejected_at(
+            &world.end(),
+            Invariant::I22,
+            "parts for two messages",
+            &[first, second],
+        );
     }
 }
 
@@ -57,13 +69,27 @@ fn only_a_replaced_entry_excuses_a_second_part() {
         part(&mut world, 2, second);
         world.result()
     };
-    let (traitor, boot) = (Event::Traitor { node: 1 }, Event::Boot { node: 2, counter: 7 });
+    let (traitor, boot) = (
+        Event::Traitor { node: 1 },
+        Event::Boot {
+            node: 2,
+            counter: 7,
+        },
+    );
     let (world, ..) = asked();
     let mut events = world.lines.iter().map(|line| &line.event);
-    let applied = events.find(|event| matches!(event, Event::Applied { node: 2, .. })).unwrap();
-    let &Event::Applied { entry, .. } = applied else { panic!("{applied:?}") };
-    let [replaced, later] = [0, 1].map(|more| Event::Truncated { node: 2, from: entry.index + more });
-    let [own, foreign] = [entry, Entry { term: 99, ..entry }].map(|upto| Event::SnapshotDurable { node: 2, upto });
+    let applied = events
+        .find(|event| matches!(event, Event::Applied { node: 2, .. }))
+        .unwrap();
+    let &Event::Applied { entry, .. } = applied else {
+        panic!("{applied:?}")
+    };
+    let [replaced, later] = [0, 1].map(|more| Event::Truncated {
+        node: 2,
+        from: entry.index + more,
+    });
+    let [own, foreign] =
+        [entry, Entry { term: 99, ..entry }].map(|upto| Event::SnapshotDurable { node: 2, upto });
     accepted(&after(&[&traitor, &boot, &replaced]));
     accepted(&after(&[&boot, &traitor, &replaced]));
     accepted(&after(&[&traitor, &boot, &foreign]));
@@ -109,12 +135,20 @@ fn a_traitor_may_get_only_what_a_baker_has_requested() {
     accepted(&combined(Message::attestation(5, 2).digits()));
     let forged = combined(Message::attestation(5, 3).digits());
     rejected(&forged, Invariant::I24, "that no baker requested");
-    rejected(&combined(operation()), Invariant::I24, "no consensus message");
+    rejected(
+        &combined(operation()),
+        Invariant::I24,
+        "no consensus message",
+    );
 }
 
 #[test]
 fn a_run_with_a_traitor_and_no_part_proves_nothing() {
     let mut world = World::new();
     world.say(Event::Traitor { node: 1 });
-    rejected(&world.result(), Invariant::Evidence, "no honest node made a part");
+    rejected(
+        &world.result(),
+        Invariant::Evidence,
+        "no honest node made a part",
+    );
 }

@@ -33,7 +33,11 @@ fn nothing_is_signed_up_to_a_closed_level_and_round_r42() {
     for (level, round) in [(5, 2), (5, 1), (4, 9)] {
         let mut world = with(0, closed);
         world.sign(&Message::attestation_at(level, round, 1));
-        rejected(&world.end(), Invariant::I11, "is closed up to level 5 round 2");
+        rejected(
+            &world.end(),
+            Invariant::I11,
+            "is closed up to level 5 round 2",
+        );
     }
     let mut world = with(0, closed);
     world.sign(&Message::attestation_at(5, 3, 1));
@@ -113,7 +117,11 @@ fn nothing_is_signed_on_another_chain_r27() {
     world.states();
     let result = world.result();
     assert!(result.breaks(Invariant::I11), "{:#?}", result.violations);
-    assert!(result.violations[0].text.contains("the chain is not allowed"));
+    assert!(
+        result.violations[0]
+            .text
+            .contains("the chain is not allowed")
+    );
 
     key.first_levels[0].0 = "*".to_owned();
     let mut world = World::with(Baker::tz1(1), vec![key]);

@@ -19,7 +19,12 @@ fn a_new_level_must_be_signed_within_the_bound() {
     world.serve(request, &message);
     world.states();
     let lines = [healed, asked, late];
-    rejected_at(&world.result(), Invariant::I5, "the bound after healing", &lines);
+    rejected_at(
+        &world.result(),
+        Invariant::I5,
+        "the bound after healing",
+        &lines,
+    );
 }
 
 #[test]
@@ -42,7 +47,12 @@ fn a_fault_within_the_bound_starts_a_new_bound() {
     let mut world = World::new();
     world.sign(&Message::attestation(5, 1));
     world.healed();
-    world.say(Event::Fault { fault: 1, name: "kill".to_owned(), nodes: vec![1], proof: "exit by signal 9".to_owned() });
+    world.say(Event::Fault {
+        fault: 1,
+        name: "kill".to_owned(),
+        nodes: vec![1],
+        proof: "exit by signal 9".to_owned(),
+    });
     world.wait_us(5_000_000);
     world.say(Event::FaultEnded { fault: 1 });
     accepted(&world.end());
@@ -118,7 +128,12 @@ fn a_follower_releases_nothing_r20() {
     world.made(2, &message, &signature);
     let released = world.released(2, Some(entry), &message, &signature);
     world.answered(request, 200, Some(&signature));
-    rejected_at(&world.end(), Invariant::I13, "was not its leader", &[released]);
+    rejected_at(
+        &world.end(),
+        Invariant::I13,
+        "was not its leader",
+        &[released],
+    );
 }
 
 #[test]
@@ -170,7 +185,11 @@ fn an_equal_or_higher_request_explains_a_refusal() {
 fn a_command_or_the_policy_explains_a_refusal() {
     let mut world = World::new();
     let key = world.baker.address.clone();
-    world.command(Action::Raise { key, chain: MAINNET.to_owned(), level: 9 });
+    world.command(Action::Raise {
+        key,
+        chain: MAINNET.to_owned(),
+        level: 9,
+    });
     let request = world.ask(&Message::attestation(5, 1));
     world.answered(request, 409, None);
     accepted(&world.end());

@@ -73,5 +73,8 @@ fn the_checker_takes_linear_time() {
     let (few, short) = time(1_000);
     let (many, long) = time(10_000);
     assert!(few > 10_000 && many > 100_000);
-    assert!(long < short * 40, "{few} lines: {short:?}, {many} lines: {long:?}");
+    assert!(
+        long < short * 40,
+        "{few} lines: {short:?}, {many} lines: {long:?}"
+    );
 }

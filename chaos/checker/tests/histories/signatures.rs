@@ -12,7 +12,10 @@ fn an_unreleased_second_message_is_a_violation_r1() {
     let (one, other) = (Message::attestation(5, 1), Message::attestation(5, 2));
     world.ask(&other);
     world.sign(&one);
-    let first = world.lines.iter().position(|line| matches!(line.event, Event::Signed { .. }));
+    let first = world
+        .lines
+        .iter()
+        .position(|line| matches!(line.event, Event::Signed { .. }));
     let signature = world.baker.sign(&other);
     let second = world.made(2, &other, &signature);
     let result = world.end();
@@ -55,7 +58,10 @@ fn released_and_answered_signatures_must_be_equal_r14() {
     let message = Message::attestation(5, 1);
     let request = world.ask(&message);
     world.grant(&message);
-    let (signature, other_signature) = (world.baker.sign(&message), world.baker.other_signature(&message));
+    let (signature, other_signature) = (
+        world.baker.sign(&message),
+        world.baker.other_signature(&message),
+    );
     world.made(1, &message, &signature);
     let record = world.record();
     world.released(1, Some(record), &message, &signature);
@@ -70,7 +76,11 @@ fn a_request_below_a_release_is_not_signed_r20() {
     world.sign(&old);
     world.sign(&Message::attestation(6, 1));
     world.replay(&old);
-    rejected(&world.end(), Invariant::I8, "after level 6 round 0 was released");
+    rejected(
+        &world.end(),
+        Invariant::I8,
+        "after level 6 round 0 was released",
+    );
 }
 
 #[test]
@@ -118,7 +128,10 @@ fn an_operation_may_have_two_valid_signatures() {
     let mut world = World::of(Baker::tz3(1));
     let mut operation = Message::attestation(5, 1);
     operation.bytes = vec![0x03, 1, 2, 3];
-    let signatures = [world.baker.sign(&operation), world.baker.other_signature(&operation)];
+    let signatures = [
+        world.baker.sign(&operation),
+        world.baker.other_signature(&operation),
+    ];
     for signature in &signatures {
         let request = world.ask(&operation);
         let permit = world.record();
@@ -154,7 +167,11 @@ fn a_finding_of_an_own_signature_is_a_violation_r24() {
         world.sign(&Message::preattestation(5, 1));
         let key = world.baker.enrolled(0, Vec::new()).key;
         let bytes = Message::preattestation(level, 1).digits();
-        world.say(Event::OtherSigner { node: 2, key, bytes });
+        world.say(Event::OtherSigner {
+            node: 2,
+            key,
+            bytes,
+        });
         match is_own {
             true => rejected(&world.end(), Invariant::I21, "the cluster released it"),
             false => accepted(&world.end()),

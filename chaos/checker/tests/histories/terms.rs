@@ -10,14 +10,22 @@ fn two_votes_in_one_term_are_a_violation() {
     let mut world = World::new();
     let first = world.vote(3, 2, 1);
     let second = world.vote(3, 2, 2);
-    rejected_at(&world.end(), Invariant::I6, "node 3 votes for node 2", &[first, second]);
+    rejected_at(
+        &world.end(),
+        Invariant::I6,
+        "node 3 votes for node 2",
+        &[first, second],
+    );
 }
 
 #[test]
 fn a_restart_allows_no_second_vote() {
     let mut world = World::new();
     world.vote(3, 2, 1);
-    world.say(Event::Boot { node: 3, counter: 2 });
+    world.say(Event::Boot {
+        node: 3,
+        counter: 2,
+    });
     world.vote(3, 2, 2);
     rejected(&world.end(), Invariant::I6, "but voted for node 1");
 }
@@ -36,14 +44,22 @@ fn two_leaders_of_one_term_are_a_violation() {
     let mut world = World::new();
     let first = world.lines.len();
     let second = world.leads(2, 1);
-    rejected_at(&world.end(), Invariant::I6, "both lead term 1", &[first, second]);
+    rejected_at(
+        &world.end(),
+        Invariant::I6,
+        "both lead term 1",
+        &[first, second],
+    );
 }
 
 #[test]
 fn a_restarted_leader_needs_a_new_term() {
     let mut world = World::new();
     world.leads(1, 1);
-    world.say(Event::Boot { node: 1, counter: 2 });
+    world.say(Event::Boot {
+        node: 1,
+        counter: 2,
+    });
     world.leads(1, 1);
     rejected(&world.end(), Invariant::I6, "without an election");
 }
@@ -60,9 +76,15 @@ fn a_leader_needs_a_majority_of_votes() {
 fn a_vote_must_be_durable_before_it_is_sent() {
     let mut world = World::new();
     for node in [1, 2] {
-        let event = Event::VoteDurable { node, term: 1, candidate: 1 };
+        let event = Event::VoteDurable {
+            node,
+            term: 1,
+            candidate: 1,
+        };
         let at_us = world.lines[3].at_us;
-        world.lines.insert(4, checker::history::Line { at_us, event });
+        world
+            .lines
+            .insert(4, checker::history::Line { at_us, event });
     }
     accepted(&{
         let mut good = World::new();
@@ -70,8 +92,17 @@ fn a_vote_must_be_durable_before_it_is_sent() {
         good.end()
     });
     let early = world.vote(3, 2, 2);
-    world.say(Event::VoteDurable { node: 3, term: 2, candidate: 2 });
-    rejected_at(&world.end(), Invariant::I6, "before the vote is durable", &[early]);
+    world.say(Event::VoteDurable {
+        node: 3,
+        term: 2,
+        candidate: 2,
+    });
+    rejected_at(
+        &world.end(),
+        Invariant::I6,
+        "before the vote is durable",
+        &[early],
+    );
 }
 
 #[test]

@@ -15,7 +15,9 @@ fn preattestation(round: i32, choice: u8) -> Message {
 /// Each step has a client, its request, and whether that is signed.
 fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
     let mut world = World::new();
-    world.say(Event::Bakers { key: world.baker.address.clone() });
+    world.say(Event::Bakers {
+        key: world.baker.address.clone(),
+    });
     for &(client, message, is_signed) in steps {
         world.client = client;
         let request = world.ask(message);
@@ -29,16 +31,34 @@ fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
 
 #[test]
 fn a_later_round_needs_the_consent_of_a_locked_baker() {
-    let (attestation, later, other) = (&Message::attestation(5, 1), &preattestation(1, 2), &preattestation(1, 3));
-    accepted(&run(&[(1, attestation, true), (2, attestation, true), (1, later, false), (2, later, true)]));
+    let (attestation, later, other) = (
+        &Message::attestation(5, 1),
+        &preattestation(1, 2),
+        &preattestation(1, 3),
+    );
+    accepted(&run(&[
+        (1, attestation, true),
+        (2, attestation, true),
+        (1, later, false),
+        (2, later, true),
+    ]));
     accepted(&run(&[(2, later, true), (1, attestation, false)]));
     for steps in [
         &[(1, attestation, true), (2, later, true)][..],
         &[(2, later, true), (1, attestation, true)],
-        &[(1, attestation, true), (2, attestation, true), (1, other, false), (2, later, true)],
+        &[
+            (1, attestation, true),
+            (2, attestation, true),
+            (1, other, false),
+            (2, later, true),
+        ],
         &[(1, attestation, true), (2, later, true), (1, later, true)],
     ] {
-        rejected(&run(steps), Invariant::I25, "without the consent of baker 1");
+        rejected(
+            &run(steps),
+            Invariant::I25,
+            "without the consent of baker 1",
+        );
     }
 }
 
@@ -46,25 +66,45 @@ fn a_later_round_needs_the_consent_of_a_locked_baker() {
 fn only_another_baker_without_consent_justifies_a_refusal() {
     let attestation = &Message::attestation(5, 1);
     let later = &preattestation(1, 2);
-    accepted(&run(&[(1, attestation, true), (2, later, false), (2, later, false)]));
+    accepted(&run(&[
+        (1, attestation, true),
+        (2, later, false),
+        (2, later, false),
+    ]));
 
     for steps in [
         // A baker never waits for itself.
         &[(1, attestation, true), (1, later, false)][..],
         &[(1, later, true), (1, attestation, false)],
         // Both bakers have consented.
-        &[(1, attestation, true), (2, attestation, true), (1, later, false), (2, later, false)],
+        &[
+            (1, attestation, true),
+            (2, attestation, true),
+            (1, later, false),
+            (2, later, false),
+        ],
         // The preattestation is already signed.
         &[(1, attestation, true), (1, later, true), (2, later, false)],
     ] {
-        rejected(&run(steps), Invariant::I14, "without an equal or higher request");
+        rejected(
+            &run(steps),
+            Invariant::I14,
+            "without an equal or higher request",
+        );
     }
 }
 
 #[test]
 fn the_first_proposal_of_a_level_waits_for_nobody() {
     for (level, round) in [(5, 0), (4, 1)] {
-        let result = run(&[(1, &Message::attestation(level, 1), true), (2, &preattestation(round, 1), false)]);
-        rejected(&result, Invariant::I14, "without an equal or higher request");
+        let result = run(&[
+            (1, &Message::attestation(level, 1), true),
+            (2, &preattestation(round, 1), false),
+        ]);
+        rejected(
+            &result,
+            Invariant::I14,
+            "without an equal or higher request",
+        );
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::{Action, Entry, Event, HighWatermark, Key, Kind, Line, OperatorReply, SignatureMode};
+use checker::history::{
+    Action, Entry, Event, HighWatermark, Key, Kind, Line, OperatorReply, SignatureMode,
+};
 use checker::{CheckResult, Invariant, check};
 
 use crate::baker::{Baker, Message};
@@ -59,7 +61,12 @@ impl World {
     }
 
     fn bootstrap(&mut self, keys: Vec<Key>) {
-        self.say(Event::Run { scenario: "by hand".to_owned(), seed: Some(7), nodes: NODES.to_vec(), keys });
+        self.say(Event::Run {
+            scenario: "by hand".to_owned(),
+            seed: Some(7),
+            nodes: NODES.to_vec(),
+            keys,
+        });
         for node in NODES {
             self.say(Event::Boot { node, counter: 1 });
         }
@@ -98,7 +105,11 @@ impl World {
     }
 
     pub(crate) fn vote(&mut self, node: u64, term: u64, candidate: u64) -> usize {
-        self.say(Event::Vote { node, term, candidate })
+        self.say(Event::Vote {
+            node,
+            term,
+            candidate,
+        })
     }
 
     pub(crate) fn leads(&mut self, node: u64, term: u64) -> usize {
@@ -114,23 +125,45 @@ impl World {
     pub(crate) fn ask_for(&mut self, key: String, bytes: String) -> u64 {
         self.requests += 1;
         let request = self.requests;
-        self.say(Event::Asked { request, client: self.client, node: 1, key, bytes });
+        self.say(Event::Asked {
+            request,
+            client: self.client,
+            node: 1,
+            key,
+            bytes,
+        });
         request
     }
 
     pub(crate) fn next_entry(&mut self) -> Entry {
         self.index += 1;
-        Entry { term: self.term, index: self.index }
+        Entry {
+            term: self.term,
+            index: self.index,
+        }
     }
 
-    pub(crate) fn durable(&mut self, node: u64, entry: Entry, watermark: Option<HighWatermark>) -> usize {
-        self.say(Event::Durable { node, entry, watermark })
+    pub(crate) fn durable(
+        &mut self,
+        node: u64,
+        entry: Entry,
+        watermark: Option<HighWatermark>,
+    ) -> usize {
+        self.say(Event::Durable {
+            node,
+            entry,
+            watermark,
+        })
     }
 
     pub(crate) fn applied(&mut self, node: u64, entry: Entry, watermark: HighWatermark) -> usize {
         let watermarks = self.watermarks.entry(node).or_default();
         watermarks.insert((watermark.key.clone(), watermark.kind), watermark.clone());
-        self.say(Event::Applied { node, entry, watermark })
+        self.say(Event::Applied {
+            node,
+            entry,
+            watermark,
+        })
     }
 
     pub(crate) fn made(&mut self, node: u64, message: &Message, signature: &str) -> usize {
@@ -142,7 +175,13 @@ impl World {
         })
     }
 
-    pub(crate) fn released(&mut self, node: u64, entry: Option<Entry>, message: &Message, signature: &str) -> usize {
+    pub(crate) fn released(
+        &mut self,
+        node: u64,
+        entry: Option<Entry>,
+        message: &Message,
+        signature: &str,
+    ) -> usize {
         self.say(Event::Released {
             node,
             entry,
@@ -153,7 +192,12 @@ impl World {
     }
 
     pub(crate) fn answered(&mut self, request: u64, status: u16, signature: Option<&str>) -> usize {
-        self.say(Event::Answered { request, status, signature: signature.map(str::to_owned), text: String::new() })
+        self.say(Event::Answered {
+            request,
+            status,
+            signature: signature.map(str::to_owned),
+            text: String::new(),
+        })
     }
 
     /// Grants a message on all nodes.
@@ -234,7 +278,10 @@ impl World {
 
     /// Ends all faults. A new level must be signed within a second.
     pub(crate) fn healed(&mut self) -> usize {
-        self.say(Event::Healed { bound_us: 1_000_000, nodes: NODES.to_vec() })
+        self.say(Event::Healed {
+            bound_us: 1_000_000,
+            nodes: NODES.to_vec(),
+        })
     }
 
     /// Reports the state of all nodes.
@@ -245,7 +292,14 @@ impl World {
     }
 
     pub(crate) fn state(&mut self, node: u64, keep: impl Fn(&HighWatermark) -> bool) -> usize {
-        let watermarks = self.watermarks.get(&node).cloned().unwrap_or_default().into_values().filter(keep).collect();
+        let watermarks = self
+            .watermarks
+            .get(&node)
+            .cloned()
+            .unwrap_or_default()
+            .into_values()
+            .filter(keep)
+            .collect();
         self.say(Event::State { node, watermarks })
     }
 
@@ -286,5 +340,9 @@ pub(crate) fn rejected(result: &CheckResult, invariant: Invariant, text: &str) {
 #[track_caller]
 pub(crate) fn rejected_at(result: &CheckResult, invariant: Invariant, text: &str, lines: &[usize]) {
     rejected(result, invariant, text);
-    assert_eq!(result.violations[0].lines, lines, "{:#?}", result.violations);
+    assert_eq!(
+        result.violations[0].lines, lines,
+        "{:#?}",
+        result.violations
+    );
 }

@@ -82,7 +82,10 @@ pub(super) fn execute(line: &str, control: &Control) -> Result<Answer, BadComman
         ["slow", low, high] => {
             let (low, high) = (milliseconds(low)?, milliseconds(high)?);
             if low > high {
-                return Err(BadCommand::Bounds { low: low.as_millis(), high: high.as_millis() });
+                return Err(BadCommand::Bounds {
+                    low: low.as_millis(),
+                    high: high.as_millis(),
+                });
             }
             control.slow(Slow::Between(low, high));
         }

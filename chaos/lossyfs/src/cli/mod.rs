@@ -85,7 +85,9 @@ pub fn run(args: &Args) -> ExitCode {
     let result = match (&args.command, &args.mountpoint, &args.control) {
         (Some(Command::Ctl { socket, text }), _, _) => send(socket, &text.join(" ")),
         (None, Some(point), Some(control)) => serve(point, control, args),
-        (None, _, _) => Err(Failure::Refused("a directory and --control are needed; see --help".to_owned())),
+        (None, _, _) => Err(Failure::Refused(
+            "a directory and --control are needed; see --help".to_owned(),
+        )),
     };
     match result {
         Ok(code) => code,
@@ -98,10 +100,16 @@ pub fn run(args: &Args) -> ExitCode {
 }
 
 fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, Failure> {
-    let at = |error| Failure::Socket { path: control.to_owned(), error };
+    let at = |error| Failure::Socket {
+        path: control.to_owned(),
+        error,
+    };
     let directory = mount::directory(point)?;
     if lies_below(control, &directory) {
-        return Err(Failure::ControlInside { control: control.to_owned(), point: point.to_owned() });
+        return Err(Failure::ControlInside {
+            control: control.to_owned(),
+            point: point.to_owned(),
+        });
     }
     let signals = Signals::hold().map_err(Failure::Signals)?;
     // Both are dropped when this function returns: first the mount, then the socket.
@@ -110,7 +118,12 @@ fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, Failure>
     let (stop, stopped) = mpsc::channel();
     signals.tell(stop.clone()).map_err(Failure::Signals)?;
     socket::answer(&bound, mount.control(), stop).map_err(at)?;
-    writeln!(io::stdout(), "mounted on {}; commands on {}", mount.path().display(), control.display())?;
+    writeln!(
+        io::stdout(),
+        "mounted on {}; commands on {}",
+        mount.path().display(),
+        control.display()
+    )?;
     while !mount.has_ended() {
         match stopped.recv_timeout(Duration::from_millis(200)) {
             Ok(why) => return Ok(why.code()),
@@ -130,11 +143,16 @@ fn lies_below(path: &Path, directory: &Path) -> bool {
         None => return false,
     };
     // If the parent does not exist, binding the socket fails later.
-    parent.canonicalize().is_ok_and(|parent| parent.starts_with(directory))
+    parent
+        .canonicalize()
+        .is_ok_and(|parent| parent.starts_with(directory))
 }
 
 fn send(path: &Path, line: &str) -> Result<ExitCode, Failure> {
-    let answer = socket::ask(path, line).map_err(|error| Failure::Socket { path: path.to_owned(), error })?;
+    let answer = socket::ask(path, line).map_err(|error| Failure::Socket {
+        path: path.to_owned(),
+        error,
+    })?;
     match answer.strip_prefix("error: ") {
         Some(text) => Err(Failure::Refused(text.to_owned())),
         None => {
@@ -147,7 +165,11 @@ fn send(path: &Path, line: &str) -> Result<ExitCode, Failure> {
 impl Args {
     fn options(&self) -> Options {
         Options {
-            order: if self.strict { Order::Strict } else { Order::Journal },
+            order: if self.strict {
+                Order::Strict
+            } else {
+                Order::Journal
+            },
             capacity_bytes: self.capacity,
             pending_bytes_max: self.pending_max,
             seed: self.seed,

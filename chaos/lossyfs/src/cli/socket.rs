@@ -43,17 +43,24 @@ pub(super) fn listen(path: &Path) -> io::Result<Bound> {
     let listener = match UnixListener::bind(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             if !fs::symlink_metadata(path)?.file_type().is_socket() {
-                return Err(taken("it exists and is not a socket; use another path for --control"));
+                return Err(taken(
+                    "it exists and is not a socket; use another path for --control",
+                ));
             }
             if UnixStream::connect(path).is_ok() {
-                return Err(taken("another lossyfs uses it; stop that one, or use another path for --control"));
+                return Err(taken(
+                    "another lossyfs uses it; stop that one, or use another path for --control",
+                ));
             }
             fs::remove_file(path)?;
             UnixListener::bind(path)?
         }
         bound => bound?,
     };
-    let bound = Bound { listener, path: path.to_owned() };
+    let bound = Bound {
+        listener,
+        path: path.to_owned(),
+    };
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
     Ok(bound)
 }
@@ -71,7 +78,10 @@ pub(super) fn answer(bound: &Bound, control: Control, stop: Sender<Stop>) -> io:
             thread::spawn(move || converse(&stream, &control, &stop));
         }
     };
-    thread::Builder::new().name("lossyfs-control".to_owned()).spawn(accept).map(|_| ())
+    thread::Builder::new()
+        .name("lossyfs-control".to_owned())
+        .spawn(accept)
+        .map(|_| ())
 }
 
 /// Sends a command and waits for the answer.
@@ -94,7 +104,10 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
             Err(error) => error,
             connected => return connected,
         };
-        let may_come = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused);
+        let may_come = matches!(
+            error.kind(),
+            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
+        );
         if !may_come {
             return Err(error);
         }

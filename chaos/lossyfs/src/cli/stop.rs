@@ -47,6 +47,9 @@ impl Signals {
             // The mount may end at the same time.
             let _late: Result<(), _> = stop.send(why);
         };
-        thread::Builder::new().name("lossyfs-signals".to_owned()).spawn(wait).map(|_| ())
+        thread::Builder::new()
+            .name("lossyfs-signals".to_owned())
+            .spawn(wait)
+            .map(|_| ())
     }
 }

@@ -25,7 +25,9 @@ impl Disk {
     pub(crate) fn open(&mut self, ino: Ino) -> Result<u64, Errno> {
         match self.inode(ino)?.kind {
             Kind::Directory => Err(Errno::EISDIR),
-            Kind::File | Kind::Symlink(_) | Kind::Socket | Kind::Fifo => Ok(self.open_handle(ino, Vec::new())),
+            Kind::File | Kind::Symlink(_) | Kind::Socket | Kind::Fifo => {
+                Ok(self.open_handle(ino, Vec::new()))
+            }
         }
     }
 
@@ -67,7 +69,11 @@ impl Disk {
             return Err(Errno::ENOSPC);
         }
         let fitting = bytes.get(..index(length)).unwrap_or(bytes);
-        self.change(Op::Write { ino, offset, bytes: fitting.to_vec() })?;
+        self.change(Op::Write {
+            ino,
+            offset,
+            bytes: fitting.to_vec(),
+        })?;
         self.stats.written_bytes += length;
         self.modified(ino);
         Ok(length)
@@ -101,7 +107,11 @@ impl Disk {
             return Err(Errno::EFBIG);
         }
         if allocation == Allocation::Punch {
-            self.change(Op::Punch { ino, offset, length })?;
+            self.change(Op::Punch {
+                ino,
+                offset,
+                length,
+            })?;
             self.modified(ino);
             return Ok(());
         }
@@ -111,7 +121,11 @@ impl Disk {
             self.stats.enospcs += 1;
             return Err(Errno::ENOSPC);
         }
-        self.change(Op::Reserve { ino, offset, length })?;
+        self.change(Op::Reserve {
+            ino,
+            offset,
+            length,
+        })?;
         if allocation == Allocation::Extend && end > size {
             // A longer file keeps its reserved pages.
             self.change(Op::Truncate { ino, size: end })?;

@@ -71,7 +71,11 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(options: Options, access: Access) -> Self {
-        let root = Birth { kind: Kind::Directory, access, at: now() };
+        let root = Birth {
+            kind: Kind::Directory,
+            access,
+            at: now(),
+        };
         let image = Image::new(&root);
         Self {
             options,
@@ -114,7 +118,12 @@ impl Disk {
         if let Some(cut) = self.cut {
             return cut;
         }
-        let cut = Cut { trigger, at: Instant::now(), ops: self.stats.ops, fsyncs: self.stats.fsyncs };
+        let cut = Cut {
+            trigger,
+            at: Instant::now(),
+            ops: self.stats.ops,
+            fsyncs: self.stats.fsyncs,
+        };
         self.stats.cuts += 1;
         self.faults.disarm();
         *self.cut.insert(cut)
@@ -182,7 +191,9 @@ impl Disk {
 
     fn pages_free(&self) -> u64 {
         let limit = self.faults.pages_max.unwrap_or(u64::MAX);
-        self.pages_total().min(limit).saturating_sub(self.live.pages())
+        self.pages_total()
+            .min(limit)
+            .saturating_sub(self.live.pages())
     }
 
     /// Returns an error if there is no power.
@@ -199,7 +210,9 @@ impl Disk {
         self.check_power()?;
         self.stats.ops += 1;
         if self.faults.cut_at_op == Some(self.stats.ops) {
-            self.power_off(Trigger::Op { number: self.stats.ops });
+            self.power_off(Trigger::Op {
+                number: self.stats.ops,
+            });
             return Err(Errno::EIO);
         }
         Ok(())
@@ -256,7 +269,10 @@ impl Disk {
 }
 
 /// Returns the time for `stat`.
-#[expect(clippy::disallowed_methods, reason = "the times of files are for people only")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the times of files are for people only"
+)]
 pub(crate) fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -25,18 +25,29 @@ impl Disk {
     }
 
     /// Creates an inode with a name.
-    pub(crate) fn create(&mut self, directory: Ino, name: &OsStr, kind: Kind, access: Access) -> Result<Ino, Errno> {
+    pub(crate) fn create(
+        &mut self,
+        directory: Ino,
+        name: &OsStr,
+        kind: Kind,
+        access: Access,
+    ) -> Result<Ino, Errno> {
         self.vacant(directory, name)?;
         if wide(self.live.inodes()) >= INODES_MAX {
             self.stats.enospcs += 1;
             return Err(Errno::ENOSPC);
         }
         let ino = Ino(self.ino_next);
-        let birth = Birth { kind, access, at: now() };
+        let birth = Birth {
+            kind,
+            access,
+            at: now(),
+        };
         self.births.insert(ino, birth);
-        self.rename_at(directory, |place| Op::Add { place, ino }, name).inspect_err(|_| {
-            self.births.remove(&ino);
-        })?;
+        self.rename_at(directory, |place| Op::Add { place, ino }, name)
+            .inspect_err(|_| {
+                self.births.remove(&ino);
+            })?;
         self.ino_next += 1;
         Ok(ino)
     }
@@ -55,7 +66,12 @@ impl Disk {
         Ok(())
     }
 
-    pub(crate) fn remove(&mut self, directory: Ino, name: &OsStr, wanted: Wanted) -> Result<(), Errno> {
+    pub(crate) fn remove(
+        &mut self,
+        directory: Ino,
+        name: &OsStr,
+        wanted: Wanted,
+    ) -> Result<(), Errno> {
         let ino = self.lookup(directory, name)?;
         let inode = self.inode(ino)?;
         match (wanted, inode.is_directory()) {
@@ -73,7 +89,12 @@ impl Disk {
     }
 
     /// Renames a file. Replaces another one if that is allowed.
-    pub(crate) fn rename(&mut self, from: (Ino, &OsStr), to: (Ino, &OsStr), may_replace: bool) -> Result<(), Errno> {
+    pub(crate) fn rename(
+        &mut self,
+        from: (Ino, &OsStr),
+        to: (Ino, &OsStr),
+        may_replace: bool,
+    ) -> Result<(), Errno> {
         let ino = self.lookup(from.0, from.1)?;
         let replaced = self.entry(to.0, to.1)?;
         if let Some(other) = replaced {
@@ -95,7 +116,12 @@ impl Disk {
         }
         let from = place(from.0, from.1);
         let source = from.directory;
-        let moved = |to| Op::Move { from, to, ino, replaced };
+        let moved = |to| Op::Move {
+            from,
+            to,
+            ino,
+            replaced,
+        };
         self.rename_at(to.0, moved, to.1)?;
         self.touch_names(source);
         self.touch(ino);
@@ -112,7 +138,11 @@ impl Disk {
             return Err(Errno::ENOTDIR);
         }
         let names = inode.entries.clone();
-        let here = |name: &str| Listed { name: name.into(), ino, kind: Kind::Directory };
+        let here = |name: &str| Listed {
+            name: name.into(),
+            ino,
+            kind: Kind::Directory,
+        };
         let mut listing = vec![here("."), here("..")];
         for (name, ino) in names {
             let kind = self.inode(ino)?.kind.clone();
@@ -148,7 +178,12 @@ impl Disk {
     }
 
     /// Changes a name in an existing directory.
-    fn rename_at(&mut self, directory: Ino, op: impl FnOnce(DirEntryKey) -> Op, name: &OsStr) -> Result<(), Errno> {
+    fn rename_at(
+        &mut self,
+        directory: Ino,
+        op: impl FnOnce(DirEntryKey) -> Op,
+        name: &OsStr,
+    ) -> Result<(), Errno> {
         if self.inode(directory)?.links == 0 {
             return Err(Errno::ENOENT);
         }
@@ -176,5 +211,8 @@ impl Disk {
 }
 
 fn place(directory: Ino, name: &OsStr) -> DirEntryKey {
-    DirEntryKey { directory, name: name.to_owned() }
+    DirEntryKey {
+        directory,
+        name: name.to_owned(),
+    }
 }

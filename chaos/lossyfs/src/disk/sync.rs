@@ -26,7 +26,11 @@ pub(crate) struct Ticket {
 
 impl Disk {
     /// Starts an fsync. Returns how long it takes, or a planned error.
-    pub(crate) fn begin_sync(&mut self, handle: u64, scope: Scope) -> Result<(Ticket, Duration), Errno> {
+    pub(crate) fn begin_sync(
+        &mut self,
+        handle: u64,
+        scope: Scope,
+    ) -> Result<(Ticket, Duration), Errno> {
         let ino = self.opened(handle)?;
         self.step()?;
         self.stats.fsyncs += 1;
@@ -38,7 +42,10 @@ impl Disk {
                 return Err(Errno::EIO);
             }
             Fate::Cut(When::Before) => {
-                self.power_off(Trigger::Fsync { number, when: When::Before });
+                self.power_off(Trigger::Fsync {
+                    number,
+                    when: When::Before,
+                });
                 return Err(Errno::EIO);
             }
             Fate::Cut(When::After) | Fate::Sync => {}
@@ -46,8 +53,10 @@ impl Disk {
         let delay = self.faults.delay();
         if !delay.is_zero() {
             self.stats.slowed += 1;
-            self.stats.slowed_us =
-                self.stats.slowed_us.saturating_add(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
+            self.stats.slowed_us = self
+                .stats
+                .slowed_us
+                .saturating_add(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
         }
         let ticket = Ticket {
             ino,
@@ -76,12 +85,17 @@ impl Disk {
         if ticket.lie {
             self.stats.lies += 1;
         } else {
-            let owed = self.pending.owed(ticket.ino, ticket.scope, ticket.before, self.options.order);
+            let owed =
+                self.pending
+                    .owed(ticket.ino, ticket.scope, ticket.before, self.options.order);
             self.save(owed);
             self.stats.synced += 1;
         }
         if ticket.cut_after {
-            self.power_off(Trigger::Fsync { number: ticket.number, when: When::After });
+            self.power_off(Trigger::Fsync {
+                number: ticket.number,
+                when: When::After,
+            });
             return Err(Errno::EIO);
         }
         Ok(())
@@ -103,7 +117,8 @@ impl Disk {
         self.stats.eio_dropped_bytes += dropped.iter().map(Op::bytes).sum::<u64>();
         if self.faults.after_eio == AfterEio::Evicted && scope != Scope::Directory {
             let old = self.durable.get(ino).map(|inode| inode.content.clone());
-            self.live.set_content(ino, old.unwrap_or_default(), &self.births);
+            self.live
+                .set_content(ino, old.unwrap_or_default(), &self.births);
             // A new modification time makes the kernel drop its own pages.
             self.update_times(ino, |inode| inode.times.modified = now());
         }

@@ -40,16 +40,25 @@ fn program(mut log: File, saves: Saves) -> JoinHandle<u32> {
 
 /// Returns how many complete records the log starts with.
 fn recovered(log: &[u8]) -> u32 {
-    let whole = log.chunks_exact(RECORD).zip(0_u32..).take_while(|(record, number)| {
-        record[..4] == number.to_le_bytes()
-            && record[4..].iter().all(|byte| *byte == u8::try_from(number % 255).unwrap() + 1)
-    });
+    let whole = log
+        .chunks_exact(RECORD)
+        .zip(0_u32..)
+        .take_while(|(record, number)| {
+            record[..4] == number.to_le_bytes()
+                && record[4..]
+                    .iter()
+                    .all(|byte| *byte == u8::try_from(number % 255).unwrap() + 1)
+        });
     u32::try_from(whole.count()).unwrap()
 }
 
 /// Cuts the power after `ops` operations. Returns how many records were acknowledged and recovered.
 fn run(rig: &Rig, saves: Saves, ops: u64, survival: Survival, seed: u64) -> (u32, u32) {
-    let log = OpenOptions::new().create(true).append(true).open(rig.path("log")).unwrap();
+    let log = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(rig.path("log"))
+        .unwrap();
     log.sync_all().unwrap();
     rig.sync_root();
     rig.control.cut_at_op(ops);
@@ -80,12 +89,19 @@ fn a_log_with_fsyncs_loses_nothing_acknowledged() {
 #[test]
 #[ignore = "needs FUSE"]
 fn a_log_without_fsyncs_loses_acknowledged_records() {
-    for (survival, seed) in [(Survival::Drop, 0), (Survival::Prefix, 1), (Survival::Random, 2)] {
+    for (survival, seed) in [
+        (Survival::Drop, 0),
+        (Survival::Prefix, 1),
+        (Survival::Random, 2),
+    ] {
         let rig = Rig::start(Options::default());
         let (acknowledged, recovered) = run(&rig, Saves::Never, 300, survival, seed);
         // The kernel splits a record that crosses a page into two writes.
         assert!((280..300).contains(&acknowledged), "{acknowledged}");
-        assert!(recovered < acknowledged, "{survival}: {recovered} recovered");
+        assert!(
+            recovered < acknowledged,
+            "{survival}: {recovered} recovered"
+        );
         assert!(rig.control.stats().dropped_bytes > 0);
     }
 }

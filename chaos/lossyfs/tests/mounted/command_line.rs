@@ -47,7 +47,9 @@ impl Program {
             .spawn()
             .unwrap();
         let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        BufReader::new(child.stdout.as_mut().unwrap())
+            .read_line(&mut line)
+            .unwrap();
         assert!(line.starts_with("mounted on "), "{line}");
         Self { child, directory }
     }
@@ -57,7 +59,12 @@ impl Program {
     }
 
     fn ctl(&self, command: &str) -> Output {
-        lossyfs().arg("ctl").arg(self.directory.path().join("control")).args(command.split(' ')).output().unwrap()
+        lossyfs()
+            .arg("ctl")
+            .arg(self.directory.path().join("control"))
+            .args(command.split(' '))
+            .output()
+            .unwrap()
     }
 
     fn json(&self, command: &str) -> Value {
@@ -121,8 +128,13 @@ fn a_command_without_a_mount_fails() {
 fn a_command_waits_for_the_mount() {
     crate::rig::require_fuse();
     let directory = tempfile::tempdir().unwrap();
-    let early =
-        lossyfs().arg("ctl").arg(directory.path().join("control")).arg("stats").stdout(Stdio::piped()).spawn().unwrap();
+    let early = lossyfs()
+        .arg("ctl")
+        .arg(directory.path().join("control"))
+        .arg("stats")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let program = Program::start_in(directory, "control");
     assert!(early.wait_with_output().unwrap().status.success());
     drop(program);
@@ -134,13 +146,23 @@ fn a_command_waits_for_the_mount() {
 fn the_example_in_the_readme_works() {
     crate::rig::require_fuse();
     let manual = include_str!("../../README.md");
-    let block = manual.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
+    let block = manual
+        .split("```sh\n")
+        .nth(1)
+        .unwrap()
+        .split("```")
+        .next()
+        .unwrap();
     let directory = tempfile::tempdir().unwrap();
     let program = Path::new(env!("CARGO_BIN_EXE_lossyfs"));
     let path = std::env::var("PATH").unwrap();
     let path = format!("{}:{path}", program.parent().unwrap().display());
-    let output =
-        Command::new("sh").args(["-c", block]).env("PATH", path).current_dir(directory.path()).output().unwrap();
+    let output = Command::new("sh")
+        .args(["-c", block])
+        .env("PATH", path)
+        .current_dir(directory.path())
+        .output()
+        .unwrap();
     let said = String::from_utf8(output.stderr.clone()).unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(!said.contains("error: "), "{said}");
@@ -152,7 +174,12 @@ fn the_example_in_the_readme_works() {
 
 /// Returns the error message of a mount that must fail.
 fn refused(point: &Path, control: &Path) -> String {
-    let output = lossyfs().arg(point).arg("--control").arg(control).output().unwrap();
+    let output = lossyfs()
+        .arg(point)
+        .arg("--control")
+        .arg(control)
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
@@ -185,7 +212,10 @@ fn a_file_is_not_a_mount_point() {
     let file = directory.path().join("file");
     fs::write(&file, "here").unwrap();
     let control = directory.path().join("control");
-    for (point, words) in [(file.clone(), "not a directory"), (directory.path().join("none"), "No such")] {
+    for (point, words) in [
+        (file.clone(), "not a directory"),
+        (directory.path().join("none"), "No such"),
+    ] {
         let said = refused(&point, &control);
         assert!(said.contains(words), "{said}");
         assert!(said.contains(point.to_str().unwrap()), "{said}");
@@ -241,7 +271,12 @@ fn stop_removes_the_mount_and_the_socket() {
 fn a_stale_mount_is_unmounted_and_returned() {
     for is_killed in [false, true] {
         let mut program = Program::start();
-        let data = program.directory.path().join("data").canonicalize().unwrap();
+        let data = program
+            .directory
+            .path()
+            .join("data")
+            .canonicalize()
+            .unwrap();
         if is_killed {
             program.child.kill().unwrap();
             program.child.wait().unwrap();

@@ -14,7 +14,10 @@ use lossyfs::{AfterEio, Options, Slow, Survival};
 #[test]
 #[ignore = "needs FUSE"]
 fn a_failed_fsync_loses_data_and_the_next_one_succeeds() {
-    for (after, seen) in [(AfterEio::Cached, &b"oldnew"[..]), (AfterEio::Evicted, b"old")] {
+    for (after, seen) in [
+        (AfterEio::Cached, &b"oldnew"[..]),
+        (AfterEio::Evicted, b"old"),
+    ] {
         let rig = Rig::start(Options::default());
         let mut file = rig.durable("file", b"old");
         rig.control.after_eio(after);
@@ -22,7 +25,8 @@ fn a_failed_fsync_loses_data_and_the_next_one_succeeds() {
         file.write_all(b"new").unwrap();
         let error = file.sync_data().unwrap_err();
         assert_eq!(error.raw_os_error(), Some(5));
-        file.sync_data().expect("as on Linux: reported once, clean since then");
+        file.sync_data()
+            .expect("as on Linux: reported once, clean since then");
         assert_eq!(rig.read("file").unwrap(), seen, "{after:?}");
         file.write_all_at(b"later", 6).unwrap();
         file.sync_data().unwrap();
@@ -64,14 +68,20 @@ fn a_full_disk_refuses_writes_until_there_is_space() {
     let stat = rustix::fs::statvfs(rig.root()).unwrap();
     assert_eq!(stat.f_bavail, 3, "statfs tells the truth");
     let written = file.write(&[2; 100_000]).unwrap();
-    assert_eq!(written, 4 * 4096 - 100, "the rest of its page and three more");
+    assert_eq!(
+        written,
+        4 * 4096 - 100,
+        "the rest of its page and three more"
+    );
     let error = file.write(&[2; 10]).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
     assert!(rig.control.stats().enospcs > 0);
     assert_eq!(rig.control.stats().free_bytes, 0);
-    file.write_all_at(&[3; 50], 0).expect("what has a page may change");
+    file.write_all_at(&[3; 50], 0)
+        .expect("what has a page may change");
     fs::remove_file(rig.path("ballast")).unwrap();
-    file.write_all(&[2; 8192]).expect("two pages are free again");
+    file.write_all(&[2; 8192])
+        .expect("two pages are free again");
     assert!(file.write(&[2; 4096]).is_err());
     rig.control.space();
     file.write_all(&[2; 100_000]).unwrap();
@@ -82,7 +92,10 @@ fn a_full_disk_refuses_writes_until_there_is_space() {
 #[test]
 #[ignore = "needs FUSE"]
 fn reserved_space_counts_toward_the_size_of_the_disk() {
-    let rig = Rig::start(Options { capacity_bytes: 64 * 4096, ..Options::default() });
+    let rig = Rig::start(Options {
+        capacity_bytes: 64 * 4096,
+        ..Options::default()
+    });
     let file = rig.create("file");
     let all = rustix::fs::FallocateFlags::KEEP_SIZE;
     rustix::fs::fallocate(&file, all, 0, 60 * 4096).unwrap();
@@ -91,7 +104,8 @@ fn reserved_space_counts_toward_the_size_of_the_disk() {
     assert_eq!(error, rustix::io::Errno::NOSPC);
     let mut other = rig.create("other");
     assert_eq!(other.write(&[0; 30_000]).unwrap(), 4 * 4096);
-    file.write_all_at(&[7; 4096], 59 * 4096).expect("it was reserved");
+    file.write_all_at(&[7; 4096], 59 * 4096)
+        .expect("it was reserved");
 }
 
 #[test]
@@ -120,7 +134,9 @@ fn never(rig: &Rig, reboots_at_once: bool) {
     file.write_all(b"never").unwrap();
     let waiting = thread::spawn(move || file.sync_all());
     let limit = Duration::from_secs(20);
-    rig.control.wait("the slow fsync", limit, |stats| stats.slowed > before).unwrap();
+    rig.control
+        .wait("the slow fsync", limit, |stats| stats.slowed > before)
+        .unwrap();
     // Other requests do not wait for the slow fsync.
     assert_eq!(rig.read("file").unwrap(), b"slownever");
     if !reboots_at_once {
@@ -136,7 +152,10 @@ fn never(rig: &Rig, reboots_at_once: bool) {
 #[ignore = "needs FUSE"]
 fn a_seed_gives_the_same_delays() {
     let delays = |seed| {
-        let rig = Rig::start(Options { seed, ..Options::default() });
+        let rig = Rig::start(Options {
+            seed,
+            ..Options::default()
+        });
         let file = rig.durable("file", &[]);
         rig.control.slow(Slow::Stalls {
             usual: Duration::from_micros(100),
@@ -155,7 +174,10 @@ fn a_seed_gives_the_same_delays() {
     let first = delays(1);
     let rare = first.iter().filter(|delay| **delay == 5000).count();
     assert!((3..30).contains(&rare), "{rare} of 60 with one in five");
-    assert_eq!(first.iter().filter(|delay| **delay == 100).count(), 60 - rare);
+    assert_eq!(
+        first.iter().filter(|delay| **delay == 100).count(),
+        60 - rare
+    );
     assert_eq!(delays(1), first);
     assert_ne!(delays(2), first);
 }
@@ -175,9 +197,17 @@ fn a_lying_disk_loses_data_until_it_stops_lying() {
     let mut file = File::options().append(true).open(rig.path("file")).unwrap();
     file.write_all(b"lie").unwrap();
     file.sync_all().unwrap();
-    assert_eq!(rig.control.stats().lies, 2, "a disk does not get honest by a reboot");
+    assert_eq!(
+        rig.control.stats().lies,
+        2,
+        "a disk does not get honest by a reboot"
+    );
     rig.control.lie(false);
     file.sync_all().unwrap();
     rig.control.reboot(Survival::Drop, 0);
-    assert_eq!(rig.read("file").unwrap(), b"truelie", "its cache was written");
+    assert_eq!(
+        rig.read("file").unwrap(),
+        b"truelie",
+        "its cache was written"
+    );
 }

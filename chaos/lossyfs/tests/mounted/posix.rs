@@ -5,7 +5,10 @@ use std::{
     fs::{self, File, OpenOptions, Permissions, TryLockError},
     io::{ErrorKind, Read as _, Write as _},
     os::unix::{
-        fs::{FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink},
+        fs::{
+            FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _,
+            PermissionsExt as _, symlink,
+        },
         net::{UnixListener, UnixStream},
     },
     process::{Command, Stdio},
@@ -24,10 +27,19 @@ use test_kit::wait_for_blocking;
 fn open_flags_work() {
     let rig = Rig::start(Options::default());
     rig.create("file").write_all(b"first").unwrap();
-    let again = OpenOptions::new().write(true).create_new(true).open(rig.path("file"));
+    let again = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .open(rig.path("file"));
     assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
-    let mut log = OpenOptions::new().append(true).open(rig.path("file")).unwrap();
-    let mut other = OpenOptions::new().append(true).open(rig.path("file")).unwrap();
+    let mut log = OpenOptions::new()
+        .append(true)
+        .open(rig.path("file"))
+        .unwrap();
+    let mut other = OpenOptions::new()
+        .append(true)
+        .open(rig.path("file"))
+        .unwrap();
     log.write_all(b" second").unwrap();
     other.write_all(b" third").unwrap();
     assert_eq!(rig.read("file").unwrap(), b"first second third");
@@ -42,7 +54,11 @@ fn open_flags_work() {
         .open(rig.path("file"))
         .unwrap();
     synced.write_all(b"durable").unwrap();
-    assert_eq!(rig.control.stats().fsyncs, before + 1, "O_DSYNC is an fsync");
+    assert_eq!(
+        rig.control.stats().fsyncs,
+        before + 1,
+        "O_DSYNC is an fsync"
+    );
 }
 
 #[test]
@@ -59,7 +75,10 @@ fn files_work_at_any_offset() {
     file.set_len(20_000).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 20_000);
     assert_eq!(file.read_at(&mut bytes, 9_999).unwrap(), 12);
-    assert_eq!(&bytes, b"\0e\0\0\0\0\0\0\0\0\0\0", "what was cut off reads as zero");
+    assert_eq!(
+        &bytes, b"\0e\0\0\0\0\0\0\0\0\0\0",
+        "what was cut off reads as zero"
+    );
     fallocate(&file, FallocateFlags::KEEP_SIZE, 0, 1 << 20).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 20_000);
     assert_eq!(file.metadata().unwrap().blocks(), (1 << 20) / 512);
@@ -95,9 +114,18 @@ fn rename_works_with_all_flags() {
 
     fs::create_dir_all(rig.path("empty")).unwrap();
     fs::create_dir_all(rig.path("full/inner")).unwrap();
-    assert_eq!(rename("empty", "full").unwrap_err().kind(), ErrorKind::DirectoryNotEmpty);
-    assert_eq!(rename("b", "empty").unwrap_err().kind(), ErrorKind::IsADirectory);
-    assert_eq!(rename("empty", "b").unwrap_err().kind(), ErrorKind::NotADirectory);
+    assert_eq!(
+        rename("empty", "full").unwrap_err().kind(),
+        ErrorKind::DirectoryNotEmpty
+    );
+    assert_eq!(
+        rename("b", "empty").unwrap_err().kind(),
+        ErrorKind::IsADirectory
+    );
+    assert_eq!(
+        rename("empty", "b").unwrap_err().kind(),
+        ErrorKind::NotADirectory
+    );
     assert!(rename("full", "full/inner/itself").is_err());
     rename("full", "empty").unwrap();
     assert!(rig.path("empty/inner").is_dir());
@@ -123,7 +151,12 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
     drop(file);
     // The kernel reports the last close with a delay.
     let is_freed = || rig.control.stats().used_bytes == 0;
-    wait_for_blocking("the file's space to be freed", std::time::Duration::from_secs(60), is_freed).unwrap();
+    wait_for_blocking(
+        "the file's space to be freed",
+        std::time::Duration::from_secs(60),
+        is_freed,
+    )
+    .unwrap();
 }
 
 #[test]
@@ -143,11 +176,18 @@ fn directories_and_links_work() {
         fs::remove_file(entry.path()).unwrap();
         names.insert(entry.file_name());
     }
-    assert_eq!(names.len(), 1500, "each once, though they are removed meanwhile");
+    assert_eq!(
+        names.len(),
+        1500,
+        "each once, though they are removed meanwhile"
+    );
     fs::remove_dir(rig.path("directory")).unwrap();
     assert!(fs::remove_file(rig.path("directory")).is_err());
     symlink("target", rig.path("link")).unwrap();
-    assert_eq!(fs::read_link(rig.path("link")).unwrap().to_str(), Some("target"));
+    assert_eq!(
+        fs::read_link(rig.path("link")).unwrap().to_str(),
+        Some("target")
+    );
     rig.create("target").write_all(b"through").unwrap();
     assert_eq!(rig.read("link").unwrap(), b"through");
     let long = "x".repeat(256);
@@ -180,10 +220,18 @@ fn modes_and_times_are_kept() {
         .unwrap()
         .set_modified(then)
         .unwrap();
-    assert_eq!(fs::metadata(rig.path("file")).unwrap().modified().unwrap(), then);
+    assert_eq!(
+        fs::metadata(rig.path("file")).unwrap().modified().unwrap(),
+        then
+    );
     // Otherwise only root would get as far as the file system.
     fs::set_permissions(rig.path("file"), Permissions::from_mode(0o600)).unwrap();
-    let error = rustix::fs::setxattr(rig.path("file"), "user.name", b"value", rustix::fs::XattrFlags::empty());
+    let error = rustix::fs::setxattr(
+        rig.path("file"),
+        "user.name",
+        b"value",
+        rustix::fs::XattrFlags::empty(),
+    );
     assert_eq!(error.unwrap_err(), Errno::OPNOTSUPP);
     let device = rustix::fs::mknodat(
         File::open(rig.root()).unwrap(),
@@ -213,7 +261,12 @@ fn a_file_lock_ends_with_its_process() {
             .spawn()
             .unwrap();
         let mut word = [0; 7];
-        holder.stdout.as_mut().unwrap().read_exact(&mut word).unwrap();
+        holder
+            .stdout
+            .as_mut()
+            .unwrap()
+            .read_exact(&mut word)
+            .unwrap();
         assert_eq!(&word, b"locked\n");
         let file = File::open(&target).unwrap();
         assert!(matches!(file.try_lock(), Err(TryLockError::WouldBlock)));
@@ -273,7 +326,11 @@ fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
         }
     }
     rig.control.reboot(Survival::Drop, 0);
-    assert_eq!(run().unwrap().code(), Some(0), "the program that was fsynced");
+    assert_eq!(
+        run().unwrap().code(),
+        Some(0),
+        "the program that was fsynced"
+    );
 }
 
 #[test]
@@ -285,9 +342,17 @@ fn open_files_return_errors_after_the_mount_has_ended() {
     let mut file = File::create(directory.path().join("file")).unwrap();
     file.write_all(b"bytes").unwrap();
     drop(mount);
-    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "the directory below");
+    assert_eq!(
+        fs::read_dir(directory.path()).unwrap().count(),
+        0,
+        "the directory below"
+    );
     assert!(file.write_all(b"more").is_err());
     assert!(file.sync_all().is_err());
-    directory.close().expect("nothing is mounted on it any more");
-    rig.create("others").write_all(b"are not concerned").unwrap();
+    directory
+        .close()
+        .expect("nothing is mounted on it any more");
+    rig.create("others")
+        .write_all(b"are not concerned")
+        .unwrap();
 }

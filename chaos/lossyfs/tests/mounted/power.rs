@@ -15,12 +15,17 @@ use lossyfs::{Options, Order, SECTOR, Survival, Trigger, When};
 fn modes() -> impl Iterator<Item = (Order, Survival, u64)> {
     let orders = [Order::Journal, Order::Strict];
     orders.into_iter().flat_map(|order| {
-        Survival::ALL.into_iter().flat_map(move |survival| (0..4).map(move |seed| (order, survival, seed)))
+        Survival::ALL
+            .into_iter()
+            .flat_map(move |survival| (0..4).map(move |seed| (order, survival, seed)))
     })
 }
 
 fn options(order: Order) -> Options {
-    Options { order, ..Options::default() }
+    Options {
+        order,
+        ..Options::default()
+    }
 }
 
 #[test]
@@ -38,7 +43,10 @@ fn fsynced_data_survives_in_every_mode() {
         let report = rig.control.reboot(survival, seed);
         let read = rig.read("kept").expect("its name was fsynced too");
         assert_eq!(read[..bytes.len()], bytes, "{order:?} {survival} {seed}");
-        assert_eq!(report.pending_ops, report.kept_ops + report.torn_ops + report.dropped_ops);
+        assert_eq!(
+            report.pending_ops,
+            report.kept_ops + report.torn_ops + report.dropped_ops
+        );
         match survival {
             Survival::Drop => {
                 assert_eq!(read.len(), bytes.len());
@@ -102,15 +110,24 @@ fn sectors(survival: Survival, seed: u64) -> Vec<bool> {
     let rig = Rig::start(Options::strict());
     let file = rig.durable("file", &[1; 20 * 512]);
     // The kernel splits a write where the memory is not present, as that of a constant may be.
-    file.write_all_at(&std::hint::black_box(vec![2; 9000]), 300).unwrap();
+    file.write_all_at(&std::hint::black_box(vec![2; 9000]), 300)
+        .unwrap();
     rig.control.reboot(survival, seed);
     let read = rig.read("file").unwrap();
     assert_eq!(read.len(), 20 * 512);
-    assert!(read[..300].iter().chain(&read[9300..]).all(|byte| *byte == 1));
+    assert!(
+        read[..300]
+            .iter()
+            .chain(&read[9300..])
+            .all(|byte| *byte == 1)
+    );
     let sector = usize::try_from(SECTOR).unwrap();
     let survived = (0..9300_usize.div_ceil(sector)).map(|number| {
         let within = &read[(number * sector).max(300)..((number + 1) * sector).min(9300)];
-        assert!(within.iter().all(|byte| *byte == within[0]), "sector {number} is torn: {survival} {seed}");
+        assert!(
+            within.iter().all(|byte| *byte == within[0]),
+            "sector {number} is torn: {survival} {seed}"
+        );
         within[0] == 2
     });
     survived.collect()
@@ -238,7 +255,11 @@ fn an_unsafe_replacement_loses_both_versions() {
     rig.durable("file", &[1; 3000]);
     replace(&rig, &[2; 5000], false).unwrap();
     rig.control.reboot(Survival::Drop, 0);
-    assert_eq!(rig.read("file").unwrap(), b"", "the name was committed, the bytes were not");
+    assert_eq!(
+        rig.read("file").unwrap(),
+        b"",
+        "the name was committed, the bytes were not"
+    );
 }
 
 #[test]
@@ -265,7 +286,11 @@ fn an_fsync_fails_if_the_power_is_cut_before_or_after_it() {
 fn busy(rig: &Rig) {
     for round in 0..60_u8 {
         let name = format!("file{}", round % 7);
-        let mut file = OpenOptions::new().create(true).append(true).open(rig.path(&name)).unwrap();
+        let mut file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(rig.path(&name))
+            .unwrap();
         file.write_all(&[round; 1300]).unwrap();
         match round % 5 {
             0 => file.sync_data().unwrap(),
@@ -362,7 +387,10 @@ fn open_files_fail_permanently_after_a_power_cut() {
 #[test]
 #[ignore = "needs FUSE"]
 fn the_oldest_pending_data_is_written() {
-    let rig = Rig::start(Options { pending_bytes_max: 1 << 20, ..Options::strict() });
+    let rig = Rig::start(Options {
+        pending_bytes_max: 1 << 20,
+        ..Options::strict()
+    });
     let mut file = rig.durable("file", &[]);
     for number in 0..80_u8 {
         file.write_all(&[number; 65_536]).unwrap();
@@ -372,5 +400,9 @@ fn the_oldest_pending_data_is_written() {
     let read = rig.read("file").unwrap();
     assert!(read.len() >= 64 * 65_536, "all but the last MiB");
     let stats = rig.control.stats();
-    assert_eq!(stats.written_back_bytes + stats.dropped_bytes, 80 * 65_536, "{stats:?}");
+    assert_eq!(
+        stats.written_back_bytes + stats.dropped_bytes,
+        80 * 65_536,
+        "{stats:?}"
+    );
 }

@@ -48,9 +48,21 @@ struct Clock {
 }
 
 const CLOCKS: [Clock; 3] = [
-    Clock { name: "wall clock an hour ahead", text: "+3600", off_s: HOUR_S - OFF_S },
-    Clock { name: "wall clock an hour behind", text: "-3600", off_s: OFF_S - HOUR_S },
-    Clock { name: "wall clock ten times too fast", text: "+0 x10", off_s: OFF_S },
+    Clock {
+        name: "wall clock an hour ahead",
+        text: "+3600",
+        off_s: HOUR_S - OFF_S,
+    },
+    Clock {
+        name: "wall clock an hour behind",
+        text: "-3600",
+        off_s: OFF_S - HOUR_S,
+    },
+    Clock {
+        name: "wall clock ten times too fast",
+        text: "+0 x10",
+        off_s: OFF_S,
+    },
 ];
 
 const RIGHT: &str = "+0";
@@ -106,7 +118,12 @@ fn set(context: &ScenarioContext, node: u64, text: &str) -> Result<(), ScenarioE
 }
 
 /// Waits until the clock of a node is wrong enough. Returns the difference in seconds.
-async fn is_off(context: &ScenarioContext, node: u64, clock: Clock, since_us: u64) -> Result<i64, ScenarioError> {
+async fn is_off(
+    context: &ScenarioContext,
+    node: u64,
+    clock: Clock,
+    since_us: u64,
+) -> Result<i64, ScenarioError> {
     let audit = context.world()?.machine(node)?.audit();
     let look = || async {
         let off_s = off_s(&audit, since_us).ok_or("it wrote nothing since")?;
@@ -138,12 +155,17 @@ fn off_s(audit: &Path, since_us: u64) -> Option<i64> {
     let ago_us = monotonic_us().checked_sub(last.at_us)?;
     let ago_s = i64::try_from(ago_us / 1_000_000).ok()?;
     let said = unix_seconds(&last.time)?;
-    let right = system_clock()().as_secs().cast_signed().checked_sub(ago_s)?;
+    let right = system_clock()()
+        .as_secs()
+        .cast_signed()
+        .checked_sub(ago_s)?;
     (last.at_us > since_us).then(|| said.saturating_sub(right))
 }
 
 fn unix_seconds(rfc3339: &str) -> Option<i64> {
-    DateTime::parse_from_rfc3339(rfc3339).ok().map(|time| time.timestamp())
+    DateTime::parse_from_rfc3339(rfc3339)
+        .ok()
+        .map(|time| time.timestamp())
 }
 
 #[cfg(test)]

@@ -111,7 +111,11 @@ async fn without_a_majority(
 }
 
 /// Starts a node that must exit with one of these codes.
-async fn ends(context: &mut ScenarioContext, node: u64, codes: &[i32]) -> Result<i32, ScenarioError> {
+async fn ends(
+    context: &mut ScenarioContext,
+    node: u64,
+    codes: &[i32],
+) -> Result<i32, ScenarioError> {
     context.world_mut()?.start(&[node])?;
     let code = context.world_mut()?.ended(node, PATIENCE).await?;
     let log = context.world()?.machine(node)?.process().log();
@@ -183,9 +187,17 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     // Without the original, only the copy has this key, but it lacks committed entries.
     context.world_mut()?.kill(&[node])?;
     let code = expect_rejection(&mut cloned).await?;
-    proof.push(format!("without the original, it exited with {code}: {}", cloned.last_log_line()));
+    proof.push(format!(
+        "without the original, it exited with {code}: {}",
+        cloned.last_log_line()
+    ));
     context.wait_for_signatures(2).await?;
-    let fault = context.fault(began_us, "data directory cloned", &[node], &proof.join("; "));
+    let fault = context.fault(
+        began_us,
+        "data directory cloned",
+        &[node],
+        &proof.join("; "),
+    );
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.ready(&[node]).await?;
     context.fault_ended(fault);
@@ -205,7 +217,10 @@ async fn expect_rejection(cloned: &mut ClonedNode) -> Result<i32, ScenarioError>
     let status = cloned.run(PATIENCE).await?;
     match status.code() {
         Some(code) if NOT_BELIEVED.contains(&code) => Ok(code),
-        _ => Err(ScenarioError::step(format!("the copy ended with {status}: {}", cloned.last_log_line()))),
+        _ => Err(ScenarioError::step(format!(
+            "the copy ended with {status}: {}",
+            cloned.last_log_line()
+        ))),
     }
 }
 
@@ -215,7 +230,10 @@ fn record_clone(context: &ScenarioContext, cloned: &ClonedNode) -> Result<(), Sc
     for line in audit::read(&cloned.audit())? {
         let counts = matches!(
             line.event,
-            Event::Vote { .. } | Event::BecameLeader { .. } | Event::Signed { .. } | Event::Released { .. }
+            Event::Vote { .. }
+                | Event::BecameLeader { .. }
+                | Event::Signed { .. }
+                | Event::Released { .. }
         );
         if counts {
             context.journal.record_at(line.at_us, line.event);

@@ -56,7 +56,9 @@ async fn failed_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError
         let proof = format!(
             "{} fsyncs failed and lost {} bytes, and the node exited with {code:?}",
             after.eios.saturating_sub(before.eios),
-            after.eio_dropped_bytes.saturating_sub(before.eio_dropped_bytes)
+            after
+                .eio_dropped_bytes
+                .saturating_sub(before.eio_dropped_bytes)
         );
         if after.eios == before.eios {
             return Err(ScenarioError::no_effect(EIO, &proof));
@@ -126,5 +128,7 @@ async fn other_leader(context: &ScenarioContext, old: u64) -> Result<(), Scenari
             Err(error) => Err(error.to_string()),
         }
     });
-    moved.await.map_err(|error| ScenarioError::no_effect(FULL, error))
+    moved
+        .await
+        .map_err(|error| ScenarioError::no_effect(FULL, error))
 }

@@ -70,8 +70,15 @@ async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Waits until a node answers, or stops because its peers have noticed the loss. Both are right, and
 /// either may come first.
-async fn answers_or_is_rejected(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    let Waited::Exited(status) = context.world_mut()?.status_or_exit(node, |_status| true).await? else {
+async fn answers_or_is_rejected(
+    context: &mut ScenarioContext,
+    node: u64,
+) -> Result<(), ScenarioError> {
+    let Waited::Exited(status) = context
+        .world_mut()?
+        .status_or_exit(node, |_status| true)
+        .await?
+    else {
         return Ok(());
     };
     match status.code() {
@@ -116,7 +123,9 @@ struct Watched {
 /// Creates a cluster whose load uses all keys but one.
 async fn cluster(context: &mut ScenarioContext) -> Result<Watched, ScenarioError> {
     let keys = context.test_keys();
-    let (spare, baked) = keys.split_last().ok_or_else(|| ScenarioError::step("there is no key"))?;
+    let (spare, baked) = keys
+        .split_last()
+        .ok_or_else(|| ScenarioError::step("there is no key"))?;
     context.machines(DiskKind::Lossy, &Settings::default())?;
     let world = context.world_mut()?;
     world.init().await?;
@@ -129,22 +138,37 @@ async fn cluster(context: &mut ScenarioContext) -> Result<Watched, ScenarioError
     context.wait_for_signatures(3).await?;
     Ok(Watched {
         key: spare.clone(),
-        baker: Baker::new(WATCHING_BAKER, context.world()?, Arc::clone(&context.journal))?,
+        baker: Baker::new(
+            WATCHING_BAKER,
+            context.world()?,
+            Arc::clone(&context.journal),
+        )?,
     })
 }
 
 /// Requests one of two messages for the same level and round, first from `node`.
-async fn expect(watched: &Watched, variant: u64, node: u64, expected: Decision) -> Result<(), ScenarioError> {
+async fn expect(
+    watched: &Watched,
+    variant: u64,
+    node: u64,
+    expected: Decision,
+) -> Result<(), ScenarioError> {
     let key = &watched.key.public_key;
-    let level = Level::new(FIRST_LEVEL).ok_or_else(|| ScenarioError::step("the first level is invalid"))?;
+    let level =
+        Level::new(FIRST_LEVEL).ok_or_else(|| ScenarioError::step("the first level is invalid"))?;
     let level_round = LevelRound::new(level, Round::default());
     let message = consensus(key.curve(), Kind::Block, CHAIN, level_round, variant);
     let first = NODES.iter().position(|id| *id == node).unwrap_or_default();
-    let decided = watched.baker.request_until_decided(first, key, &message).await;
+    let decided = watched
+        .baker
+        .request_until_decided(first, key, &message)
+        .await;
     if decided == expected {
         return Ok(());
     }
-    Err(ScenarioError::step(format!("the result of watched message {variant} was {decided:?}, not {expected:?}")))
+    Err(ScenarioError::step(format!(
+        "the result of watched message {variant} was {decided:?}, not {expected:?}"
+    )))
 }
 
 /// Makes these disks store nothing from now on.
@@ -162,9 +186,14 @@ fn lies(context: &ScenarioContext, nodes: &[u64]) -> Result<String, ScenarioErro
     for id in nodes {
         let count = context.world()?.machine(*id)?.disk()?.stats().lies;
         if count == 0 {
-            return Err(ScenarioError::no_effect("lying disk", format!("node {id} asked for no fsync")));
+            return Err(ScenarioError::no_effect(
+                "lying disk",
+                format!("node {id} asked for no fsync"),
+            ));
         }
-        proof.push(format!("node {id}: {count} fsyncs succeeded but stored nothing"));
+        proof.push(format!(
+            "node {id}: {count} fsyncs succeeded but stored nothing"
+        ));
     }
     Ok(proof.join("; "))
 }

@@ -51,7 +51,11 @@ const MEANWHILE: usize = 6;
 const SICK: Slow = Slow::Fixed(Duration::from_millis(300));
 
 /// A disk that other programs use too. Some of its fsyncs take longer than a heartbeat.
-const BUSY: Slow = Slow::Stalls { usual: Duration::from_millis(25), rare: Duration::from_millis(150), per_mille: 50 };
+const BUSY: Slow = Slow::Stalls {
+    usual: Duration::from_millis(25),
+    rare: Duration::from_millis(150),
+    per_mille: 50,
+};
 
 async fn on_one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Lossy).await?;
@@ -73,51 +77,88 @@ async fn frozen(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.machines(DiskKind::Lossy, &Settings::default())?;
     context.world()?.init().await?;
     for machine in context.world()?.machines() {
-        let (audit, on_disk) = (machine.audit(), machine.process().data_dir().join("audit.jsonl"));
+        let (audit, on_disk) = (
+            machine.audit(),
+            machine.process().data_dir().join("audit.jsonl"),
+        );
         std::os::unix::fs::symlink(on_disk, &audit).map_err(ScenarioError::file(&audit))?;
     }
     context.start_and_bootstrap().await?;
     for name in ["frozen disk of the leader", "frozen disk of a follower"] {
         let (leader, followers) = context.world()?.roles().await?;
-        let node = if name.ends_with("leader") { leader } else { context.one_of(&followers)? };
+        let node = if name.ends_with("leader") {
+            leader
+        } else {
+            context.one_of(&followers)?
+        };
         let (world, began_us) = (context.world()?, monotonic_us());
         let (disk, other) = (world.machine(node)?.disk()?, if node == 1 { 2 } else { 1 });
         disk.hang(LIMIT);
         let meanwhile = async {
-            wait_for("the status to notice it", PATIENCE, || says(context, other, node, 0)).await?;
+            wait_for("the status to notice it", PATIENCE, || {
+                says(context, other, node, 0)
+            })
+            .await?;
             context.wait_for_signatures(MEANWHILE).await
         };
         let meanwhile = meanwhile.await;
         disk.hang(Duration::ZERO);
         meanwhile?;
-        let fault = context.fault(began_us, name, &[node], "it was not ready, and the status named it");
+        let fault = context.fault(
+            began_us,
+            name,
+            &[node],
+            "it was not ready, and the status named it",
+        );
         context.fault_ended(fault);
         for asked in NODES {
-            wait_for("the node to count again", PATIENCE, || says(context, asked, node, 1)).await?;
+            wait_for("the node to count again", PATIENCE, || {
+                says(context, asked, node, 1)
+            })
+            .await?;
         }
     }
     Ok(())
 }
 
 /// Checks how many nodes may fail, according to the node `asked`. With none, `node` must be alive, but not ready and no leader.
-async fn says(context: &ScenarioContext, asked: u64, node: u64, may_fail: usize) -> Result<(), String> {
+async fn says(
+    context: &ScenarioContext,
+    asked: u64,
+    node: u64,
+    may_fail: usize,
+) -> Result<(), String> {
     let look = async {
         let world = context.world()?;
         let status = world.status(asked).await?;
-        let is_named =
-            status.problems().iter().any(|it| it.code == Code::DiskHangs && it.what.starts_with(&format!("n{node} ")));
-        let health = (world.passes(node, "livez").await?, world.passes(node, "readyz").await?);
-        let is_out = is_named && health == (true, false) && status.leader.is_some_and(|leader| leader != node);
+        let is_named = status
+            .problems()
+            .iter()
+            .any(|it| it.code == Code::DiskHangs && it.what.starts_with(&format!("n{node} ")));
+        let health = (
+            world.passes(node, "livez").await?,
+            world.passes(node, "readyz").await?,
+        );
+        let is_out = is_named
+            && health == (true, false)
+            && status.leader.is_some_and(|leader| leader != node);
         match status.may_fail == Some(may_fail) && (may_fail > 0 || is_out) {
             true => Ok(()),
-            false => Err(ScenarioError::step(format!("alive and ready: {health:?}; {status:?}"))),
+            false => Err(ScenarioError::step(format!(
+                "alive and ready: {health:?}; {status:?}"
+            ))),
         }
     };
     look.await.map_err(|error| error.to_string())
 }
 
 /// Waits for signatures while these disks are slow, and again after that.
-async fn slowed(context: &ScenarioContext, name: &str, nodes: &[u64], slow: Slow) -> Result<(), ScenarioError> {
+async fn slowed(
+    context: &ScenarioContext,
+    name: &str,
+    nodes: &[u64],
+    slow: Slow,
+) -> Result<(), ScenarioError> {
     let began_us = monotonic_us();
     let mut disks = Vec::new();
     for id in nodes {
@@ -133,9 +174,15 @@ async fn slowed(context: &ScenarioContext, name: &str, nodes: &[u64], slow: Slow
         let count = after.slowed.saturating_sub(before.slowed);
         let took = Duration::from_micros(after.slowed_us.saturating_sub(before.slowed_us));
         if count == 0 {
-            return Err(ScenarioError::no_effect(name, format!("node {id} asked for no fsync")));
+            return Err(ScenarioError::no_effect(
+                name,
+                format!("node {id} asked for no fsync"),
+            ));
         }
-        proof.push(format!("node {id}: {count} fsyncs took {} ms longer", took.as_millis()));
+        proof.push(format!(
+            "node {id}: {count} fsyncs took {} ms longer",
+            took.as_millis()
+        ));
     }
     let fault = context.fault(began_us, name, nodes, &proof.join("; "));
     context.fault_ended(fault);

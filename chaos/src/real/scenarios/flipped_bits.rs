@@ -27,7 +27,11 @@ pub(crate) const ALL: &[Scenario] = &[Scenario {
     name: "flipped bits in every file",
     text: "One bit of one file in a data directory is flipped, for each file. The node has the same watermarks as before, \
             or exits with 65, 66 or 77 (R8).",
-    needs: &[Need::Root, Need::File("/usr/bin/unshare", "util-linux"), Need::File("/usr/sbin/ip", "iproute2")],
+    needs: &[
+        Need::Root,
+        Need::File("/usr/bin/unshare", "util-linux"),
+        Need::File("/usr/sbin/ip", "iproute2"),
+    ],
     must_fail: false,
     limit: LIMIT,
     run: |context| Box::pin(flipped(context)),
@@ -76,7 +80,9 @@ async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let program = isolated(context, node)?;
     let sound = Outcome::of(&mut clone_node(context, node, &program, "sound")?).await?;
     let Outcome::Up(watermarks) = sound else {
-        return Err(ScenarioError::step("the copy without a flipped bit does not start"));
+        return Err(ScenarioError::step(
+            "the copy without a flipped bit does not start",
+        ));
     };
     let bits = bits(context, node)?;
     let mut tally = BTreeMap::<String, BTreeSet<String>>::new();
@@ -106,10 +112,16 @@ async fn flipped(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 /// Shuts a node down normally. Its rollback guard covers all acknowledged writes then, so no damage
 /// may go unnoticed.
 async fn rest(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    context.world()?.machine(node)?.process().signal(Signal::TERM)?;
+    context
+        .world()?
+        .machine(node)?
+        .process()
+        .signal(Signal::TERM)?;
     match context.world_mut()?.ended(node, PATIENCE).await? {
         Some(0) => Ok(()),
-        other => Err(ScenarioError::step(format!("node {node} ended with {other:?} on SIGTERM"))),
+        other => Err(ScenarioError::step(format!(
+            "node {node} ended with {other:?} on SIGTERM"
+        ))),
     }
 }
 
@@ -127,7 +139,12 @@ fn isolated(context: &ScenarioContext, node: u64) -> Result<PathBuf, ScenarioErr
     Ok(file)
 }
 
-fn clone_node(context: &ScenarioContext, node: u64, program: &Path, name: &str) -> Result<ClonedNode, ScenarioError> {
+fn clone_node(
+    context: &ScenarioContext,
+    node: u64,
+    program: &Path,
+    name: &str,
+) -> Result<ClonedNode, ScenarioError> {
     let machine = context.world()?.machine(node)?;
     let directory = context.directory().join(format!("flipped-{name}"));
     if directory.exists() {
@@ -171,7 +188,10 @@ impl Bit {
         match bytes.get_mut(self.byte) {
             Some(byte) => *byte ^= 1_u8.wrapping_shl(self.bit.into()),
             None => {
-                return Err(ScenarioError::step(format!("{} is shorter now", file.display())));
+                return Err(ScenarioError::step(format!(
+                    "{} is shorter now",
+                    file.display()
+                )));
             }
         }
         disk::write_atomically(&file, &[&bytes]).map_err(ScenarioError::file(&file))
@@ -190,25 +210,48 @@ impl Outcome {
         let admin = process.admin()?;
         let check = || async { admin.keys().await.map_err(|error| error.to_string()) };
 
-        match process.wait_for_or_exit("the copy to answer or exit", PATIENCE, check).await {
+        match process
+            .wait_for_or_exit("the copy to answer or exit", PATIENCE, check)
+            .await
+        {
             Ok(Waited::Found(report)) => {
                 process.kill()?;
                 Ok(Self::Up(audit::watermarks(&report.keys)))
             }
             Ok(Waited::Exited(status)) => match status.code() {
-                Some(code) if REFUSALS.contains(&code) || code == REPAIRABLE => Ok(Self::Refused(code)),
-                _ => Err(ScenarioError::step(format!("it ended with {status}: {}", cloned.last_log_line()))),
+                Some(code) if REFUSALS.contains(&code) || code == REPAIRABLE => {
+                    Ok(Self::Refused(code))
+                }
+                _ => Err(ScenarioError::step(format!(
+                    "it ended with {status}: {}",
+                    cloned.last_log_line()
+                ))),
             },
-            Err(error) => Err(ScenarioError::step(format!("{error}: {}", cloned.last_log_line()))),
+            Err(error) => Err(ScenarioError::step(format!(
+                "{error}: {}",
+                cloned.last_log_line()
+            ))),
         }
     }
 
     /// Returns the text under which this outcome is counted.
-    fn checked(self, watermarks: &[HighWatermark], bit: &Bit, cloned: &ClonedNode) -> Result<String, ScenarioError> {
-        let place = format!("bit {} of byte {} of {}", bit.bit, bit.byte, bit.file.display());
+    fn checked(
+        self,
+        watermarks: &[HighWatermark],
+        bit: &Bit,
+        cloned: &ClonedNode,
+    ) -> Result<String, ScenarioError> {
+        let place = format!(
+            "bit {} of byte {} of {}",
+            bit.bit,
+            bit.byte,
+            bit.file.display()
+        );
         match self {
             Self::Refused(REPAIRABLE) if !bit.file.ends_with(node::keys::shared_keys::FILE) => {
-                Err(ScenarioError::step(format!("{place} was flipped, and the node ended with {REPAIRABLE}")))
+                Err(ScenarioError::step(format!(
+                    "{place} was flipped, and the node ended with {REPAIRABLE}"
+                )))
             }
             Self::Refused(code) => Ok(format!("refused with {code}")),
             Self::Up(now) if now == watermarks => Ok("made no difference".to_owned()),

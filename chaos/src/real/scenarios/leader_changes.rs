@@ -52,7 +52,10 @@ async fn killed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         context.wait_for_signatures(BETWEEN).await?;
         let new = context.world()?.leader().await?;
         if new == leader {
-            return Err(ScenarioError::no_effect(KILL_LEADER, format!("node {leader} leads still")));
+            return Err(ScenarioError::no_effect(
+                KILL_LEADER,
+                format!("node {leader} leads still"),
+            ));
         }
         context.fault_ended(fault);
         context.world_mut()?.start(&[leader])?;
@@ -67,9 +70,18 @@ async fn terminated(context: &mut ScenarioContext) -> Result<(), ScenarioError> 
         context.wait_for_signatures(BETWEEN).await?;
         let leader = context.world()?.leader().await?;
         let began_us = monotonic_us();
-        context.world()?.machine(leader)?.process().signal(Signal::TERM)?;
+        context
+            .world()?
+            .machine(leader)?
+            .process()
+            .signal(Signal::TERM)?;
         let code = context.world_mut()?.ended(leader, DRAINED_WITHIN).await?;
-        let fault = context.fault(began_us, TRANSFER, &[leader], "SIGTERM was sent, and it exited 0");
+        let fault = context.fault(
+            began_us,
+            TRANSFER,
+            &[leader],
+            "SIGTERM was sent, and it exited 0",
+        );
         context.wait_for_signatures(BETWEEN).await?;
         if code != Some(0) {
             let text = format!("node {leader} exited with {code:?} after SIGTERM");

@@ -44,7 +44,9 @@ mod tests {
     #[test]
     fn every_scenario_has_a_unique_name_and_a_description() {
         for scenario in all() {
-            let chosen = all().into_iter().filter(|it| it.name.contains(scenario.name));
+            let chosen = all()
+                .into_iter()
+                .filter(|it| it.name.contains(scenario.name));
             assert_eq!(chosen.count(), 1, "{}", scenario.name);
             assert!(scenario.text.ends_with('.'), "{}", scenario.name);
         }

@@ -92,9 +92,13 @@ async fn far(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let mut connections = network.conditions().connections.clone();
     connections.retain(|way, count| between_nodes(way) && *count > CONNECTIONS_MAX);
     let mut large = network.conditions().largest.clone();
-    large.retain(|way, bytes| between_nodes(way) && *bytes > usize::from(PACKET_MAX).saturating_add(HEADERS));
+    large.retain(|way, bytes| {
+        between_nodes(way) && *bytes > usize::from(PACKET_MAX).saturating_add(HEADERS)
+    });
     if !connections.is_empty() || !large.is_empty() {
-        let text = format!("the nodes opened connections ({connections:?}), or sent large packets ({large:?})");
+        let text = format!(
+            "the nodes opened connections ({connections:?}), or sent large packets ({large:?})"
+        );
         return Err(ScenarioError::step(text));
     }
     network.move_apart(&HOSTS, 300, 2.0);
@@ -107,7 +111,10 @@ async fn far(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 }
 
 /// Starts a cluster behind a load balancer, with a network namespace for each node.
-async fn connected_cluster(context: &mut ScenarioContext, round_trip_ms: u64) -> Result<(), ScenarioError> {
+async fn connected_cluster(
+    context: &mut ScenarioContext,
+    round_trip_ms: u64,
+) -> Result<(), ScenarioError> {
     let settings = Settings {
         // Each cut needs a transfer.
         lines: vec!["times.transfer_interval_ms = 1000".to_owned()],
@@ -120,7 +127,12 @@ async fn connected_cluster(context: &mut ScenarioContext, round_trip_ms: u64) ->
 }
 
 /// Repairs the network, and waits until all nodes are ready again.
-async fn end(context: &mut ScenarioContext, began_us: u64, name: &str, nodes: &[u64]) -> Result<(), ScenarioError> {
+async fn end(
+    context: &mut ScenarioContext,
+    began_us: u64,
+    name: &str,
+    nodes: &[u64],
+) -> Result<(), ScenarioError> {
     let dropped = context.network()?.heal();
     if dropped == 0 {
         return Err(ScenarioError::no_effect(name, "no packet was dropped"));

@@ -61,12 +61,17 @@ const PAUSED: &str = "leader paused";
 
 /// Waits until the other nodes have released signatures since `since_us`, and returns their number. All bakers may
 /// wait for the paused node for a while, and the first new leader need not stay.
-async fn released_by_others(context: &ScenarioContext, paused: u64, since_us: u64) -> Result<usize, ScenarioError> {
+async fn released_by_others(
+    context: &ScenarioContext,
+    paused: u64,
+    since_us: u64,
+) -> Result<usize, ScenarioError> {
     let world = context.world()?;
     let look = || async {
         let lines = world.audits().map_err(|error| error.to_string())?;
         let released = lines.iter().filter(|line| {
-            line.at_us > since_us && matches!(line.event, Event::Released { node, .. } if node != paused)
+            line.at_us > since_us
+                && matches!(line.event, Event::Released { node, .. } if node != paused)
         });
         match released.count() {
             0 => Err("they released nothing".to_owned()),
@@ -88,17 +93,28 @@ async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     for _ in 0..2 {
         context.wait_for_signatures(3).await?;
         let leader = context.world()?.leader().await?;
-        let pid = context.world()?.machine(leader)?.process().pid().unwrap_or_default();
+        let pid = context
+            .world()?
+            .machine(leader)?
+            .process()
+            .pid()
+            .unwrap_or_default();
         let began_us = monotonic_us();
         let group = ControlGroup::of(pid, SHARE_MS)?;
         tokio::time::sleep(STARVED).await;
         let throttled = group.throttled()?;
         drop(group);
         if throttled.is_zero() {
-            return Err(ScenarioError::no_effect(STARVED_NAME, "the kernel held it back at no time"));
+            return Err(ScenarioError::no_effect(
+                STARVED_NAME,
+                "the kernel held it back at no time",
+            ));
         }
-        let proof =
-            format!("the kernel held its threads back for {} ms in {} s", throttled.as_millis(), STARVED.as_secs());
+        let proof = format!(
+            "the kernel held its threads back for {} ms in {} s",
+            throttled.as_millis(),
+            STARVED.as_secs()
+        );
         let fault = context.fault(began_us, STARVED_NAME, &[leader], &proof);
         context.fault_ended(fault);
         context.world_mut()?.ready(&NODES).await?;

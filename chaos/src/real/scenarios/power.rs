@@ -78,7 +78,12 @@ async fn of_a_follower(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 }
 
 /// The other nodes keep signing, and the node returns before the next power cut.
-async fn one(context: &mut ScenarioContext, name: &str, node: u64, survival: Survival) -> Result<(), ScenarioError> {
+async fn one(
+    context: &mut ScenarioContext,
+    name: &str,
+    node: u64,
+    survival: Survival,
+) -> Result<(), ScenarioError> {
     let cut = context.cut_power(name, &[node])?;
     context.wait_for_signatures(BETWEEN).await?;
     context.restore_power(cut, survival)?;
@@ -91,7 +96,10 @@ async fn of_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     for (number, survival) in MODES.into_iter().enumerate() {
         let (leader, followers) = context.world()?.roles().await?;
         let (name, kill_after_cut) = match number % 2 {
-            0 => ("power cut of the leader and a follower", vec![leader, context.one_of(&followers)?]),
+            0 => (
+                "power cut of the leader and a follower",
+                vec![leader, context.one_of(&followers)?],
+            ),
             _ => ("power cut of both followers", followers),
         };
         let cut = context.cut_power(name, &kill_after_cut)?;

@@ -98,11 +98,20 @@ const SLOW: Duration = Duration::from_millis(20);
 const NAME: &str = "power cut during a snapshot";
 
 async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let settings =
-        Settings { lines: vec![format!("snapshots.every_entries = {SNAPSHOT_EVERY}")], ..Settings::default() };
+    let settings = Settings {
+        lines: vec![format!("snapshots.every_entries = {SNAPSHOT_EVERY}")],
+        ..Settings::default()
+    };
     context.cluster_with_power(&settings).await?;
-    for survival in [Survival::Drop, Survival::Torn, Survival::Prefix, Survival::Random] {
-        let node = *NODES.get(context.random.random_range(0..NODES.len())).unwrap_or(&1);
+    for survival in [
+        Survival::Drop,
+        Survival::Torn,
+        Survival::Prefix,
+        Survival::Random,
+    ] {
+        let node = *NODES
+            .get(context.random.random_range(0..NODES.len()))
+            .unwrap_or(&1);
         wait_for_a_snapshot(context, node).await?;
         let cut = context.cut_power(NAME, &[node])?;
         context.world()?.machine(node)?.disk()?.slow(Slow::Not);
@@ -123,7 +132,10 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
     let deadline = Deadline::after(PATIENCE);
     while !staged.exists() {
         if deadline.passed() {
-            return Err(ScenarioError::no_effect(NAME, format!("{} was never seen", staged.display())));
+            return Err(ScenarioError::no_effect(
+                NAME,
+                format!("{} was never seen", staged.display()),
+            ));
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -54,7 +54,11 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
     let mut before = true;
     loop {
         context.machines(DiskKind::Lossy, &Settings::default())?;
-        let fsync = if before { Fsync::Before(n) } else { Fsync::After(n) };
+        let fsync = if before {
+            Fsync::Before(n)
+        } else {
+            Fsync::After(n)
+        };
         let disk = context.world()?.machine(1)?.disk()?;
         arm_power_cut(&disk, fsync);
         let said = context.world()?.quorate(1, &["init"]).await;
@@ -74,7 +78,9 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         n = n.saturating_add(context.random.random_range(1..4));
     }
     if n < 8 {
-        return Err(ScenarioError::step(format!("`quorate init` had fewer than {n} fsyncs")));
+        return Err(ScenarioError::step(format!(
+            "`quorate init` had fewer than {n} fsyncs"
+        )));
     }
     // The node that survived the power cuts joins a cluster.
     for id in [2, 3] {
@@ -86,7 +92,10 @@ async fn during_init(context: &mut ScenarioContext) -> Result<(), ScenarioError>
 
 /// Runs `quorate init` again, and checks that there is a node then. `said` is the output of the
 /// first run, if it completed.
-async fn init_again(context: &mut ScenarioContext, said: Option<String>) -> Result<(), ScenarioError> {
+async fn init_again(
+    context: &mut ScenarioContext,
+    said: Option<String>,
+) -> Result<(), ScenarioError> {
     let again = context.world()?.quorate(1, &["init"]).await;
     let refusal = match again {
         Ok(_line) if said.is_none() => None,
@@ -99,16 +108,18 @@ async fn init_again(context: &mut ScenarioContext, said: Option<String>) -> Resu
     if let Some(text) = &refusal
         && !text.contains(IS_THERE)
     {
-        return Err(ScenarioError::step(format!("init after a cut of init: {text}")));
+        return Err(ScenarioError::step(format!(
+            "init after a cut of init: {text}"
+        )));
     }
     context.world()?.write_key_files(1)?;
     context.world_mut()?.start(&[1])?;
     let line = context.world_mut()?.first_status(1).await?.facts.member;
     context.world_mut()?.kill(&[1])?;
     match said {
-        Some(said) if said != line => {
-            Err(ScenarioError::step(format!("init printed {said:?}, and the node is {line:?}")))
-        }
+        Some(said) if said != line => Err(ScenarioError::step(format!(
+            "init printed {said:?}, and the node is {line:?}"
+        ))),
         _ => Ok(()),
     }
 }
@@ -122,20 +133,39 @@ async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         let members = world.members().await?;
         let struck = context.one_of(&NODES)?;
         let n = context.random.random_range(1..9);
-        let fsync = if round % 2 == 0 { Fsync::Before(n) } else { Fsync::After(n) };
+        let fsync = if round % 2 == 0 {
+            Fsync::Before(n)
+        } else {
+            Fsync::After(n)
+        };
         arm_power_cut(&context.world()?.machine(struck)?.disk()?, fsync);
         for id in NODES {
             // This may fail on the node that loses power, and on the others without a leader.
-            drop(context.world()?.machine(id)?.process().bootstrap(&members).await);
+            drop(
+                context
+                    .world()?
+                    .machine(id)?
+                    .process()
+                    .bootstrap(&members)
+                    .await,
+            );
         }
         let machine = context.world()?.machine(struck)?;
-        machine.wait_frozen("power cut during bootstrap", PATIENCE).await?;
-        let cut = context.kill_after_cut("power cut during bootstrap", &[struck], monotonic_us())?;
+        machine
+            .wait_frozen("power cut during bootstrap", PATIENCE)
+            .await?;
+        let cut =
+            context.kill_after_cut("power cut during bootstrap", &[struck], monotonic_us())?;
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
         context.world_mut()?.members().await?;
         for id in NODES {
-            context.world()?.machine(id)?.process().bootstrap(&members).await?;
+            context
+                .world()?
+                .machine(id)?
+                .process()
+                .bootstrap(&members)
+                .await?;
         }
         context.world()?.leader().await?;
     }
@@ -154,20 +184,40 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     for (round, key) in keys.iter().enumerate() {
         let leader = context.world()?.leader().await?;
         let n = context.random.random_range(1..4);
-        let fsync = if round % 2 == 0 { Fsync::Before(n) } else { Fsync::After(n) };
+        let fsync = if round % 2 == 0 {
+            Fsync::Before(n)
+        } else {
+            Fsync::After(n)
+        };
         let order = context.journal.next_number();
-        context.journal.record(Event::OperatorAsked { command: order, action: Action::Enroll(key.history_key()) });
+        context.journal.record(Event::OperatorAsked {
+            command: order,
+            action: Action::Enroll(key.history_key()),
+        });
         arm_power_cut(&context.world()?.machine(leader)?.disk()?, fsync);
-        let first = context.world()?.enroll(leader, std::slice::from_ref(key)).await;
-        context.world()?.machine(leader)?.wait_frozen("power cut during enroll", PATIENCE).await?;
+        let first = context
+            .world()?
+            .enroll(leader, std::slice::from_ref(key))
+            .await;
+        context
+            .world()?
+            .machine(leader)?
+            .wait_frozen("power cut during enroll", PATIENCE)
+            .await?;
         let cut = context.kill_after_cut("power cut during enroll", &[leader], monotonic_us())?;
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
         context.world_mut()?.members().await?;
         context.world()?.leader().await?;
-        let again = context.world()?.enroll(leader, std::slice::from_ref(key)).await;
+        let again = context
+            .world()?
+            .enroll(leader, std::slice::from_ref(key))
+            .await;
         enrolled_once(context, key, leader, &first, &again).await?;
-        context.journal.record(Event::OperatorReplied { command: order, reply: OperatorReply::Committed });
+        context.journal.record(Event::OperatorReplied {
+            command: order,
+            reply: OperatorReply::Committed,
+        });
         context.world_mut()?.ready(&NODES).await?;
         context.start_bakers(std::slice::from_ref(key))?;
         context.wait_for_signatures(2).await?;
@@ -184,8 +234,10 @@ async fn enrolled_once(
     again: &Result<(), ScenarioError>,
 ) -> Result<(), ScenarioError> {
     let (_, reports) = context.world()?.keys(node).await?;
-    let enrolled =
-        reports.iter().find(|report| report.public_key == key.public_key).and_then(|report| report.enrolled.as_ref());
+    let enrolled = reports
+        .iter()
+        .find(|report| report.public_key == key.public_key)
+        .and_then(|report| report.enrolled.as_ref());
     match (enrolled, again) {
         (Some(_), _) => Ok(()),
         (None, again) => Err(ScenarioError::step(format!(

@@ -56,7 +56,9 @@ fn swap(context: &ScenarioContext, [one, other]: [u64; 2]) -> Result<(), Scenari
 async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     let (third, pair) = choose_pair(context)?;
-    let before = addresses(context, third, pair).await.map_err(ScenarioError::step)?;
+    let before = addresses(context, third, pair)
+        .await
+        .map_err(ScenarioError::step)?;
     let began_us = monotonic_us();
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
@@ -75,7 +77,12 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     tokio::time::sleep(SWAPPED).await;
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
-    let fault = context.fault(began_us, name, &pair, &format!("node {third} finds them at {moved:?}"));
+    let fault = context.fault(
+        began_us,
+        name,
+        &pair,
+        &format!("node {third} finds them at {moved:?}"),
+    );
     context.world_mut()?.start(&pair)?;
     context.world_mut()?.ready(&NODES).await?;
     context.fault_ended(fault);
@@ -83,10 +90,18 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 }
 
 /// Returns where the third node finds the two others.
-async fn addresses(context: &ScenarioContext, third: u64, pair: [u64; 2]) -> Result<Vec<String>, String> {
+async fn addresses(
+    context: &ScenarioContext,
+    third: u64,
+    pair: [u64; 2],
+) -> Result<Vec<String>, String> {
     let world = context.world().map_err(|error| error.to_string())?;
     let status = world.status(third).await;
-    let nodes = status.map_err(|error| error.to_string())?.facts.nodes.into_iter();
+    let nodes = status
+        .map_err(|error| error.to_string())?
+        .facts
+        .nodes
+        .into_iter();
     let of_pair = nodes.filter(|node| pair.contains(&node.id));
     Ok(of_pair.map(|node| node.address.to_string()).collect())
 }
@@ -99,7 +114,10 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     swap_between_writes(context, pair).await?;
     // Within two seconds, both nodes reload their key files, and each rightly refuses to use the other's share. So the
     // threshold keys only have to sign again once the directories are back.
-    context.load()?.wait_for_keys(|key| !key.is_shared(), 3, PATIENCE).await?;
+    context
+        .load()?
+        .wait_for_keys(|key| !key.is_shared(), 3, PATIENCE)
+        .await?;
 
     // The data directory at its path belongs to the other node, which has locked it.
     context.world_mut()?.kill(&[killed])?;
@@ -112,8 +130,10 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         let fault = "data directories swapped while running".to_owned();
         return Err(ScenarioError::NoEffect { fault, instead });
     }
-    let mut proof =
-        format!("node {killed} found the data directory of node {running}: {}", copies::last_log_line(&log));
+    let mut proof = format!(
+        "node {killed} found the data directory of node {running}: {}",
+        copies::last_log_line(&log)
+    );
 
     swap_between_writes(context, pair).await?;
     guard_is_written(context, running).await?;
@@ -121,14 +141,20 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     // This is its own data directory, but with the rollback guard of the other node.
     context.world_mut()?.start(&[killed])?;
     if let Some(code) = refuses(context, killed).await? {
-        proof.push_str(&format!("; back on its own, it ended with {code}: {}", copies::last_log_line(&log)));
+        proof.push_str(&format!(
+            "; back on its own, it ended with {code}: {}",
+            copies::last_log_line(&log)
+        ));
         context.lost.insert(killed);
     }
     let name = "data directories swapped while running";
     let fault = context.fault(began_us, name, &pair, &proof);
     context.world_mut()?.kill(&[running])?;
     context.world_mut()?.start(&[running])?;
-    let sound: Vec<u64> = NODES.into_iter().filter(|id| !context.lost.contains(id)).collect();
+    let sound: Vec<u64> = NODES
+        .into_iter()
+        .filter(|id| !context.lost.contains(id))
+        .collect();
     context.world_mut()?.ready(&sound).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(2).await
@@ -136,17 +162,24 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 
 /// Swaps the directories while no node replaces one of its files. In the middle of that, a node would not
 /// find its new file, and end.
-async fn swap_between_writes(context: &ScenarioContext, pair: [u64; 2]) -> Result<(), ScenarioError> {
+async fn swap_between_writes(
+    context: &ScenarioContext,
+    pair: [u64; 2],
+) -> Result<(), ScenarioError> {
     let world = context.world()?;
     let running = world.running();
     let running = pair.into_iter().filter(|id| running.contains(id));
-    let machines = running.map(|id| world.machine(id)).collect::<Result<Vec<_>, _>>()?;
+    let machines = running
+        .map(|id| world.machine(id))
+        .collect::<Result<Vec<_>, _>>()?;
     let attempt = || async {
         let mut is_writing = false;
         for machine in &machines {
             machine.pause().await?;
             let files = copies::files(&machine.process().data_dir())?;
-            is_writing |= files.iter().any(|file| file.extension().is_some_and(|end| end == "new"));
+            is_writing |= files
+                .iter()
+                .any(|file| file.extension().is_some_and(|end| end == "new"));
         }
         let swapped = match is_writing {
             true => Err(ScenarioError::step("a node is writing a file")),
@@ -161,7 +194,12 @@ async fn swap_between_writes(context: &ScenarioContext, pair: [u64; 2]) -> Resul
 
 /// Waits until a running node has written its rollback guard again.
 async fn guard_is_written(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    let guard = context.world()?.machine(node)?.process().data_dir().join("rollback-guard");
+    let guard = context
+        .world()?
+        .machine(node)?
+        .process()
+        .data_dir()
+        .join("rollback-guard");
     let before = fs::read(&guard).map_err(ScenarioError::file(&guard))?;
     let look = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
@@ -175,12 +213,17 @@ async fn guard_is_written(context: &ScenarioContext, node: u64) -> Result<(), Sc
 
 /// Returns the exit code of a node that was just started; `None` if it joins the cluster.
 async fn refuses(context: &mut ScenarioContext, node: u64) -> Result<Option<i32>, ScenarioError> {
-    let waited = context.world_mut()?.status_or_exit(node, |status| status.leader.is_some()).await?;
+    let waited = context
+        .world_mut()?
+        .status_or_exit(node, |status| status.leader.is_some())
+        .await?;
     let Waited::Exited(status) = waited else {
         return Ok(None);
     };
     match status.code() {
         code @ Some(65 | 66) => Ok(code),
-        other => Err(ScenarioError::step(format!("node {node} ended with {other:?}"))),
+        other => Err(ScenarioError::step(format!(
+            "node {node} ended with {other:?}"
+        ))),
     }
 }

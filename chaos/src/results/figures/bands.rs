@@ -11,7 +11,13 @@ pub(super) fn faults(lines: &[Line], clock: Clock) -> Vec<FaultBand> {
     let mut bands: BTreeMap<u64, FaultBand> = BTreeMap::new();
     for line in lines {
         let at = clock.ms(line.at_us);
-        if let Event::Fault { fault, name, nodes, proof } = &line.event {
+        if let Event::Fault {
+            fault,
+            name,
+            nodes,
+            proof,
+        } = &line.event
+        {
             let band = FaultBand {
                 name: name.clone(),
                 nodes: nodes.clone(),

@@ -21,7 +21,13 @@ pub(super) fn all(lines: &[Line], clock: Clock) -> Vec<Gap> {
         if let Event::Asked { request, .. } = &line.event {
             waiting.insert(*request);
             since = since.or(Some(line.at_us));
-        } else if let Event::Answered { request, status, signature, .. } = &line.event {
+        } else if let Event::Answered {
+            request,
+            status,
+            signature,
+            ..
+        } = &line.event
+        {
             waiting.remove(request);
             match Outcome::of(*status, signature.as_ref()) {
                 Outcome::Signed => {
@@ -47,29 +53,52 @@ pub(super) fn after(faults: &[FaultBand], gaps: &[Gap]) -> Vec<GapAfter> {
         .filter(|fault| fault.name == KILL_LEADER || fault.name == TRANSFER)
         .filter_map(|fault| {
             let end = fault.to_ms.max(fault.from_ms.saturating_add(AT_LEAST_MS));
-            let touched = gaps.iter().filter(|gap| gap.to_ms >= fault.from_ms && gap.from_ms <= end);
-            touched.map(Gap::ms).max().map(|ms| GapAfter { fault: fault.name.clone(), ms })
+            let touched = gaps
+                .iter()
+                .filter(|gap| gap.to_ms >= fault.from_ms && gap.from_ms <= end);
+            touched.map(Gap::ms).max().map(|ms| GapAfter {
+                fault: fault.name.clone(),
+                ms,
+            })
         })
         .collect()
 }
 
 /// Returns the time from the last healing to the first signature of a new message.
 pub(super) fn recovery(lines: &[Line], clock: Clock) -> Option<u64> {
-    let healed = lines.iter().rposition(|line| matches!(line.event, Event::Healed { .. }))?;
+    let healed = lines
+        .iter()
+        .rposition(|line| matches!(line.event, Event::Healed { .. }))?;
     let (before, after) = lines.split_at_checked(healed)?;
-    let old: BTreeSet<&str> = before.iter().filter_map(asked).map(|(_, bytes)| bytes).collect();
-    let fresh: BTreeSet<u64> =
-        after.iter().filter_map(asked).filter(|(_, bytes)| !old.contains(bytes)).map(|(request, _)| request).collect();
+    let old: BTreeSet<&str> = before
+        .iter()
+        .filter_map(asked)
+        .map(|(_, bytes)| bytes)
+        .collect();
+    let fresh: BTreeSet<u64> = after
+        .iter()
+        .filter_map(asked)
+        .filter(|(_, bytes)| !old.contains(bytes))
+        .map(|(request, _)| request)
+        .collect();
     let signed = after.iter().find(|line| {
         matches!(&line.event, Event::Answered { request, status, signature, .. }
             if fresh.contains(request) && Outcome::of(*status, signature.as_ref()) == Outcome::Signed)
     })?;
     let healed = after.first()?;
-    Some(clock.ms(signed.at_us).saturating_sub(clock.ms(healed.at_us)))
+    Some(
+        clock
+            .ms(signed.at_us)
+            .saturating_sub(clock.ms(healed.at_us)),
+    )
 }
 
 fn asked(line: &Line) -> Option<(u64, &str)> {
-    if let Event::Asked { request, bytes, .. } = &line.event { Some((*request, bytes)) } else { None }
+    if let Event::Asked { request, bytes, .. } = &line.event {
+        Some((*request, bytes))
+    } else {
+        None
+    }
 }
 
 const fn is_about_a_request(line: &Line) -> bool {
@@ -77,5 +106,8 @@ const fn is_about_a_request(line: &Line) -> bool {
 }
 
 const fn gap(clock: Clock, from_us: u64, to_us: u64) -> Gap {
-    Gap { from_ms: clock.ms(from_us), to_ms: clock.ms(to_us) }
+    Gap {
+        from_ms: clock.ms(from_us),
+        to_ms: clock.ms(to_us),
+    }
 }

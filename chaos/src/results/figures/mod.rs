@@ -80,7 +80,10 @@ impl Clock {
     fn of(lines: &[Line]) -> Self {
         let first_us = lines.first().map_or(0, |line| line.at_us);
         let last_us = lines.last().map_or(0, |line| line.at_us);
-        Self { first_us, duration_ms: last_us.saturating_sub(first_us) / 1_000 }
+        Self {
+            first_us,
+            duration_ms: last_us.saturating_sub(first_us) / 1_000,
+        }
     }
 
     const fn ms(self, at_us: u64) -> u64 {

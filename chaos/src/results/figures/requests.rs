@@ -36,10 +36,25 @@ impl<'a> Requests<'a> {
     pub(super) fn of(lines: &'a [Line]) -> Self {
         let mut requests = BTreeMap::new();
         for line in lines {
-            if let Event::Asked { request, client, key, bytes, .. } = &line.event {
-                let asked = Request { message: (*client, key.as_str(), bytes.as_str()), outcome: Outcome::Failed };
+            if let Event::Asked {
+                request,
+                client,
+                key,
+                bytes,
+                ..
+            } = &line.event
+            {
+                let asked = Request {
+                    message: (*client, key.as_str(), bytes.as_str()),
+                    outcome: Outcome::Failed,
+                };
                 requests.insert(*request, asked);
-            } else if let Event::Answered { request, status, signature, .. } = &line.event
+            } else if let Event::Answered {
+                request,
+                status,
+                signature,
+                ..
+            } = &line.event
                 && let Some(asked) = requests.get_mut(request)
             {
                 asked.outcome = Outcome::of(*status, signature.as_ref());

@@ -13,7 +13,11 @@ use crate::sim::world::World;
 
 /// Pauses a process, like SIGSTOP.
 pub fn pause(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
-    let time = if dice.chance(500) { dice.millis(50, 600) } else { dice.millis(600, 3_000) };
+    let time = if dice.chance(500) {
+        dice.millis(50, 600)
+    } else {
+        dice.millis(600, 3_000)
+    };
     pause_for(world, machine, time);
 }
 

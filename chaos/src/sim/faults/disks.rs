@@ -105,7 +105,11 @@ async fn wipe(world: &Arc<World>, host: &Arc<Host>, recreated: bool, dice: &mut 
 /// from a backup, which the others accept, and sometimes with a new one.
 async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
     let new = NodeKey::from_seed(&dice.bytes());
-    let key = if dice.chance(800) { Ok(host.key.clone()) } else { new };
+    let key = if dice.chance(800) {
+        Ok(host.key.clone())
+    } else {
+        new
+    };
     if !key.is_ok_and(|key| host.disk.create_node(key, ClusterState::None).is_ok()) {
         return;
     }
@@ -121,7 +125,10 @@ async fn recreate(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
     };
     let members: Vec<_> = world.hosts().iter().map(|host| host.member()).collect();
     let cluster = running.cluster.clone();
-    let bootstrap = running.process.tasks().spawn(async move { cluster.bootstrap(&members).await });
+    let bootstrap = running
+        .process
+        .tasks()
+        .spawn(async move { cluster.bootstrap(&members).await });
     running.process.outlives(bootstrap).await.ok();
 }
 
@@ -152,7 +159,12 @@ pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mu
     let before = host.disk.durable_log();
     host.disk.set_image(image);
     write_replacement(world, host, &before);
-    start_fault(world, "restored with memory", &[host.machine], "it has its old boot");
+    start_fault(
+        world,
+        "restored with memory",
+        &[host.machine],
+        "it has its old boot",
+    );
     host.repeat_boot();
     host.start();
     sleep(AFTERMATH).await;

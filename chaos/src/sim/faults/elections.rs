@@ -79,7 +79,10 @@ pub fn transfer(world: &Arc<World>) {
     let (world, cluster) = (Arc::clone(world), running.cluster.clone());
     let now = Instant::now();
     let deadline = now.checked_add(Duration::from_secs(2)).unwrap_or(now);
-    let transfer = running.process.tasks().spawn(async move { cluster.transfer(deadline).await });
+    let transfer = running
+        .process
+        .tasks()
+        .spawn(async move { cluster.transfer(deadline).await });
     tokio::spawn(async move {
         if let Ok(Ok(Ok(_leader))) = running.process.outlives(transfer).await {
             world.coverage.count("event: leadership transferred");

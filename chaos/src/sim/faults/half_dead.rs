@@ -22,7 +22,12 @@ impl Harm {
     /// Draws a harm for a machine: its disk, or one or all of its links in one direction.
     pub fn draw(world: &World, machine: Machine, dice: &mut Dice) -> Self {
         let most = usize::try_from(dice.between(400, PACKET_MAX.into())).unwrap_or_default();
-        let filters = [None, Some(Filter::Requests), Some(Filter::Above(most)), Some(Filter::Raft)];
+        let filters = [
+            None,
+            Some(Filter::Requests),
+            Some(Filter::Above(most)),
+            Some(Filter::Raft),
+        ];
         let Some(filter) = dice.one_of(&filters).copied().flatten() else {
             return Self::Disk(machine);
         };
@@ -36,7 +41,11 @@ impl Harm {
             others = Vec::from_iter(dice.one_of(&others).copied());
         }
         let link = |other| {
-            if is_out { (machine, other) } else { (other, machine) }
+            if is_out {
+                (machine, other)
+            } else {
+                (other, machine)
+            }
         };
         Self::Links(others.into_iter().map(link).collect(), filter)
     }
@@ -65,10 +74,15 @@ impl Harm {
 
     fn set(&self, world: &World, is_on: bool) {
         match self {
-            Self::Disk(machine) => world.host(*machine).iter().for_each(|host| host.sim_disk.set_hanging(is_on)),
+            Self::Disk(machine) => world
+                .host(*machine)
+                .iter()
+                .for_each(|host| host.sim_disk.set_hanging(is_on)),
             Self::Links(links, filter) => {
                 for (from, to) in links {
-                    world.network.set_filter(*from, *to, is_on.then_some(*filter));
+                    world
+                        .network
+                        .set_filter(*from, *to, is_on.then_some(*filter));
                 }
             }
         }
@@ -79,5 +93,7 @@ impl Harm {
 pub fn for_a_while(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let harm = Harm::draw(world, machine, dice);
     let fault = harm.start(world);
-    end_fault_after(world, fault, dice.millis(500, 6_000), move |world| harm.end(world));
+    end_fault_after(world, fault, dice.millis(500, 6_000), move |world| {
+        harm.end(world)
+    });
 }

@@ -81,9 +81,15 @@ pub fn request_next_round(world: &Arc<World>, machine: Machine) {
     let Some(next) = watermark.and_then(next) else {
         return;
     };
-    let request =
-        SigningRequest { client: CLIENT, key, bytes: consensus(pair.public().curve(), kind, MAINNET, next, CLIENT) };
-    let timing = RequestTiming { one_way: Duration::from_micros(100), client_timeout: SERVER_TIMEOUT };
+    let request = SigningRequest {
+        client: CLIENT,
+        key,
+        bytes: consensus(pair.public().curve(), kind, MAINNET, next, CLIENT),
+    };
+    let timing = RequestTiming {
+        one_way: Duration::from_micros(100),
+        client_timeout: SERVER_TIMEOUT,
+    };
     let world = Arc::clone(world);
     tokio::spawn(async move {
         send(&world, machine, &request, timing).await;

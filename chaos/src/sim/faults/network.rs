@@ -11,7 +11,11 @@ use crate::sim::world::World;
 /// Cuts one direction between two machines, and sometimes also to the third.
 pub fn one_way(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
     let other = *dice.one_of(&world.others(machine)).unwrap_or(&machine);
-    let (from, to) = if dice.chance(500) { (machine, other) } else { (other, machine) };
+    let (from, to) = if dice.chance(500) {
+        (machine, other)
+    } else {
+        (other, machine)
+    };
     let cut_both = dice.chance(300);
     world.network.cut(from, to);
     let third = world.others(from).into_iter().find(|third| *third != to);
@@ -46,8 +50,17 @@ pub fn isolate_for(world: &Arc<World>, machine: Machine, time: Duration) {
 /// Loses and repeats many messages.
 pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
     let usual = world.plan.conditions;
-    world.network.set_conditions(LinkConditions { lost: dice.between(50, 300), twice: dice.between(20, 200), ..usual });
-    let fault = start_fault(world, "lossy network", &world.machines(), "messages are lost");
+    world.network.set_conditions(LinkConditions {
+        lost: dice.between(50, 300),
+        twice: dice.between(20, 200),
+        ..usual
+    });
+    let fault = start_fault(
+        world,
+        "lossy network",
+        &world.machines(),
+        "messages are lost",
+    );
     end_fault_after(world, fault, draw_time(dice), move |world| {
         world.network.set_conditions(usual);
     });
@@ -55,7 +68,10 @@ pub fn lossy(world: &Arc<World>, dice: &mut Dice) {
 
 /// Delays and reorders all messages of a machine.
 pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
-    let conditions = LinkConditions { delay_us: (1_000, dice.between(20_000, 120_000)), ..world.plan.conditions };
+    let conditions = LinkConditions {
+        delay_us: (1_000, dice.between(20_000, 120_000)),
+        ..world.plan.conditions
+    };
     let network = &world.network;
     network.set_conditions_from(machine, Some(conditions));
     let fault = start_fault(world, "slow network", &[machine], "messages take longer");
@@ -65,5 +81,9 @@ pub fn slow(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
 }
 
 fn draw_time(dice: &mut Dice) -> Duration {
-    if dice.chance(600) { dice.millis(100, 900) } else { dice.millis(900, 2_500) }
+    if dice.chance(600) {
+        dice.millis(100, 900)
+    } else {
+        dice.millis(900, 2_500)
+    }
 }

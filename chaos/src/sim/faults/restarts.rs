@@ -109,7 +109,11 @@ pub fn at_fault_point(world: &Arc<World>, machine: Machine, point: FaultPoint, m
         return;
     };
     let passes = dice.between(1, 12);
-    let crash = if dice.chance(600) { Crash::PowerCut } else { Crash::Kill };
+    let crash = if dice.chance(600) {
+        Crash::PowerCut
+    } else {
+        Crash::Kill
+    };
     let downtime = draw_downtime(&mut dice);
     let pause = dice.chance(200).then(|| dice.millis(300, 2_000));
     let world = Arc::downgrade(world);

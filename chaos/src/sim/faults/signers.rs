@@ -17,7 +17,9 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, dice: &mut Dice) {
         (2, (SignerBehavior::Wrong, "wrong signature")),
         (4, (SignerBehavior::Slow, "signer slow")),
     ];
-    let (behavior, name) = *dice.weighted(&behaviors).unwrap_or(&(SignerBehavior::Fail, "signer fails"));
+    let (behavior, name) = *dice
+        .weighted(&behaviors)
+        .unwrap_or(&(SignerBehavior::Fail, "signer fails"));
     let Some(host) = world.host(machine) else {
         return;
     };

@@ -26,7 +26,11 @@ impl Host {
         let left = match crash {
             Crash::Kill => {
                 self.disk.crash();
-                if pending > 0 { Left::UnsyncedBytes } else { Left::Nothing }
+                if pending > 0 {
+                    Left::UnsyncedBytes
+                } else {
+                    Left::Nothing
+                }
             }
             Crash::PowerCut => self.cut_power(pending),
         };
@@ -40,8 +44,13 @@ impl Host {
         self.environment.network.set_power(self.machine, false);
         let survivors = self.sim_disk.survivors(pending);
         self.disk.power_cut(survivors);
-        if self.disk.tear_overwrite(|length| self.sim_disk.survivors(length)) {
-            self.environment.coverage.count("disk: rollback guard write interrupted");
+        if self
+            .disk
+            .tear_overwrite(|length| self.sim_disk.survivors(length))
+        {
+            self.environment
+                .coverage
+                .count("disk: rollback guard write interrupted");
         }
         if pending == 0 {
             return Left::Nothing;
@@ -68,7 +77,10 @@ impl Host {
             return false;
         };
         let (drain, cluster) = (running.drain.clone(), running.cluster.clone());
-        let draining = running.process.tasks().spawn(async move { drain.run(&cluster).await });
+        let draining = running
+            .process
+            .tasks()
+            .spawn(async move { drain.run(&cluster).await });
         let drained = timeout(DRAIN_LIMIT, running.process.outlives(draining)).await;
         if !matches!(drained, Ok(Ok(Ok(())))) || !self.end_process() {
             return false;
@@ -93,15 +105,21 @@ impl Host {
             }
             EXIT_IO => self.start_later(Duration::from_secs(1)),
             EXIT_FOREIGN if self.membership() != Membership::Member => {
-                self.environment.coverage.count("event: removed node stopped");
+                self.environment
+                    .coverage
+                    .count("event: removed node stopped");
                 self.set_membership(Membership::Removed);
             }
             _ if self.environment.plan.theme == Theme::Traitor => {
-                self.environment.coverage.count("byzantine node: stopped a node");
+                self.environment
+                    .coverage
+                    .count("byzantine node: stopped a node");
                 self.start_later(Duration::from_secs(1));
             }
             _ if self.disk_replaced() => {
-                self.environment.coverage.count("event: untrusted peer stopped");
+                self.environment
+                    .coverage
+                    .count("event: untrusted peer stopped");
             }
             _ => {
                 let text = format!("{self:?} exited with {code}: {reason}");

@@ -276,8 +276,17 @@ impl Host {
         self.state.lock().running = Some(running.clone());
         let keyring = self.hsm.keyring(&running.process);
         let drain = running.drain.clone();
-        runtime::spawn(process::sign(running, keyring, Arc::clone(&self.hsm), self.environment.plan.times()));
-        runtime::spawn(process::watch(cluster.clone(), self.environment.mempool.clone(), self.environment.plan.theme));
+        runtime::spawn(process::sign(
+            running,
+            keyring,
+            Arc::clone(&self.hsm),
+            self.environment.plan.times(),
+        ));
+        runtime::spawn(process::watch(
+            cluster.clone(),
+            self.environment.mempool.clone(),
+            self.environment.plan.theme,
+        ));
         let stop = tokio::select! {
             stop = cluster.must_stop() => stop,
             () = cluster.left() => {
@@ -303,5 +312,7 @@ impl fmt::Debug for Host {
 
 /// Returns an address of the range for documentation (RFC 5737).
 fn own_address(machine: Machine, port: u64) -> Address {
-    format!("192.0.2.{}:{port}", machine.0).parse().unwrap_or_default()
+    format!("192.0.2.{}:{port}", machine.0)
+        .parse()
+        .unwrap_or_default()
 }

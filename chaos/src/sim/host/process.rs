@@ -32,11 +32,18 @@ const PURGE_BATCH: u64 = 1;
 
 impl Host {
     /// Does what `quorate node` does until the node has joined its cluster.
-    pub(super) async fn join_cluster(&self, process: &Arc<ProcessRun>, boot: u64) -> Result<Running, (u8, String)> {
+    pub(super) async fn join_cluster(
+        &self,
+        process: &Arc<ProcessRun>,
+        boot: u64,
+    ) -> Result<Running, (u8, String)> {
         let environment = &self.environment;
         let index = self.machine.0.saturating_mul(1000).saturating_add(boot);
         let nonce = Dice::new(environment.plan.seed, RngStream::Product, index).bytes();
-        let data_dir = self.disk.open_node(nonce).map_err(|error| (error.exit_code(), error.to_string()))?;
+        let data_dir = self
+            .disk
+            .open_node(nonce)
+            .map_err(|error| (error.exit_code(), error.to_string()))?;
         environment.boots.add(data_dir.boot(), process);
         let transport = SimTransport {
             environment: Arc::downgrade(environment),
@@ -45,20 +52,28 @@ impl Host {
             key: self.key.fingerprint(),
             process: Arc::clone(process),
         };
-        let transport: Arc<dyn Transport> = if environment.old_machines.lock().contains(&self.machine) {
-            Arc::new(OldTransport { inner: transport, format: environment.plan.common_format() })
-        } else {
-            Arc::new(transport)
-        };
+        let transport: Arc<dyn Transport> =
+            if environment.old_machines.lock().contains(&self.machine) {
+                Arc::new(OldTransport {
+                    inner: transport,
+                    format: environment.plan.common_format(),
+                })
+            } else {
+                Arc::new(transport)
+            };
         let clock = Arc::downgrade(environment);
         // The history has the nodes of one cluster. Of a lost one, it has only the answers.
-        let audit =
-            (self.membership() != Membership::Lost).then(|| HistoryRecorder::new(environment, self.machine, process));
+        let audit = (self.membership() != Membership::Lost)
+            .then(|| HistoryRecorder::new(environment, self.machine, process));
         let setup = Setup {
             data_dir,
             transport,
             times: environment.plan.times(),
-            clock: Arc::new(move || clock.upgrade().map_or(Duration::ZERO, |clock| clock.unix_time())),
+            clock: Arc::new(move || {
+                clock
+                    .upgrade()
+                    .map_or(Duration::ZERO, |clock| clock.unix_time())
+            }),
             snapshots: Snapshots {
                 every: environment.plan.snapshot_every,
                 keep: environment.plan.snapshot_keep,
@@ -67,12 +82,19 @@ impl Host {
             audit: audit.map(|audit| -> Arc<dyn AuditSink> { audit }),
             address: self.address(),
         };
-        let cluster = Cluster::start(setup).await.map_err(|error| (error.exit.code(), error.what))?;
+        let cluster = Cluster::start(setup)
+            .await
+            .map_err(|error| (error.exit.code(), error.what))?;
         runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
         let has_balancer = environment.plan.theme == Theme::Slow;
         Ok(Running {
-            monitor: has_balancer
-                .then(|| Monitor::start(Facts::source(&cluster), &environment.plan.times(), cluster.ticker())),
+            monitor: has_balancer.then(|| {
+                Monitor::start(
+                    Facts::source(&cluster),
+                    &environment.plan.times(),
+                    cluster.ticker(),
+                )
+            }),
             process: Arc::clone(process),
             cluster,
             drain: Drain::new(Times::default()),
@@ -83,8 +105,18 @@ impl Host {
 
 /// Does what `quorate node` does from when the node is a member of a cluster until it drains.
 pub(super) async fn sign(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>, times: Times) {
-    runtime::spawn(report_capabilities(running.clone(), Arc::clone(&keyring), hsm, times.heartbeat));
-    let Running { cluster, drain, signer, .. } = running;
+    runtime::spawn(report_capabilities(
+        running.clone(),
+        Arc::clone(&keyring),
+        hsm,
+        times.heartbeat,
+    ));
+    let Running {
+        cluster,
+        drain,
+        signer,
+        ..
+    } = running;
     let mut view = cluster.view();
     let replica = loop {
         if let Some(replica) = cluster.replica() {
@@ -114,10 +146,21 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>,
 }
 
 /// Tells the cluster what this node can do. The keys of an HSM don't count while its token is closed.
-async fn report_capabilities(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>, interval: Duration) {
+async fn report_capabilities(
+    running: Running,
+    keyring: Arc<Keyring>,
+    hsm: Arc<Hsm>,
+    interval: Duration,
+) {
     let report = |keyring| {
         let power = watch::Sender::new(Power::Unknown).subscribe();
-        watch_capabilities(running.cluster.clone(), keyring, running.drain.started(), power, interval)
+        watch_capabilities(
+            running.cluster.clone(),
+            keyring,
+            running.drain.started(),
+            power,
+            interval,
+        )
     };
     let Some(module) = hsm.module.clone() else {
         return report(keyring).await;
@@ -126,8 +169,11 @@ async fn report_capabilities(running: Running, keyring: Arc<Keyring>, hsm: Arc<H
     let mut is_open = module.is_open.subscribe();
     runtime::spawn(async move { module.supervise().await });
     loop {
-        let current =
-            if *is_open.borrow_and_update() { Arc::clone(&keyring) } else { hsm.closed_keyring(&running.process) };
+        let current = if *is_open.borrow_and_update() {
+            Arc::clone(&keyring)
+        } else {
+            hsm.closed_keyring(&running.process)
+        };
         tokio::select! {
             () = report(current) => return,
             _ = is_open.changed() => {}

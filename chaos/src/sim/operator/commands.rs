@@ -69,21 +69,32 @@ impl CommandSender {
     ) -> Option<CommittedCommand> {
         let history = &self.world.history;
         let number = history.next_command();
-        history.write(Event::OperatorAsked { command: number, action });
+        history.write(Event::OperatorAsked {
+            command: number,
+            action,
+        });
         self.sent.push(command.clone());
         let mut is_unknown = false;
         for _attempt in 0..3 {
             match self.propose(machine, &command).await {
                 Reply::Committed(committed) => {
-                    self.world.history.write(Event::Decided { command: number, entry: entry(committed.entry) });
+                    self.world.history.write(Event::Decided {
+                        command: number,
+                        entry: entry(committed.entry),
+                    });
                     self.write_reply(number, OperatorReply::Committed);
-                    return Some(CommittedCommand { number, machine, index: committed.entry.index });
+                    return Some(CommittedCommand {
+                        number,
+                        machine,
+                        index: committed.entry.index,
+                    });
                 }
                 // An earlier attempt may have succeeded and raised the generation.
                 Reply::Refused(_) if is_unknown => break,
                 // So may a copy of this one, which the network has made.
                 Reply::Refused(Refusal::Generation { expected, actual })
-                    if self.world.plan.conditions.twice > 0 && actual.checked_sub(expected) == Some(1) =>
+                    if self.world.plan.conditions.twice > 0
+                        && actual.checked_sub(expected) == Some(1) =>
                 {
                     break;
                 }
@@ -103,9 +114,14 @@ impl CommandSender {
 
     /// Waits until no grant from before a command is outstanding.
     pub(super) async fn wait_for_grants(&self, committed: CommittedCommand) -> OperatorReply {
-        let CommittedCommand { number, machine, index } = committed;
-        let outstanding =
-            self.run_on(machine, move |cluster| async move { cluster.outstanding(index, after(TIMEOUT)).await });
+        let CommittedCommand {
+            number,
+            machine,
+            index,
+        } = committed;
+        let outstanding = self.run_on(machine, move |cluster| async move {
+            cluster.outstanding(index, after(TIMEOUT)).await
+        });
         match outstanding.await.as_ref().map(OutstandingGrants::done) {
             Some(true) => {
                 self.count("operator: drained");
@@ -119,10 +135,18 @@ impl CommandSender {
     /// Sends an old command again. Its generation must stop it. Prefers commands that enable a key,
     /// because those would do harm.
     pub(super) async fn repeat_old_command(&mut self) {
-        let enabling =
-            |command: &&OperatorCommand| matches!(command, OperatorCommand::Enable { .. } | OperatorCommand::Enroll(_));
+        let enabling = |command: &&OperatorCommand| {
+            matches!(
+                command,
+                OperatorCommand::Enable { .. } | OperatorCommand::Enroll(_)
+            )
+        };
         let enabling: Vec<_> = self.sent.iter().filter(enabling).cloned().collect();
-        let from = if enabling.is_empty() || self.dice.chance(300) { &self.sent } else { &enabling };
+        let from = if enabling.is_empty() || self.dice.chance(300) {
+            &self.sent
+        } else {
+            &enabling
+        };
         let command = self.dice.one_of(from).cloned();
         let machine = self.any_machine();
         if let Some(command) = command {
@@ -138,29 +162,40 @@ impl CommandSender {
 
     /// Draws an old change of nodes.
     pub(super) fn draw_old_change(&mut self) -> Option<OperatorCommand> {
-        let is_change = |command: &&OperatorCommand| matches!(command, OperatorCommand::ChangeNodes { .. });
+        let is_change =
+            |command: &&OperatorCommand| matches!(command, OperatorCommand::ChangeNodes { .. });
         let changes: Vec<_> = self.sent.iter().filter(is_change).cloned().collect();
         self.dice.one_of(&changes).cloned()
     }
 
     pub(super) async fn propose(&self, machine: Machine, command: &OperatorCommand) -> Reply {
         let command = command.clone();
-        let committed =
-            self.run_on(machine, move |cluster| async move { cluster.propose(command, after(TIMEOUT)).await });
+        let committed = self.run_on(machine, move |cluster| async move {
+            cluster.propose(command, after(TIMEOUT)).await
+        });
         match committed.await {
             Some(
-                Ok(Committed { outcome: ApplyOutcome::Refused(refusal), .. }) | Err(ProposeError::Refused(refusal)),
+                Ok(Committed {
+                    outcome: ApplyOutcome::Refused(refusal),
+                    ..
+                })
+                | Err(ProposeError::Refused(refusal)),
             ) => Reply::Refused(refusal),
             Some(Ok(committed)) => Reply::Committed(committed),
-            None | Some(Err(ProposeError::Format { .. } | ProposeError::Commit(CommitError::NotLeader { .. }))) => {
-                Reply::Missing
-            }
+            None
+            | Some(Err(
+                ProposeError::Format { .. } | ProposeError::Commit(CommitError::NotLeader { .. }),
+            )) => Reply::Missing,
             Some(Err(_unknown)) => Reply::Unknown,
         }
     }
 
     /// Runs `work` on a node, like its admin socket. Returns `None` if the node is down or ends.
-    pub(super) async fn run_on<T, F>(&self, machine: Machine, work: impl FnOnce(Node) -> F) -> Option<T>
+    pub(super) async fn run_on<T, F>(
+        &self,
+        machine: Machine,
+        work: impl FnOnce(Node) -> F,
+    ) -> Option<T>
     where
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,

@@ -38,7 +38,10 @@ pub fn key_of(enrollment: &Enrollment) -> history::Key {
         key: enrollment.public_key.hash().to_string(),
         public_key: enrollment.public_key.to_string(),
         signatures: convert::signature_mode(enrollment.policy.signatures),
-        first_levels: [MAINNET, OTHER_CHAIN].into_iter().filter_map(first).collect(),
+        first_levels: [MAINNET, OTHER_CHAIN]
+            .into_iter()
+            .filter_map(first)
+            .collect(),
         closed: Vec::new(),
     }
 }
@@ -51,7 +54,9 @@ pub(in crate::sim) fn enrollment(
 ) -> Option<Enrollment> {
     let pair = pair(plan.curve, plan.set)?;
     let chains = match Level::new(plan.first_level)? {
-        Level::ZERO => Chains::Any { first_level: Level::ZERO },
+        Level::ZERO => Chains::Any {
+            first_level: Level::ZERO,
+        },
         level => Chains::Listed([(MAINNET, level)].into()),
     };
     let imports = import.and_then(|(level, round)| {

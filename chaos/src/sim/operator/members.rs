@@ -120,9 +120,14 @@ impl Operator {
             let old = old.filter(|host| host.membership() == Membership::Member);
             (Vec::new(), old.collect::<Vec<_>>())
         };
-        let remaining = voters.iter().filter(|voter| old.iter().all(|host| host.machine != **voter));
-        let keeps_a_signer = remaining.filter_map(|voter| world.host(*voter)).any(|host| !host.hsm.is_voting_only());
-        let is_possible = new.len().max(old.len()) == 2 && old.len() < voters.len() && keeps_a_signer;
+        let remaining = voters
+            .iter()
+            .filter(|voter| old.iter().all(|host| host.machine != **voter));
+        let keeps_a_signer = remaining
+            .filter_map(|voter| world.host(*voter))
+            .any(|host| !host.hsm.is_voting_only());
+        let is_possible =
+            new.len().max(old.len()) == 2 && old.len() < voters.len() && keeps_a_signer;
         if is_possible && self.change(&new, &old).await && self.wait_for_voters().await {
             self.sender.count(match new.is_empty() {
                 true => "operator: two nodes removed",
@@ -193,14 +198,19 @@ impl Operator {
                 continue;
             };
             let text = format!("{leave:?}");
-            let command = OperatorCommand::ChangeNodes { join: new.iter().map(member).collect(), leave };
+            let command = OperatorCommand::ChangeNodes {
+                join: new.iter().map(member).collect(),
+                leave,
+            };
             self.sender.remember(&command);
             let machine = self.sender.any_machine();
             match self.sender.propose(machine, &command).await {
                 Reply::Committed(_) => return true,
                 // Nodes publish their view with each heartbeat, so the operator may not see yet that
                 // its last nodes are still joining.
-                Reply::Refused(Refusal::ClusterSize { joining, .. }) if old.is_empty() && !joining.is_empty() => {
+                Reply::Refused(Refusal::ClusterSize { joining, .. })
+                    if old.is_empty() && !joining.is_empty() =>
+                {
                     self.sender.count("operator: added nodes too early");
                     return false;
                 }
@@ -234,7 +244,10 @@ impl Operator {
         let (Some(removed), Some(id)) = (removed, world.node_of(machine)) else {
             return;
         };
-        let command = OperatorCommand::ChangeNodes { join: vec![member(removed)], leave: BTreeSet::from([id]) };
+        let command = OperatorCommand::ChangeNodes {
+            join: vec![member(removed)],
+            leave: BTreeSet::from([id]),
+        };
         if let Reply::Refused(_) = self.sender.propose(machine, &command).await {
             self.sender.count("operator: removed node refused");
         }
@@ -258,8 +271,10 @@ impl Operator {
         start_fault(&world, "isolated node", &[*isolated], "messages are lost");
         new.start();
         old.set_membership(Membership::Leaving);
-        let command =
-            OperatorCommand::ChangeNodes { join: vec![member(&new)], leave: id_of(&world, &old).into_iter().collect() };
+        let command = OperatorCommand::ChangeNodes {
+            join: vec![member(&new)],
+            leave: id_of(&world, &old).into_iter().collect(),
+        };
         self.sender.propose(leader, &command).await;
         let votes = || {
             let running = world.host(leader)?.running()?;
@@ -294,8 +309,9 @@ impl Operator {
         let machines: Vec<Machine> = removed.iter().map(|host| host.machine).collect();
         let fault = start_fault(&world, "removed node returns", &machines, "exit code 66");
         if self.sender.dice.chance(600) {
-            for (old, member) in
-                machines.iter().flat_map(|old| world.machines().into_iter().map(|member| (*old, member)))
+            for (old, member) in machines
+                .iter()
+                .flat_map(|old| world.machines().into_iter().map(|member| (*old, member)))
             {
                 world.network.cut(old, member);
                 world.network.cut(member, old);
@@ -344,7 +360,10 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
         sleep(Duration::from_millis(50)).await;
     }
     let hosts = world.hosts().into_iter().map(|host| {
-        let nodes = nodes(&host).iter().map(|(id, node)| (*id, node.status)).collect::<BTreeMap<_, _>>();
+        let nodes = nodes(&host)
+            .iter()
+            .map(|(id, node)| (*id, node.status))
+            .collect::<BTreeMap<_, _>>();
         let running = host.running();
         let view = running.map(|running| running.cluster.view().borrow().clone());
         let view = view.map(|view| (view.leader, view.voters, view.unreachable));
@@ -358,15 +377,21 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
 /// Returns whether a machine has one of the last two shares. The cluster won't remove it until the key is split again.
 fn holds_needed_share(world: &World, host: &Host) -> bool {
     let first_hosts = world.hosts().into_iter().take(3);
-    let holders: Vec<_> =
-        first_hosts.filter(|host| host.membership() == Membership::Member).map(|host| host.machine).collect();
-    world.plan.features.keystore == Keystore::Threshold && holders.len() <= 2 && holders.contains(&host.machine)
+    let holders: Vec<_> = first_hosts
+        .filter(|host| host.membership() == Membership::Member)
+        .map(|host| host.machine)
+        .collect();
+    world.plan.features.keystore == Keystore::Threshold
+        && holders.len() <= 2
+        && holders.contains(&host.machine)
 }
 
 /// Gives the voters new shares of all threshold keys, because a replacement node has none, and restarts them.
 pub(in crate::sim) fn split_keys_again(world: &World, voters: &[Machine]) {
-    let hosts: BTreeMap<_, _> =
-        voters.iter().filter_map(|voter| world.node_of(*voter).zip(world.host(*voter))).collect();
+    let hosts: BTreeMap<_, _> = voters
+        .iter()
+        .filter_map(|voter| world.node_of(*voter).zip(world.host(*voter)))
+        .collect();
     let holders = hosts.keys().copied().collect();
     for key in world.plan.keys.iter().filter(|key| key.is_shared) {
         let Some(split) = shares::split_again(key.set, &holders) else {
@@ -435,14 +460,19 @@ fn voters(world: &World) -> Option<Vec<Machine>> {
         });
         Some(nodes.next().is_none() && now.voters == view.voters)
     };
-    let is_complete = voters.len() == view.voters.len() && voters.iter().all(|host| is_settled(host) == Some(true));
+    let is_complete = voters.len() == view.voters.len()
+        && voters.iter().all(|host| is_settled(host) == Some(true));
     is_complete.then(|| voters.iter().map(|host| host.machine).collect())
 }
 
 /// Installs a node that asks the members of the cluster to let it join.
 fn install(world: &World) -> Option<Arc<Host>> {
     let hosts = world.hosts();
-    let members = hosts.iter().filter(|host| host.is_member()).map(member).collect();
+    let members = hosts
+        .iter()
+        .filter(|host| host.is_member())
+        .map(member)
+        .collect();
     match world.install(ClusterState::Joining(members)) {
         Ok(host) => Some(host),
         Err(error) => {

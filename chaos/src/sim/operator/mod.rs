@@ -33,19 +33,26 @@ pub struct Operator {
 
 /// The client number of the operator's signing requests.
 const CLIENT: u64 = 99;
-const TIMING: RequestTiming = RequestTiming { one_way: Duration::from_micros(100), client_timeout: SERVER_TIMEOUT };
+const TIMING: RequestTiming = RequestTiming {
+    one_way: Duration::from_micros(100),
+    client_timeout: SERVER_TIMEOUT,
+};
 /// How long the processes may take to start.
 const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 
 impl Operator {
     /// Creates the operator of a cluster.
     pub fn new(world: &Arc<World>) -> Self {
-        Self { sender: CommandSender::new(world, 0) }
+        Self {
+            sender: CommandSender::new(world, 0),
+        }
     }
 
     /// Creates a second operator, who does not know what the first one does.
     pub fn second(world: &Arc<World>) -> Self {
-        Self { sender: CommandSender::new(world, 1) }
+        Self {
+            sender: CommandSender::new(world, 1),
+        }
     }
 
     /// Returns whether the time of faults is over.
@@ -73,8 +80,9 @@ impl Operator {
                 sleep(Duration::from_millis(1)).await;
             }
             let members = members.clone();
-            let bootstrap =
-                self.sender.run_on(host.machine, move |cluster| async move { cluster.bootstrap(&members).await });
+            let bootstrap = self.sender.run_on(host.machine, move |cluster| async move {
+                cluster.bootstrap(&members).await
+            });
             match bootstrap.await {
                 Some(Ok(_done)) => {}
                 Some(Err(error)) => return Err(error.to_string()),
@@ -110,7 +118,8 @@ impl Operator {
         let machine = machine.ok_or("no machine")?;
         for _attempt in 0..5 {
             match self.sender.propose(machine, &command).await {
-                Reply::Committed(_) | Reply::Refused(Refusal::AlreadyEnrolled | Refusal::Generation { .. }) => break,
+                Reply::Committed(_)
+                | Reply::Refused(Refusal::AlreadyEnrolled | Refusal::Generation { .. }) => break,
                 Reply::Refused(refusal) => return Err(refusal.to_string()),
                 Reply::Unknown | Reply::Missing => {}
             }
@@ -121,7 +130,9 @@ impl Operator {
     /// Makes the log longer, with commands that change nothing.
     pub async fn add_entries(&self, count: u64) {
         let machine = self.sender.world.leader().unwrap_or(Machine(1));
-        let command = OperatorCommand::Format { format: self.sender.world.plan.common_format() };
+        let command = OperatorCommand::Format {
+            format: self.sender.world.plan.common_format(),
+        };
         let proposals = (0..count).map(|_| self.sender.propose(machine, &command));
         futures_util::future::join_all(proposals).await;
     }
@@ -177,8 +188,13 @@ impl Operator {
 
     /// Disables a key and immediately requests signatures with it, which must be refused.
     async fn disable(&mut self, machine: Machine, plan: &KeyPlan, view: &KeyView) {
-        let action = Action::Disable { key: view.key.to_string() };
-        let command = OperatorCommand::Disable { key: view.key, generation: view.generation };
+        let action = Action::Disable {
+            key: view.key.to_string(),
+        };
+        let command = OperatorCommand::Disable {
+            key: view.key,
+            generation: view.generation,
+        };
         let committed = self.sender.commit(machine, action, command).await;
         if let Some(committed) = committed {
             self.sender.count("operator: disabled");
@@ -212,15 +228,22 @@ impl Operator {
 
     /// Enables a key if the leader has it disabled.
     pub(super) async fn ensure_enabled(&mut self, key: PublicKeyHash) {
-        let Some(leader) = self.sender.world.leader() else { return };
+        let Some(leader) = self.sender.world.leader() else {
+            return;
+        };
         if let Some(view) = self.key_view(leader, key).filter(|view| !view.enabled) {
             self.enable(leader, &view).await;
         }
     }
 
     async fn enable(&mut self, machine: Machine, view: &KeyView) {
-        let action = Action::Enable { key: view.key.to_string() };
-        let command = OperatorCommand::Enable { key: view.key, generation: view.generation };
+        let action = Action::Enable {
+            key: view.key.to_string(),
+        };
+        let command = OperatorCommand::Enable {
+            key: view.key,
+            generation: view.generation,
+        };
         let reply = self.sender.execute(machine, action, command).await;
         if reply != OperatorReply::Refused {
             self.sender.count("operator: enabled");
@@ -236,7 +259,11 @@ impl Operator {
         let Some(level) = Level::new(level.saturating_add(by)) else {
             return;
         };
-        let action = Action::Raise { key: view.key.to_string(), chain: MAINNET.to_string(), level: level.get().into() };
+        let action = Action::Raise {
+            key: view.key.to_string(),
+            chain: MAINNET.to_string(),
+            level: level.get().into(),
+        };
         let command = OperatorCommand::RaiseWatermark {
             key: view.key,
             generation: view.generation,
@@ -267,7 +294,13 @@ impl Operator {
 
     /// Moves a key from key files to HSMs, one node after the other. The signature mode changes in
     /// between, so some nodes refuse to sign for a while.
-    async fn move_to_hsm(&mut self, machine: Machine, plan: &KeyPlan, pair: &Arc<Pair>, view: &KeyView) {
+    async fn move_to_hsm(
+        &mut self,
+        machine: Machine,
+        plan: &KeyPlan,
+        pair: &Arc<Pair>,
+        view: &KeyView,
+    ) {
         if !pair.signs_randomly_in_hsm() {
             return;
         }
@@ -278,11 +311,21 @@ impl Operator {
             early.hsm.store(pair, true);
         }
         let signatures = SignatureMode::Recorded;
-        let Some(key) = history_key(&KeyPlan { signatures, ..plan.clone() }) else {
+        let Some(key) = history_key(&KeyPlan {
+            signatures,
+            ..plan.clone()
+        }) else {
             return;
         };
-        let edit = Edit { signatures: Some(signatures), ..Edit::default() };
-        let command = OperatorCommand::Edit { key: view.key, generation: view.generation, edit: Box::new(edit) };
+        let edit = Edit {
+            signatures: Some(signatures),
+            ..Edit::default()
+        };
+        let command = OperatorCommand::Edit {
+            key: view.key,
+            generation: view.generation,
+            edit: Box::new(edit),
+        };
         let action = Action::Enroll(key);
         let reply = self.sender.execute(machine, action, command).await;
         for host in hosts {

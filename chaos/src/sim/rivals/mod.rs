@@ -15,7 +15,9 @@ use rules::state::Chains;
 use tezos::Level;
 use tokio::time::sleep;
 
-use self::site::{Hosts, Site, back_up, commit, cut_power, node, restore, start, until, until_stopped};
+use self::site::{
+    Hosts, Site, back_up, commit, cut_power, node, restore, start, until, until_stopped,
+};
 use super::dice::{Dice, RngStream};
 use super::drills::{Ended, expect, ms};
 use super::host::Host;
@@ -39,15 +41,18 @@ pub(super) async fn run(world: &Arc<World>) {
         keys: keys.iter().filter_map(history_key).collect(),
     });
     let is_shared = seed % COUNT <= SHARED && seed / COUNT % 2 == 1;
-    let site = keys.iter().find(|key| key.is_shared == is_shared).and_then(|plan| {
-        Some(Site {
-            world: Arc::clone(world),
-            dice: Dice::new(seed, RngStream::Operator, 4),
-            key: pair(plan.curve, plan.set)?.public().hash(),
-            level: plan.start_level,
-            plan: plan.clone(),
-        })
-    });
+    let site = keys
+        .iter()
+        .find(|key| key.is_shared == is_shared)
+        .and_then(|plan| {
+            Some(Site {
+                world: Arc::clone(world),
+                dice: Dice::new(seed, RngStream::Operator, 4),
+                key: pair(plan.curve, plan.set)?.public().hash(),
+                level: plan.start_level,
+                plan: plan.clone(),
+            })
+        });
     let ended = match site {
         Some(mut site) => site.tell(seed % COUNT).await,
         None => Err("there is no key".to_owned()),
@@ -58,7 +63,10 @@ pub(super) async fn run(world: &Arc<World>) {
 }
 
 fn first(hosts: &Hosts) -> Result<Arc<Host>, String> {
-    hosts.first().cloned().ok_or_else(|| "no machine".to_owned())
+    hosts
+        .first()
+        .cloned()
+        .ok_or_else(|| "no machine".to_owned())
 }
 
 impl Site {
@@ -101,8 +109,16 @@ impl Site {
     }
 
     /// Bakes beside a stranger, and returns the number of signed levels.
-    async fn bake_beside_a_stranger(&mut self, hosts: &Hosts, stolen: Option<&Host>, levels: u32) -> u32 {
-        let (world, stolen) = (Arc::clone(&self.world), stolen.map(|it| it.key.fingerprint()));
+    async fn bake_beside_a_stranger(
+        &mut self,
+        hosts: &Hosts,
+        stolen: Option<&Host>,
+        levels: u32,
+    ) -> u32 {
+        let (world, stolen) = (
+            Arc::clone(&self.world),
+            stolen.map(|it| it.key.fingerprint()),
+        );
         let baking = async {
             sleep(ms(1_000)).await;
             self.bake([hosts], levels).await
@@ -116,7 +132,10 @@ impl Site {
     async fn stranger_lies(&mut self) -> Ended {
         let hosts = self.signing_cluster(3).await?;
         let signed = self.bake_beside_a_stranger(&hosts, None, 8).await;
-        expect(signed == 8 && self.is_enabled(&hosts), "a stranger has stopped a key that signs")
+        expect(
+            signed == 8 && self.is_enabled(&hosts),
+            "a stranger has stopped a key that signs",
+        )
     }
 
     async fn stranger_claims_a_new_key(&mut self) -> Ended {
@@ -176,7 +195,10 @@ impl Site {
     async fn leader_restarts_after_a_recovery(&mut self) -> Ended {
         let [_, mut new] = self.recovered_cluster().await?;
         self.bake([&new], 6).await;
-        let leader = new.iter().position(|host| host.is_leader()).ok_or("no leader")?;
+        let leader = new
+            .iter()
+            .position(|host| host.is_leader())
+            .ok_or("no leader")?;
         let leader = new.swap_remove(leader);
         let asking = async {
             let mut is_signed = true;
@@ -193,10 +215,28 @@ impl Site {
 
     async fn first_level_is_lowered(&mut self) -> Ended {
         let [_, new] = self.recovered_cluster().await?;
-        let chains = Chains::Listed([(MAINNET, Level::new(self.plan.start_level).ok_or("no level")?)].into());
-        let edit = Box::new(Edit { chains: Some(chains), ..Edit::default() });
+        let chains = Chains::Listed(
+            [(
+                MAINNET,
+                Level::new(self.plan.start_level).ok_or("no level")?,
+            )]
+            .into(),
+        );
+        let edit = Box::new(Edit {
+            chains: Some(chains),
+            ..Edit::default()
+        });
         let (key, generation) = (self.key, 1);
-        commit(&new, OperatorCommand::Edit { key, generation, edit }).await.ok();
+        commit(
+            &new,
+            OperatorCommand::Edit {
+                key,
+                generation,
+                edit,
+            },
+        )
+        .await
+        .ok();
         self.bake([&new], 6).await;
         self.only_signs(&new, &[]).await
     }
@@ -234,13 +274,20 @@ impl Site {
         let [_, by_old] = self.bake([&new, &others], 20).await;
         expect(by_old == 0, "old nodes that the backup lacks have signed")?;
         until_stopped(&old).await?;
-        let is_known = || new.iter().filter_map(|host| node(host)).all(|it| it.old_nodes().is_empty());
+        let is_known = || {
+            new.iter()
+                .filter_map(|host| node(host))
+                .all(|it| it.old_nodes().is_empty())
+        };
         until("no old node is missing", is_known).await?;
         self.only_signs(&new, &old).await
     }
 
     fn cut(&self, some: &Hosts, others: &Hosts) {
-        for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
+        for (one, other) in some
+            .iter()
+            .flat_map(|one| others.iter().map(move |other| (one, other)))
+        {
             self.world.network.cut(one.machine, other.machine);
             self.world.network.cut(other.machine, one.machine);
         }
@@ -249,7 +296,8 @@ impl Site {
     /// The old cluster runs behind a broken link. That returns for its followers, and the order never reaches the leader.
     async fn old_leader_signs_during_the_order(&mut self) -> Ended {
         let old = self.signing_cluster(3).await?;
-        let (leader, followers): (Vec<_>, Vec<_>) = old.iter().cloned().partition(|it| it.is_leader());
+        let (leader, followers): (Vec<_>, Vec<_>) =
+            old.iter().cloned().partition(|it| it.is_leader());
         let (world, next) = (Arc::clone(&self.world), super::network::Machine(4));
         for host in &old {
             world.network.cut(next, host.machine);
@@ -299,8 +347,15 @@ impl Site {
     async fn member_misses_a_replacement(&mut self) -> Ended {
         let hosts = self.signing_cluster(3).await?;
         let (absent, others): (Vec<_>, Vec<_>) = {
-            let absent = hosts.iter().rev().find(|it| !it.is_leader()).map(|it| it.machine);
-            hosts.iter().cloned().partition(|it| Some(it.machine) == absent)
+            let absent = hosts
+                .iter()
+                .rev()
+                .find(|it| !it.is_leader())
+                .map(|it| it.machine);
+            hosts
+                .iter()
+                .cloned()
+                .partition(|it| Some(it.machine) == absent)
         };
         cut_power(&absent);
         sleep(ms(3_000)).await;
@@ -309,8 +364,15 @@ impl Site {
         absent.iter().for_each(start);
         let [signed] = self.bake([&others], 12).await;
         let all = [hosts, new].concat();
-        expect(signed == 12 && self.is_enabled(&all), "a member was taken for a rival")?;
-        let is_calm = || all.iter().filter_map(|host| node(host)).all(|it| it.rivals().is_empty());
+        expect(
+            signed == 12 && self.is_enabled(&all),
+            "a member was taken for a rival",
+        )?;
+        let is_calm = || {
+            all.iter()
+                .filter_map(|host| node(host))
+                .all(|it| it.rivals().is_empty())
+        };
         until("no node shows a rival", is_calm).await
     }
 }

@@ -47,7 +47,10 @@ pub(super) fn node(host: &Host) -> Option<Cluster> {
 pub(super) async fn until(what: &str, holds: impl Fn() -> bool) -> Ended {
     let began = Instant::now();
     while !holds() {
-        expect(began.elapsed() < PATIENCE, &format!("waited in vain until {what}"))?;
+        expect(
+            began.elapsed() < PATIENCE,
+            &format!("waited in vain until {what}"),
+        )?;
         sleep(ms(20)).await;
     }
     Ok(())
@@ -55,7 +58,10 @@ pub(super) async fn until(what: &str, holds: impl Fn() -> bool) -> Ended {
 
 /// Waits until none of these nodes runs.
 pub(super) async fn until_stopped(hosts: &Hosts) -> Ended {
-    until("the old nodes stop", || hosts.iter().all(|host| host.process().is_none())).await
+    until("the old nodes stop", || {
+        hosts.iter().all(|host| host.process().is_none())
+    })
+    .await
 }
 
 pub(super) fn cut_power(hosts: &Hosts) {
@@ -87,7 +93,10 @@ pub(super) fn back_up(hosts: &Hosts) -> Result<WatermarkExport, String> {
 
 /// Commits a command through the first of these nodes. It may be sent twice.
 pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> Ended {
-    let running = hosts.iter().find_map(|host| host.running()).ok_or("no node runs")?;
+    let running = hosts
+        .iter()
+        .find_map(|host| host.running())
+        .ok_or("no node runs")?;
     for _attempt in 0..5 {
         let (cluster, command) = (running.cluster.clone(), command.clone());
         let deadline = Instant::now().checked_add(ms(5_000)).ok_or("no time")?;
@@ -110,7 +119,9 @@ pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> Ended {
 impl Site {
     fn install(&self, count: usize, state: &ClusterState) -> Result<Vec<Arc<Host>>, String> {
         let hosts = (0..count).map(|_| self.world.install(state.clone()));
-        let hosts: Vec<_> = hosts.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+        let hosts: Vec<_> = hosts
+            .collect::<Result<_, _>>()
+            .map_err(|error| error.to_string())?;
         hosts.iter().for_each(start);
         Ok(hosts)
     }
@@ -119,14 +130,23 @@ impl Site {
     pub(super) async fn empty_cluster(&self, size: usize) -> Result<Vec<Arc<Host>>, String> {
         let hosts = self.install(size, &ClusterState::None)?;
         Operator::new(&self.world).bootstrap(&hosts).await?;
-        until("there is a leader", || hosts.iter().any(|host| host.is_leader())).await?;
+        until("there is a leader", || {
+            hosts.iter().any(|host| host.is_leader())
+        })
+        .await?;
         Ok(hosts)
     }
 
     /// Creates a cluster that may sign from the next level on.
     pub(super) async fn cluster(&self, size: usize) -> Result<Vec<Arc<Host>>, String> {
-        let (hosts, first_level) = (self.empty_cluster(size).await?, self.level.saturating_add(1));
-        let plan = KeyPlan { first_level, ..self.plan.clone() };
+        let (hosts, first_level) = (
+            self.empty_cluster(size).await?,
+            self.level.saturating_add(1),
+        );
+        let plan = KeyPlan {
+            first_level,
+            ..self.plan.clone()
+        };
         let enrollment = enrollment(&plan, 0, None).ok_or("no key")?;
         commit(&hosts, OperatorCommand::Enroll(Box::new(enrollment))).await?;
         sleep(ms(2_000)).await;
@@ -143,7 +163,11 @@ impl Site {
         let hosts = self.empty_cluster(size).await?;
         let old = OldCluster::new(vec![backup]).map_err(|error| error.what)?;
         let heads = BTreeMap::from([(MAINNET, Level::new(self.level).ok_or("no level")?)]);
-        let first = FirstLevels { heads, given: Vec::new(), margin };
+        let first = FirstLevels {
+            heads,
+            given: Vec::new(),
+            margin,
+        };
         let enrollments = old.enrollments(first).map_err(|error| error.what)?;
         for (id, add) in old.lost {
             let (add, signed) = (Box::new(add), Vec::new());
@@ -157,7 +181,12 @@ impl Site {
     }
 
     /// Begins to add nodes to the cluster of `hosts`, and to remove others.
-    pub(super) async fn add(&self, hosts: &Hosts, count: usize, leave: &[u64]) -> Result<Vec<Arc<Host>>, String> {
+    pub(super) async fn add(
+        &self,
+        hosts: &Hosts,
+        count: usize,
+        leave: &[u64],
+    ) -> Result<Vec<Arc<Host>>, String> {
         let members = |hosts: &Hosts| hosts.iter().map(|host| host.member().member()).collect();
         let new = self.install(count, &ClusterState::Joining(members(hosts)))?;
         let (join, leave) = (members(&new), leave.iter().copied().collect());
@@ -166,7 +195,12 @@ impl Site {
     }
 
     /// The same, and waits until one of three nodes may fail.
-    pub(super) async fn change(&self, hosts: &Hosts, count: usize, leave: &[u64]) -> Result<Vec<Arc<Host>>, String> {
+    pub(super) async fn change(
+        &self,
+        hosts: &Hosts,
+        count: usize,
+        leave: &[u64],
+    ) -> Result<Vec<Arc<Host>>, String> {
         let new = self.add(hosts, count, leave).await?;
         let is_done = |host: &Arc<Host>| {
             let members = node(host).map(|node| node.view().borrow().members.len());
@@ -188,13 +222,23 @@ impl Site {
             key: self.key,
             bytes: consensus(self.plan.curve, Kind::Attestation, MAINNET, at, content),
         };
-        let timing = RequestTiming { one_way: ms(1), client_timeout: SERVER_TIMEOUT.saturating_mul(2) };
-        send(&self.world, host.machine, &request, timing).await.status == 200
+        let timing = RequestTiming {
+            one_way: ms(1),
+            client_timeout: SERVER_TIMEOUT.saturating_mul(2),
+        };
+        send(&self.world, host.machine, &request, timing)
+            .await
+            .status
+            == 200
     }
 
     /// Lets some levels pass. At each, every side gets its own message, after one for the level before, as from a baker
     /// that has restarted. Returns how many of these levels each side has signed.
-    pub(super) async fn bake<const N: usize>(&mut self, sides: [&Hosts; N], levels: u32) -> [u32; N] {
+    pub(super) async fn bake<const N: usize>(
+        &mut self,
+        sides: [&Hosts; N],
+        levels: u32,
+    ) -> [u32; N] {
         let mut counts = [0_u32; N];
         for _ in 0..levels {
             let (before, pause) = (self.level, sleep(self.world.plan.level.min(ms(1_000))));
@@ -215,13 +259,18 @@ impl Site {
     /// Checks that the first side signs the next three levels, and the second none.
     pub(super) async fn only_signs(&mut self, winner: &Hosts, loser: &Hosts) -> Ended {
         let counts = self.bake([winner, loser], 3).await;
-        expect(counts == [3, 0], &format!("of three levels, the two sides have signed {counts:?}"))
+        expect(
+            counts == [3, 0],
+            &format!("of three levels, the two sides have signed {counts:?}"),
+        )
     }
 
     /// Returns whether the key is enabled on each of these nodes that runs.
     pub(super) fn is_enabled(&self, hosts: &Hosts) -> bool {
         hosts.iter().filter_map(|host| node(host)).all(|node| {
-            let key = node.replica().and_then(|it| it.state().keys.get(&self.key).cloned());
+            let key = node
+                .replica()
+                .and_then(|it| it.state().keys.get(&self.key).cloned());
             key.is_none_or(|key| key.enabled)
         })
     }

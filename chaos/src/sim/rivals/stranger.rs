@@ -27,7 +27,11 @@ pub(super) async fn lie(world: &Arc<World>, hosts: &[Arc<Host>], stolen: Option<
         for host in hosts {
             let key = stolen.unwrap_or_else(|| Fingerprint(dice.bytes()));
             // Mostly the newest card, whose signature another node may not have applied yet.
-            let known = if dice.chance(700) { heard.last() } else { dice.one_of(&heard) };
+            let known = if dice.chance(700) {
+                heard.last()
+            } else {
+                dice.one_of(&heard)
+            };
             let card = twist(known.cloned().unwrap_or_default(), key, &mut dice);
             heard.extend(show(world, host, key, &card).await);
         }
@@ -49,7 +53,10 @@ fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
         claim.is_new = false;
         let level = claim.highest.unwrap_or(claim.first).get().saturating_add(5);
         let (curve, hash) = (claim.key.curve(), claim.key);
-        let Some((other, at)) = pair(curve, 2).zip(level_round(level, 0)).filter(|_| dice.chance(300)) else {
+        let Some((other, at)) = pair(curve, 2)
+            .zip(level_round(level, 0))
+            .filter(|_| dice.chance(300))
+        else {
             continue;
         };
         // BLS takes real time.
@@ -61,7 +68,11 @@ fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
         card.orders.insert(target, [(hash, order)].into());
         let bytes = consensus(curve, Kind::Attestation, MAINNET, at, 9);
         let signature = sign(&bytes);
-        claim.last = Some(LastSigned { key: hash, bytes, signature });
+        claim.last = Some(LastSigned {
+            key: hash,
+            bytes,
+            signature,
+        });
         claim.highest = Level::new(level);
     }
     card
@@ -69,9 +80,24 @@ fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
 
 async fn show(world: &World, host: &Host, key: Fingerprint, card: &Card) -> Option<Card> {
     let listener = world.network.listener(&host.address())?;
-    let message = PeerMessage { boot: Boot::default(), body: codec::encode(card).ok()? };
-    let request = PeerRequest { kind: RequestKind::Card, message };
-    let answering = listener.process.tasks().spawn(listener.service.meet((key, None), request));
-    let answer = listener.process.outlives(answering).await.ok()?.ok()?.ok()?;
+    let message = PeerMessage {
+        boot: Boot::default(),
+        body: codec::encode(card).ok()?,
+    };
+    let request = PeerRequest {
+        kind: RequestKind::Card,
+        message,
+    };
+    let answering = listener
+        .process
+        .tasks()
+        .spawn(listener.service.meet((key, None), request));
+    let answer = listener
+        .process
+        .outlives(answering)
+        .await
+        .ok()?
+        .ok()?
+        .ok()?;
     codec::decode(&answer.body).ok()
 }

@@ -57,24 +57,36 @@ impl Baker {
     pub(super) async fn bake_for(&mut self, time: Duration) {
         let began = Instant::now();
         while began.elapsed() < time {
-            tokio::join!(self.sign_next_level(&[Kind::Preattestation, Kind::Attestation]), sleep(LEVEL));
+            tokio::join!(
+                self.sign_next_level(&[Kind::Preattestation, Kind::Attestation]),
+                sleep(LEVEL)
+            );
         }
     }
 
     /// Requests these votes for a new level, and returns how long the fastest baker waited for them.
     pub(super) async fn sign_next_level(&mut self, kinds: &[Kind]) -> Option<Duration> {
         self.level = self.level.saturating_add(1);
-        let bakers = if self.world.plan.features.redundant_bakers { 2 } else { 1 };
+        let bakers = if self.world.plan.features.redundant_bakers {
+            2
+        } else {
+            1
+        };
         let results = join_all((1..=bakers).map(|client| self.vote(client, kinds))).await;
 
-        let fastest = results.into_iter().min_by_key(|result| result.signed_in.unwrap_or(Duration::MAX))?;
+        let fastest = results
+            .into_iter()
+            .min_by_key(|result| result.signed_in.unwrap_or(Duration::MAX))?;
         let signed_in = fastest.signed_in;
         self.results.push(fastest);
         signed_in
     }
 
     pub(super) fn lost_levels(&self) -> usize {
-        self.results.iter().filter(|result| result.signed_in.is_none()).count()
+        self.results
+            .iter()
+            .filter(|result| result.signed_in.is_none())
+            .count()
     }
 
     async fn vote(&self, client: u64, kinds: &[Kind]) -> LevelResult {
@@ -94,13 +106,22 @@ impl Baker {
         let is_signed = timeout(LEVEL, votes).await == Ok(true);
         let signed_in = is_signed.then(|| self.world.history.elapsed().saturating_sub(began));
         attempts.dedup();
-        LevelResult { began, signed_in, attempts }
+        LevelResult {
+            began,
+            signed_in,
+            attempts,
+        }
     }
 
     async fn request(&self, client: u64, kind: Kind, attempts: &mut Vec<String>) -> bool {
-        let Some(at) = level_round(self.level, 0) else { return false };
-        let request =
-            SigningRequest { client, key: self.key, bytes: consensus(self.key.curve(), kind, MAINNET, at, 0) };
+        let Some(at) = level_round(self.level, 0) else {
+            return false;
+        };
+        let request = SigningRequest {
+            client,
+            key: self.key,
+            bytes: consensus(self.key.curve(), kind, MAINNET, at, 0),
+        };
         for attempt in 0..ATTEMPTS {
             match self.balancer.forward(&request, attempts).await {
                 BAD_GATEWAY => sleep(RETRY_STEP.saturating_mul(attempt)).await,

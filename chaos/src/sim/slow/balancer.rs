@@ -38,19 +38,33 @@ impl Balancer {
         let mut servers = Vec::new();
         let mut checks = JoinSet::new();
         for &machine in machines {
-            let server = Arc::new(Server { world: Arc::clone(world), machine, is_up: AtomicBool::new(true) });
+            let server = Arc::new(Server {
+                world: Arc::clone(world),
+                machine,
+                is_up: AtomicBool::new(true),
+            });
             checks.spawn(Arc::clone(&server).keep_checking());
             servers.push(server);
         }
-        Self { servers, _checks: checks }
+        Self {
+            servers,
+            _checks: checks,
+        }
     }
 
     /// Returns the HTTP status that the baker receives, and describes each attempt in `attempts`.
-    pub(super) async fn forward(&self, request: &SigningRequest, attempts: &mut Vec<String>) -> u16 {
+    pub(super) async fn forward(
+        &self,
+        request: &SigningRequest,
+        attempts: &mut Vec<String>,
+    ) -> u16 {
         let mut previous = None;
         for _ in 0..=RETRIES {
             // A redispatch avoids only the server that has just failed.
-            let ready = self.servers.iter().filter(|server| server.is_up.load(Ordering::Relaxed));
+            let ready = self
+                .servers
+                .iter()
+                .filter(|server| server.is_up.load(Ordering::Relaxed));
             let Some(server) = ready.min_by_key(|server| Some(server.machine) == previous) else {
                 attempts.push("none ready".to_owned());
                 break;
@@ -80,13 +94,22 @@ impl Server {
         let mut is_up = true;
         let mut contrary_checks = 0_u32;
         loop {
-            contrary_checks = if self.check().await == is_up { 0 } else { contrary_checks.saturating_add(1) };
+            contrary_checks = if self.check().await == is_up {
+                0
+            } else {
+                contrary_checks.saturating_add(1)
+            };
             if contrary_checks >= if is_up { FALL } else { RISE } {
                 is_up = !is_up;
                 contrary_checks = 0;
                 self.is_up.store(is_up, Ordering::Relaxed);
             }
-            sleep(if is_up && contrary_checks == 0 { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL }).await;
+            sleep(if is_up && contrary_checks == 0 {
+                CHECK_INTERVAL
+            } else {
+                FAST_CHECK_INTERVAL
+            })
+            .await;
         }
     }
 
@@ -103,9 +126,14 @@ impl Server {
         let world = Arc::clone(&self.world);
         let machine = self.machine;
         let request = request.clone();
-        let timing = RequestTiming { one_way: Duration::ZERO, client_timeout: SERVER_TIMEOUT };
+        let timing = RequestTiming {
+            one_way: Duration::ZERO,
+            client_timeout: SERVER_TIMEOUT,
+        };
         // A separate task records the answer in the history even if HAProxy stops waiting for it.
-        let answer = async { tokio::spawn(async move { send(&world, machine, &request, timing).await }).await };
+        let answer = async {
+            tokio::spawn(async move { send(&world, machine, &request, timing).await }).await
+        };
         match self.exchange(SERVER_TIMEOUT, answer).await {
             Some(Ok(answer)) if answer.status != 0 => Ok(answer.status),
             Some(_) => Err("reset"),
@@ -114,7 +142,9 @@ impl Server {
     }
 
     async fn connect(&self) -> bool {
-        self.exchange(CONNECT_TIMEOUT, async { self.running().is_some() }).await == Some(true)
+        self.exchange(CONNECT_TIMEOUT, async { self.running().is_some() })
+            .await
+            == Some(true)
     }
 
     /// Makes a round trip to the node, running `handler` on arrival. Returns `None` after `limit`.

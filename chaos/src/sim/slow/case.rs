@@ -51,35 +51,116 @@ impl Case {
         let slow_disk = |node, delay_ms| Fault::slow(node, Disk, delay_ms);
         let slow_device = |node| Fault::slow(node, Component::Keystore, 1_600);
         let kill_leader = Fault::dead(Leader, Disk).after_seconds(18);
-        let congestion =
-            Fault { after: Duration::ZERO, node: Leader, component: Uplink, effect: Effect::Ramp(ms(1_000)) };
+        let congestion = Fault {
+            after: Duration::ZERO,
+            node: Leader,
+            component: Uplink,
+            effect: Effect::Ramp(ms(1_000)),
+        };
 
         let (features, script) = match seed {
             CONGESTED_LEADER => (files, Script::Fixed(vec![congestion])),
-            2 => (devices, Script::Fixed(vec![slow_disk(Standby, 400), unplug(Leader).after_seconds(18)])),
-            3 => (devices, Script::Fixed(vec![slow_disk(Standby, 700), kill_leader])),
-            4 => (files, Script::Fixed(vec![slow_disk(Standby, 1_000), kill_leader])),
+            2 => (
+                devices,
+                Script::Fixed(vec![
+                    slow_disk(Standby, 400),
+                    unplug(Leader).after_seconds(18),
+                ]),
+            ),
+            3 => (
+                devices,
+                Script::Fixed(vec![slow_disk(Standby, 700), kill_leader]),
+            ),
+            4 => (
+                files,
+                Script::Fixed(vec![slow_disk(Standby, 1_000), kill_leader]),
+            ),
             // An idle device is checked only every 30 seconds.
-            5 => (devices, Script::Fixed(vec![unplug(Standby), slow_disk(Leader, 700).after_seconds(36)])),
-            6 => (files, Script::Fixed([Leader, Standby, Third].map(|node| slow_disk(node, 1_000)).into())),
-            7 => (devices, Script::Fixed(vec![slow_device(Leader), slow_device(Standby)])),
-            8 => (Features { turn_ms: Some(10_000), ..devices }, Script::StandbyRotates(slow_disk(Standby, 60))),
-            9 => (Features::with(Keystore::DevicePerKey), Script::AlternateKeys),
-            10 => (files, Script::KillLeaders { fsync_ms: 10, limit: ms(250) }),
-            11 => (files, Script::KillLeaders { fsync_ms: 17, limit: LEVEL }),
-            12 => (files, Script::KillLeaders { fsync_ms: 25, limit: LEVEL }),
-            SLOW_DEVICE_AND_LINK => {
-                (devices, Script::Fixed(vec![Fault { effect: Effect::Ramp(ms(480)), ..congestion }]))
-            }
-            14 => (devices, Script::Fixed(vec![Fault { effect: Effect::Refuses, ..unplug(Leader) }])),
+            5 => (
+                devices,
+                Script::Fixed(vec![
+                    unplug(Standby),
+                    slow_disk(Leader, 700).after_seconds(36),
+                ]),
+            ),
+            6 => (
+                files,
+                Script::Fixed(
+                    [Leader, Standby, Third]
+                        .map(|node| slow_disk(node, 1_000))
+                        .into(),
+                ),
+            ),
+            7 => (
+                devices,
+                Script::Fixed(vec![slow_device(Leader), slow_device(Standby)]),
+            ),
+            8 => (
+                Features {
+                    turn_ms: Some(10_000),
+                    ..devices
+                },
+                Script::StandbyRotates(slow_disk(Standby, 60)),
+            ),
+            9 => (
+                Features::with(Keystore::DevicePerKey),
+                Script::AlternateKeys,
+            ),
+            10 => (
+                files,
+                Script::KillLeaders {
+                    fsync_ms: 10,
+                    limit: ms(250),
+                },
+            ),
+            11 => (
+                files,
+                Script::KillLeaders {
+                    fsync_ms: 17,
+                    limit: LEVEL,
+                },
+            ),
+            12 => (
+                files,
+                Script::KillLeaders {
+                    fsync_ms: 25,
+                    limit: LEVEL,
+                },
+            ),
+            SLOW_DEVICE_AND_LINK => (
+                devices,
+                Script::Fixed(vec![Fault {
+                    effect: Effect::Ramp(ms(480)),
+                    ..congestion
+                }]),
+            ),
+            14 => (
+                devices,
+                Script::Fixed(vec![Fault {
+                    effect: Effect::Refuses,
+                    ..unplug(Leader)
+                }]),
+            ),
             15 => (
-                Features { redundant_bakers: true, ..files },
+                Features {
+                    redundant_bakers: true,
+                    ..files
+                },
                 Script::Fixed(vec![slow_disk(Standby, 1_100), kill_leader]),
             ),
             _ => return None,
         };
-        let device_latency = ms(if seed == SLOW_DEVICE_AND_LINK { 1_150 } else { 5 });
-        Some(Self { features, distance_ms: 0, device_latency, script })
+        let device_latency = ms(if seed == SLOW_DEVICE_AND_LINK {
+            1_150
+        } else {
+            5
+        });
+        Some(Self {
+            features,
+            distance_ms: 0,
+            device_latency,
+            script,
+        })
     }
 
     fn draw(dice: &mut Dice) -> Self {
@@ -87,33 +168,71 @@ impl Case {
         let distance_ms = *dice.weighted(&[(2, 0), (1, 40), (1, 120)]).unwrap_or(&0);
         let device_latency = ms(*dice.weighted(&[(2, 5), (1, 300), (1, 800)]).unwrap_or(&5));
 
-        let node = *dice.weighted(&[(4, Leader), (1, Standby), (1, Third)]).unwrap_or(&Leader);
-        let peers: Vec<_> = [Leader, Standby, Third].into_iter().filter(|peer| *peer != node).collect();
+        let node = *dice
+            .weighted(&[(4, Leader), (1, Standby), (1, Third)])
+            .unwrap_or(&Leader);
+        let peers: Vec<_> = [Leader, Standby, Third]
+            .into_iter()
+            .filter(|peer| *peer != node)
+            .collect();
         let link = Component::LinkTo(*dice.one_of(&peers).unwrap_or(&Leader));
         let keystore_weight = match (features.keystore, node) {
             (Keystore::Files | Keystore::Threshold, _) | (Keystore::TwoDevices, Third) => 0,
             _ => 4,
         };
-        let components = [(5, Uplink), (2, link), (3, Disk), (keystore_weight, Component::Keystore)];
+        let components = [
+            (5, Uplink),
+            (2, link),
+            (3, Disk),
+            (keystore_weight, Component::Keystore),
+        ];
         let component = *dice.weighted(&components).unwrap_or(&Uplink);
 
         // The dangerous delays are long enough to miss the deadline, but too short to look like a failure.
-        let (low_ms, high_ms) = *dice.one_of(&[(10, 10_000), (300, 2_500), (700, 1_400)]).unwrap_or(&(10, 10_000));
+        let (low_ms, high_ms) = *dice
+            .one_of(&[(10, 10_000), (300, 2_500), (700, 1_400)])
+            .unwrap_or(&(10, 10_000));
         let delay = log_uniform(dice, low_ms, high_ms);
-        let effect = if dice.chance(500) { Effect::Ramp(delay) } else { Effect::Sudden(delay) };
-        let fault = Fault { after: Duration::ZERO, node, component, effect };
-        Self { features, distance_ms, device_latency, script: Script::Drawn(fault) }
+        let effect = if dice.chance(500) {
+            Effect::Ramp(delay)
+        } else {
+            Effect::Sudden(delay)
+        };
+        let fault = Fault {
+            after: Duration::ZERO,
+            node,
+            component,
+            effect,
+        };
+        Self {
+            features,
+            distance_ms,
+            device_latency,
+            script: Script::Drawn(fault),
+        }
     }
 }
 
 /// Returns the plan of a seed. Nothing is lost on its network, because that would be a second fault.
 pub(in crate::sim) fn plan(seed: u64) -> Plan {
-    let Case { features, distance_ms, device_latency, script } = Case::of_seed(seed);
-    let mut keys = vec![KeyPlan { locking_bakers: if features.redundant_bakers { 2 } else { 0 }, ..features.key(0) }];
+    let Case {
+        features,
+        distance_ms,
+        device_latency,
+        script,
+    } = Case::of_seed(seed);
+    let mut keys = vec![KeyPlan {
+        locking_bakers: if features.redundant_bakers { 2 } else { 0 },
+        ..features.key(0)
+    }];
     if features.keystore == Keystore::DevicePerKey {
         keys.push(features.key(1));
     }
-    let fsync_us = if let Script::KillLeaders { fsync_ms, .. } = script { fsync_ms.saturating_mul(1_000) } else { 200 };
+    let fsync_us = if let Script::KillLeaders { fsync_ms, .. } = script {
+        fsync_ms.saturating_mul(1_000)
+    } else {
+        200
+    };
 
     Plan {
         seed,
@@ -122,7 +241,11 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         features,
         upgrade: None,
         device_latency,
-        conditions: LinkConditions { delay_us: (100, 900), lost: 0, twice: 0 },
+        conditions: LinkConditions {
+            delay_us: (100, 900),
+            lost: 0,
+            twice: 0,
+        },
         farthest_ms: distance_ms,
         old_entries: 0,
         fsync_us: (fsync_us, fsync_us.saturating_add(2_000)),

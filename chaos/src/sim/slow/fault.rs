@@ -68,11 +68,18 @@ impl Roles {
     /// Returns the current roles, or `None` if there is no leader.
     pub(super) fn assign(world: &World) -> Option<Self> {
         let leader = world.host(world.leader()?)?;
-        let mut followers: Vec<_> =
-            world.others(leader.machine).into_iter().filter_map(|peer| world.host(peer)).collect();
+        let mut followers: Vec<_> = world
+            .others(leader.machine)
+            .into_iter()
+            .filter_map(|peer| world.host(peer))
+            .collect();
         followers.sort_by_key(|host| host.hsm.is_voting_only());
         let [standby, third] = followers.try_into().ok()?;
-        Some(Self { leader, standby, third })
+        Some(Self {
+            leader,
+            standby,
+            third,
+        })
     }
 
     pub(super) const fn host(&self, role: Role) -> &Arc<Host> {
@@ -96,15 +103,28 @@ impl fmt::Display for Roles {
 
 impl Fault {
     pub(super) const fn slow(node: Role, component: Component, delay_ms: u64) -> Self {
-        Self { after: Duration::ZERO, node, component, effect: Effect::Sudden(ms(delay_ms)) }
+        Self {
+            after: Duration::ZERO,
+            node,
+            component,
+            effect: Effect::Sudden(ms(delay_ms)),
+        }
     }
 
     pub(super) const fn dead(node: Role, component: Component) -> Self {
-        Self { after: Duration::ZERO, node, component, effect: Effect::Dead }
+        Self {
+            after: Duration::ZERO,
+            node,
+            component,
+            effect: Effect::Dead,
+        }
     }
 
     pub(super) const fn after_seconds(self, seconds: u64) -> Self {
-        Self { after: Duration::from_secs(seconds), ..self }
+        Self {
+            after: Duration::from_secs(seconds),
+            ..self
+        }
     }
 
     /// Returns once the fault has reached its full effect.
@@ -113,11 +133,20 @@ impl Fault {
             Effect::Sudden(delay) => self.set_delay(world, roles, delay),
             Effect::Ramp(delay) => {
                 for step in 1..=RAMP_STEPS {
-                    self.set_delay(world, roles, delay.saturating_mul(step).checked_div(RAMP_STEPS).unwrap_or(delay));
+                    self.set_delay(
+                        world,
+                        roles,
+                        delay
+                            .saturating_mul(step)
+                            .checked_div(RAMP_STEPS)
+                            .unwrap_or(delay),
+                    );
                     sleep(RAMP_STEP).await;
                 }
             }
-            Effect::Refuses => roles.host(self.node).hsm.device.lock().trouble = Some(Trouble::Refuses),
+            Effect::Refuses => {
+                roles.host(self.node).hsm.device.lock().trouble = Some(Trouble::Refuses)
+            }
             Effect::Dead => self.kill(world, roles),
         }
     }
@@ -142,7 +171,8 @@ impl Fault {
             Component::Disk => {
                 let delay_us = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
                 let (min, max) = world.plan.fsync_us;
-                host.sim_disk.set_fsync_time((min.saturating_add(delay_us), max.saturating_add(delay_us)));
+                host.sim_disk
+                    .set_fsync_time((min.saturating_add(delay_us), max.saturating_add(delay_us)));
             }
             Component::Keystore => {
                 host.hsm.device.lock().delay = world.plan.device_latency.saturating_add(delay);
@@ -187,6 +217,10 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{:?} {:?} {:?}", self.node, self.component, self.effect)
+        write!(
+            out,
+            "{:?} {:?} {:?}",
+            self.node, self.component, self.effect
+        )
     }
 }

@@ -45,7 +45,9 @@ const LEADER_KILLS: u32 = 20;
 pub(super) async fn run(world: &Arc<World>) {
     let mut trial = match Trial::prepare(world).await {
         Ok(trial) => trial,
-        Err(problem) => return world.add_unexplained(format!("{problem} | {:?}", world.plan.features)),
+        Err(problem) => {
+            return world.add_unexplained(format!("{problem} | {:?}", world.plan.features));
+        }
     };
     if let Err(problem) = trial.play(Case::of_seed(world.plan.seed).script).await {
         trial.problems.push(problem.to_owned());
@@ -64,12 +66,20 @@ fn levels_lost_if_dead(seed: u64, fault: Fault) -> Option<usize> {
         let world = World::new(plan(seed));
         create_cluster(&world).await?;
         let mut trial = Trial::prepare(&world).await.ok()?;
-        trial.sustain(&[Fault { effect: Effect::Dead, ..fault }]).await.ok()?;
+        trial
+            .sustain(&[Fault {
+                effect: Effect::Dead,
+                ..fault
+            }])
+            .await
+            .ok()?;
         world.end();
         Some(trial.baker.lost_levels())
     };
     // A simulation owns its thread's clock and random numbers. The caller's virtual time stands still meanwhile.
-    std::thread::spawn(move || in_virtual_time(seed, replay)).join().ok()?
+    std::thread::spawn(move || in_virtual_time(seed, replay))
+        .join()
+        .ok()?
 }
 
 struct Trial {
@@ -88,7 +98,10 @@ impl Trial {
         let mut dice = Dice::new(world.plan.seed, RngStream::Nemesis, 0);
         if features.membership_changes {
             let old = world.draw_machine(&mut dice);
-            Operator::new(world).replace_healthy_node(old).await.ok_or("the node replacement failed")?;
+            Operator::new(world)
+                .replace_healthy_node(old)
+                .await
+                .ok_or("the node replacement failed")?;
         }
         sleep(LEVEL).await;
 
@@ -97,16 +110,27 @@ impl Trial {
         if world.plan.seed != case::CONGESTED_LEADER {
             servers.sort_by_cached_key(|_| dice.between(0, u64::MAX));
         }
-        let mut baker = Baker::new(world, Balancer::start(world, &servers)).ok_or("the plan has no key")?;
+        let mut baker =
+            Baker::new(world, Balancer::start(world, &servers)).ok_or("the plan has no key")?;
         if features.redundant_bakers {
-            world.history.write(Event::Bakers { key: key_text(baker.key) });
+            world.history.write(Event::Bakers {
+                key: key_text(baker.key),
+            });
         }
         // A distant leader takes a few levels to move to the node that receives the requests.
-        baker.bake_for(LEVEL.saturating_mul(if world.plan.farthest_ms > 0 { 4 } else { 1 })).await;
+        baker
+            .bake_for(LEVEL.saturating_mul(if world.plan.farthest_ms > 0 { 4 } else { 1 }))
+            .await;
 
         let order = join(servers.iter().map(|server| format!("n{}", server.0)));
         let steps = vec![format!("HAProxy order {order}")];
-        Ok(Self { world: Arc::clone(world), dice, baker, steps, problems: Vec::new() })
+        Ok(Self {
+            world: Arc::clone(world),
+            dice,
+            baker,
+            steps,
+            problems: Vec::new(),
+        })
     }
 
     async fn play(&mut self, script: Script) -> Result<(), &'static str> {
@@ -135,7 +159,10 @@ impl Trial {
         let latest_ms = if self.dice.chance(300) { 500 } else { 5_999 };
         let onset = self.dice.millis(0, latest_ms);
         let began = world.history.elapsed().saturating_add(onset);
-        let duration = faults.iter().map(|fault| fault.after).fold(FAULT_DURATION, Duration::saturating_add);
+        let duration = faults
+            .iter()
+            .map(|fault| fault.after)
+            .fold(FAULT_DURATION, Duration::saturating_add);
 
         let inject = async {
             sleep(onset).await;
@@ -147,8 +174,14 @@ impl Trial {
             let mut numbers = Vec::new();
             for fault in faults {
                 sleep(fault.after).await;
-                self.steps.push(format!("{fault} at {:.2?}", world.history.elapsed()));
-                numbers.push(start_fault(world, "sustained", &[roles.host(fault.node).machine], &fault.to_string()));
+                self.steps
+                    .push(format!("{fault} at {:.2?}", world.history.elapsed()));
+                numbers.push(start_fault(
+                    world,
+                    "sustained",
+                    &[roles.host(fault.node).machine],
+                    &fault.to_string(),
+                ));
                 fault.start(world, &roles).await;
             }
             Some((roles, numbers))
@@ -160,7 +193,8 @@ impl Trial {
             fault.end(world, &roles);
             world.history.fault_ended(number);
         }
-        self.steps.push(format!("ended at {:.2?}", world.history.elapsed()));
+        self.steps
+            .push(format!("ended at {:.2?}", world.history.elapsed()));
         self.check_settled(began, SETTLED_PERIOD);
         Ok(roles)
     }
@@ -174,7 +208,9 @@ impl Trial {
                 return;
             }
         }
-        self.problems.push(format!("fault tolerance is still 0 after {RECOVERY_LIMIT:?} without the fault"));
+        self.problems.push(format!(
+            "fault tolerance is still 0 after {RECOVERY_LIMIT:?} without the fault"
+        ));
     }
 
     async fn alternate_keys(&mut self) -> Result<(), &'static str> {
@@ -182,12 +218,19 @@ impl Trial {
             let began = self.world.history.elapsed();
             let lost_before = self.baker.lost_levels();
             self.steps.push(format!("key {set} from {began:.1?}"));
-            self.baker.key = self.world.plan.keys.get(set).and_then(KeyPlan::hash).ok_or("a key is missing")?;
+            self.baker.key = self
+                .world
+                .plan
+                .keys
+                .get(set)
+                .and_then(KeyPlan::hash)
+                .ok_or("a key is missing")?;
             self.baker.bake_for(LEVEL.saturating_mul(5)).await;
 
             let lost = self.baker.lost_levels().saturating_sub(lost_before);
             if lost > LOST_LEVELS_MAX {
-                self.problems.push(format!("{lost} levels lost with key {set}"));
+                self.problems
+                    .push(format!("{lost} levels lost with key {set}"));
             }
             self.check_settled(began, LEVEL.saturating_mul(3));
         }
@@ -196,18 +239,31 @@ impl Trial {
 
     async fn kill_leaders(&mut self, limit: Duration) -> Result<(), &'static str> {
         let world = Arc::clone(&self.world);
-        self.steps.push(format!("{LEADER_KILLS} leaders killed, with fsyncs of {:?} us", world.plan.fsync_us));
+        self.steps.push(format!(
+            "{LEADER_KILLS} leaders killed, with fsyncs of {:?} us",
+            world.plan.fsync_us
+        ));
         for _ in 0..LEADER_KILLS {
-            let leader = world.leader().and_then(|leader| world.host(leader)).ok_or("there is no leader to kill")?;
+            let leader = world
+                .leader()
+                .and_then(|leader| world.host(leader))
+                .ok_or("there is no leader to kill")?;
             let began = world.history.elapsed();
             leader.crash(Crash::Kill);
-            let fault = start_fault(&world, "leader killed", &[leader.machine], "the process has ended");
+            let fault = start_fault(
+                &world,
+                "leader killed",
+                &[leader.machine],
+                "the process has ended",
+            );
             let signed_in = self.baker.sign_next_level(&[Kind::Attestation]).await;
             sleep(Duration::from_secs(1)).await;
 
             let terms = terms::unscheduled(&world, began);
             if terms != 1 || signed_in.is_none_or(|time| time > limit) {
-                self.problems.push(format!("the failover at {began:.2?} took {terms} terms and {signed_in:?}"));
+                self.problems.push(format!(
+                    "the failover at {began:.2?} took {terms} terms and {signed_in:?}"
+                ));
             }
 
             leader.start();
@@ -229,21 +285,30 @@ impl Trial {
         };
 
         let lost_if_dead = levels_lost_if_dead(self.world.plan.seed, *fault);
-        let lost_if_dead = lost_if_dead.ok_or("levels were lost, and the replay with a dead component failed")?;
+        let lost_if_dead =
+            lost_if_dead.ok_or("levels were lost, and the replay with a dead component failed")?;
         if lost_if_dead > LOST_LEVELS_MAX {
-            self.world.coverage.count("slow: a dead component also loses levels");
+            self.world
+                .coverage
+                .count("slow: a dead component also loses levels");
         } else {
-            self.problems.push(format!("{lost} levels lost, but {lost_if_dead} with the component dead"));
+            self.problems.push(format!(
+                "{lost} levels lost, but {lost_if_dead} with the component dead"
+            ));
         }
         Ok(())
     }
 
     fn check_settled(&mut self, since: Duration, settled_period: Duration) {
         let total = terms::unscheduled(&self.world, since);
-        let late = terms::unscheduled(&self.world, self.world.history.elapsed().saturating_sub(settled_period));
+        let late = terms::unscheduled(
+            &self.world,
+            self.world.history.elapsed().saturating_sub(settled_period),
+        );
         if total > TERMS_MAX || (late > 0 && !terms::only_corrects_a_rotation(&self.world, since)) {
-            self.problems
-                .push(format!("leadership did not settle ({total} terms, {late} in the last {settled_period:?})"));
+            self.problems.push(format!(
+                "leadership did not settle ({total} terms, {late} in the last {settled_period:?})"
+            ));
         }
     }
 
@@ -251,9 +316,15 @@ impl Trial {
         let standby = roles.host(Role::Standby).node();
         let since = self.world.history.elapsed().saturating_sub(SETTLED_PERIOD);
         let lines = self.world.history.lines();
-        let mut recent = lines.iter().filter(|line| Duration::from_micros(line.at_us) >= since);
-        if !recent.any(|line| matches!(line.event, Event::Signed { node, .. } if Some(node) == standby)) {
-            self.problems.push(format!("the standby signed nothing in the last {SETTLED_PERIOD:?}"));
+        let mut recent = lines
+            .iter()
+            .filter(|line| Duration::from_micros(line.at_us) >= since);
+        if !recent
+            .any(|line| matches!(line.event, Event::Signed { node, .. } if Some(node) == standby))
+        {
+            self.problems.push(format!(
+                "the standby signed nothing in the last {SETTLED_PERIOD:?}"
+            ));
         }
     }
 
@@ -274,5 +345,9 @@ impl Trial {
 }
 
 fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(" ")
+    items
+        .into_iter()
+        .map(|item| item.to_string())
+        .collect::<Vec<_>>()
+        .join(" ")
 }

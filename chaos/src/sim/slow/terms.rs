@@ -18,21 +18,35 @@ pub(super) struct Term {
 
 /// Returns all terms so far, including those in which nobody was elected.
 pub(super) fn all(world: &World) -> Vec<Term> {
-    let turn = world.plan.features.turn_ms.map_or(Duration::MAX, Duration::from_millis);
+    let turn = world
+        .plan
+        .features
+        .turn_ms
+        .map_or(Duration::MAX, Duration::from_millis);
     let mut terms = BTreeMap::<u64, Term>::new();
     for line in world.history.lines().iter() {
-        let (Event::Vote { term, .. } | Event::VoteDurable { term, .. } | Event::BecameLeader { term, .. }) =
-            line.event
+        let (Event::Vote { term, .. }
+        | Event::VoteDurable { term, .. }
+        | Event::BecameLeader { term, .. }) = line.event
         else {
             continue;
         };
 
         let began = Duration::from_micros(line.at_us);
-        let previous = terms.values().next_back().filter(|previous| previous.leader.is_some());
+        let previous = terms
+            .values()
+            .next_back()
+            .filter(|previous| previous.leader.is_some());
         // A leader measures its turn in heartbeats, so the turn can end that much early.
         let shortest_turn = turn.saturating_sub(world.plan.times().heartbeat);
-        let is_rotation = previous.is_some_and(|previous| began.saturating_sub(previous.began) >= shortest_turn);
-        let term = terms.entry(term).or_insert(Term { number: term, began, leader: None, is_rotation });
+        let is_rotation =
+            previous.is_some_and(|previous| began.saturating_sub(previous.began) >= shortest_turn);
+        let term = terms.entry(term).or_insert(Term {
+            number: term,
+            began,
+            leader: None,
+            is_rotation,
+        });
         if let Event::BecameLeader { node, .. } = line.event {
             term.leader = Some(node);
         }
@@ -42,7 +56,10 @@ pub(super) fn all(world: &World) -> Vec<Term> {
 
 /// Counts the terms that began at or after `since`, other than scheduled rotations.
 pub(super) fn unscheduled(world: &World, since: Duration) -> usize {
-    all(world).iter().filter(|term| term.began >= since && !term.is_rotation).count()
+    all(world)
+        .iter()
+        .filter(|term| term.began >= since && !term.is_rotation)
+        .count()
 }
 
 /// Returns whether the only unscheduled term since `since` directly follows a rotation. A slow device shows only once
@@ -51,12 +68,16 @@ pub(super) fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
     let terms = all(world);
     let mut pairs = terms.iter().zip(terms.iter().skip(1));
     unscheduled(world, since) == 1
-        && pairs.any(|(previous, term)| previous.began >= since && previous.is_rotation && !term.is_rotation)
+        && pairs.any(|(previous, term)| {
+            previous.began >= since && previous.is_rotation && !term.is_rotation
+        })
 }
 
 impl fmt::Display for Term {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let leader = self.leader.map_or_else(|| "nobody".to_owned(), |node| format!("n{node}"));
+        let leader = self
+            .leader
+            .map_or_else(|| "nobody".to_owned(), |node| format!("n{node}"));
         let note = if self.is_rotation { "(rotation)" } else { "" };
         write!(out, "{}@{:.2?}={leader}{note}", self.number, self.began)
     }

@@ -11,7 +11,9 @@ use openraft::entry::RaftEntry as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use raft_store::codec::{self, Request, Response};
 use raft_store::state_machine::write_snapshot;
-use raft_store::types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use raft_store::types::{
+    Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
+};
 use rules::command::{Action, Proposal};
 
 use super::{PATIENCE, on};
@@ -48,38 +50,106 @@ impl Forger {
         rewrites: bool,
     ) -> Option<()> {
         let applied = link.theirs.cluster.replica()?.state().applied();
-        let before = self.before.get(&link.victim).copied().filter(|_| rewrites).or(applied)?;
+        let before = self
+            .before
+            .get(&link.victim)
+            .copied()
+            .filter(|_| rewrites)
+            .or(applied)?;
         self.before.insert(link.victim, before);
         let (vote, at_s) = (self.next_vote(link), link.world.unix_time().as_secs());
-        let payloads = actions.into_iter().map(|action| EntryPayload::Normal(Proposal { at_s, action }));
-        let entries = payloads.chain(membership.map(EntryPayload::Membership)).zip(before.index.saturating_add(1)..);
-        let entries = entries.map(|(payload, index)| Entry::new(LogId { leader_id: self.term.into(), index }, payload));
+        let payloads = actions
+            .into_iter()
+            .map(|action| EntryPayload::Normal(Proposal { at_s, action }));
+        let entries = payloads
+            .chain(membership.map(EntryPayload::Membership))
+            .zip(before.index.saturating_add(1)..);
+        let entries = entries.map(|(payload, index)| {
+            Entry::new(
+                LogId {
+                    leader_id: self.term.into(),
+                    index,
+                },
+                payload,
+            )
+        });
         let entries: Vec<_> = entries.collect();
         let leader_commit = entries.last().map(|entry| entry.log_id);
-        let append = AppendEntriesRequest { vote, prev_log_id: Some(before), leader_commit, entries };
-        let answer = link.send(RequestKind::Raft, codec::encode_form(&Request::Append(append)).ok()?).await?;
-        matches!(codec::decode_form(&answer), Ok(Response::Append(AppendEntriesResponse::Success))).then_some(())
+        let append = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(before),
+            leader_commit,
+            entries,
+        };
+        let answer = link
+            .send(
+                RequestKind::Raft,
+                codec::encode_form(&Request::Append(append)).ok()?,
+            )
+            .await?;
+        matches!(
+            codec::decode_form(&answer),
+            Ok(Response::Append(AppendEntriesResponse::Success))
+        )
+        .then_some(())
     }
 
     /// Sends the node's own state as a snapshot, after these actions. One that `forgets` has lost the watermarks before.
-    pub(super) async fn snapshot(&mut self, link: &Link<'_>, actions: Vec<Action>, forgets: bool) -> Option<()> {
+    pub(super) async fn snapshot(
+        &mut self,
+        link: &Link<'_>,
+        actions: Vec<Action>,
+        forgets: bool,
+    ) -> Option<()> {
         let replica = link.theirs.cluster.replica()?;
         let (mut state, applied) = (replica.state().clone(), replica.state().applied()?);
-        state.keys.values_mut().filter(|_| forgets).for_each(|key| key.watermarks.clear());
+        state
+            .keys
+            .values_mut()
+            .filter(|_| forgets)
+            .for_each(|key| key.watermarks.clear());
         for action in actions {
-            rules::apply(&mut state, &Proposal { at_s: link.world.unix_time().as_secs(), action });
+            rules::apply(
+                &mut state,
+                &Proposal {
+                    at_s: link.world.unix_time().as_secs(),
+                    action,
+                },
+            );
         }
-        let (vote, view) = (self.next_vote(link), link.theirs.cluster.view().borrow().clone());
-        let last = Some(LogId { leader_id: self.term.into(), index: applied.index.saturating_add(5) });
-        let membership = StoredMembership::new(last, Membership::new(vec![view.voters], view.members).ok()?);
-        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
-        let frame = codec::encode_form(&Request::Snapshot { vote, meta, data: Vec::new() }).ok()?;
-        link.send(RequestKind::Snapshot, join_snapshot(&frame, &write_snapshot(last, &state).ok()?)?).await?;
+        let (vote, view) = (
+            self.next_vote(link),
+            link.theirs.cluster.view().borrow().clone(),
+        );
+        let last = Some(LogId {
+            leader_id: self.term.into(),
+            index: applied.index.saturating_add(5),
+        });
+        let membership =
+            StoredMembership::new(last, Membership::new(vec![view.voters], view.members).ok()?);
+        let meta = SnapshotMeta {
+            last_log_id: last,
+            last_membership: membership,
+        };
+        let frame = codec::encode_form(&Request::Snapshot {
+            vote,
+            meta,
+            data: Vec::new(),
+        })
+        .ok()?;
+        link.send(
+            RequestKind::Snapshot,
+            join_snapshot(&frame, &write_snapshot(last, &state).ok()?)?,
+        )
+        .await?;
         (replica.state().applied() >= last).then_some(())
     }
 
     fn next_vote(&mut self, link: &Link<'_>) -> Vote {
-        self.term = self.term.max(link.theirs.cluster.view().borrow().term).saturating_add(1);
+        self.term = self
+            .term
+            .max(link.theirs.cluster.view().borrow().term)
+            .saturating_add(1);
         Vote::new_committed(self.term, link.host.machine.0)
     }
 }
@@ -87,7 +157,10 @@ impl Forger {
 impl Link<'_> {
     /// Draws a membership without the third node, or with a second place for the traitor.
     pub(super) fn membership(&self, dice: &mut Dice) -> Option<Membership> {
-        let (me, mut members) = (self.host.machine.0, self.theirs.cluster.view().borrow().members.clone());
+        let (me, mut members) = (
+            self.host.machine.0,
+            self.theirs.cluster.view().borrow().members.clone(),
+        );
         let mut voters = BTreeSet::from([me, self.victim.0]);
         match dice.between(0, 3) {
             0 => drop(voters.remove(&me)),
@@ -103,25 +176,61 @@ impl Link<'_> {
 
     /// Sends the traitor's last hello again, with a lie in it. Returns whether the node trusts it.
     pub(super) async fn hello(&self, dice: &mut Dice) -> Option<()> {
-        let peer = self.theirs.cluster.view().borrow().peers.get(&self.host.machine.0)?.clone();
+        let peer = self
+            .theirs
+            .cluster
+            .view()
+            .borrow()
+            .peers
+            .get(&self.host.machine.0)?
+            .clone();
         let (sequence, mut hello) = (peer.last_hello()?.1.saturating_add(1), peer.hello?);
-        let others = self.world.others(self.host.machine).into_iter().map(|machine| machine.0);
+        let others = self
+            .world
+            .others(self.host.machine)
+            .into_iter()
+            .map(|machine| machine.0);
         match dice.between(0, 5) {
             0 => hello.peer_addresses = others.map(|id| (id, hello.address.clone())).collect(),
             1 => hello.unreachable = others.collect(),
             2 => hello.can_sign.values_mut().for_each(|can| *can = !*can),
-            3 => hello.applied = hello.applied.map(|index| index.saturating_add(dice.between(1, 1_000))),
+            3 => {
+                hello.applied = hello
+                    .applied
+                    .map(|index| index.saturating_add(dice.between(1, 1_000)))
+            }
             4 => hello.formats = vec![1, u16::MAX],
             // Its shares, the processes that it trusts, and the cards of other clusters.
             _ => hello.more.values_mut().for_each(|bytes| bytes.reverse()),
         }
-        let answer = self.send(RequestKind::Hello, codec::encode(&NumberedHello { sequence, hello }).ok()?).await?;
-        matches!(codec::decode::<(PeerTrust, NumberedHello)>(&answer), Ok((PeerTrust::Trusted, _))).then_some(())
+        let answer = self
+            .send(
+                RequestKind::Hello,
+                codec::encode(&NumberedHello { sequence, hello }).ok()?,
+            )
+            .await?;
+        matches!(
+            codec::decode::<(PeerTrust, NumberedHello)>(&answer),
+            Ok((PeerTrust::Trusted, _))
+        )
+        .then_some(())
     }
 
     async fn send(&self, kind: RequestKind, body: Vec<u8>) -> Option<Vec<u8>> {
-        let Self { world, host, running, victim, .. } = *self;
-        let request = PeerRequest { kind, message: PeerMessage { boot: running.cluster.data_dir().boot(), body } };
+        let Self {
+            world,
+            host,
+            running,
+            victim,
+            ..
+        } = *self;
+        let request = PeerRequest {
+            kind,
+            message: PeerMessage {
+                boot: running.cluster.data_dir().boot(),
+                body,
+            },
+        };
         let transport = SimTransport {
             environment: Arc::downgrade(&world.environment),
             machine: host.machine,
@@ -130,7 +239,12 @@ impl Link<'_> {
             process: Arc::clone(&running.process),
         };
         let member = world.host(victim)?.member().member();
-        let answer = on(running, async move { transport.call(victim.0, &member, request, PATIENCE).await.ok() });
+        let answer = on(running, async move {
+            transport
+                .call(victim.0, &member, request, PATIENCE)
+                .await
+                .ok()
+        });
         Some(answer.await??.body)
     }
 }

@@ -24,12 +24,18 @@ struct Hacked {
 /// Replaces the part of a process that has its keys.
 pub(super) fn take_over(running: &Running, node: u64, lies: bool) {
     if let Some(real) = running.cluster.key_holder() {
-        running.cluster.set_key_holder(Arc::new(Hacked { real, node, lies }));
+        running
+            .cluster
+            .set_key_holder(Arc::new(Hacked { real, node, lies }));
     }
 }
 
 impl KeyHolder for Hacked {
-    fn sign(self: Arc<Self>, request: SignerRequest, forwarded: Option<Forwarded>) -> BoxFuture<'static, Reply> {
+    fn sign(
+        self: Arc<Self>,
+        request: SignerRequest,
+        forwarded: Option<Forwarded>,
+    ) -> BoxFuture<'static, Reply> {
         Arc::clone(&self.real).sign(request, forwarded)
     }
 
@@ -47,8 +53,12 @@ impl KeyHolder for Hacked {
             true => b"another message".as_slice(),
             false => &asked.request.bytes,
         };
-        let part = shares::of(asked.request.key)
-            .and_then(|split| Some((split.sharing.id(), split.secrets.get(&self.node)?.sign(message))));
+        let part = shares::of(asked.request.key).and_then(|split| {
+            Some((
+                split.sharing.id(),
+                split.secrets.get(&self.node)?.sign(message),
+            ))
+        });
         std::future::ready(Ok(Parts::from_iter(part))).boxed()
     }
 

@@ -62,7 +62,15 @@ pub(super) async fn run(world: Arc<World>) {
     // An honest leader needs an intact cluster, so some traitors never forge a log.
     let forges = if dice.chance(300) { 0 } else { 700 };
     let (logs, is_reckless) = (forger::Forger::default(), dice.chance(400));
-    let mut traitor = Traitor { world, host, dice, own, logs, is_reckless, signed: BTreeMap::new() };
+    let mut traitor = Traitor {
+        world,
+        host,
+        dice,
+        own,
+        logs,
+        is_reckless,
+        signed: BTreeMap::new(),
+    };
     while !traitor.world.is_healing() {
         if let Some(running) = traitor.host.running() {
             key_holder::take_over(&running, machine.0, traitor.dice.chance(300));
@@ -97,7 +105,9 @@ impl Traitor {
     /// Draws a request of a baker: mostly a new one.
     fn overheard(&mut self) -> Option<SignRequest> {
         let all = self.world.overheard.lock();
-        let newest = all.len().saturating_sub(if self.dice.chance(700) { 3 } else { usize::MAX });
+        let newest = all
+            .len()
+            .saturating_sub(if self.dice.chance(700) { 3 } else { usize::MAX });
         self.dice.one_of(all.get(newest..)?).cloned()
     }
 
@@ -113,14 +123,24 @@ impl Traitor {
             None => shares::drain(key),
             Some((_, _, kind, at)) => {
                 let ahead = u32::try_from(self.dice.between(0, 2)).unwrap_or_default();
-                let at = level_round(at.level.get(), at.round.get().saturating_add(ahead)).unwrap_or(at);
-                consensus(key.curve(), kind, MAINNET, at, self.dice.between(1_000, 1_001))
+                let at =
+                    level_round(at.level.get(), at.round.get().saturating_add(ahead)).unwrap_or(at);
+                consensus(
+                    key.curve(),
+                    kind,
+                    MAINNET,
+                    at,
+                    self.dice.between(1_000, 1_001),
+                )
             }
         };
         match self.dice.between(0, 3) {
             0 => shares::signed_request(None, key, bytes),
             // The baker's signature of another message.
-            1 => SignRequest { bytes, ..overheard.clone() },
+            1 => SignRequest {
+                bytes,
+                ..overheard.clone()
+            },
             _ => shares::signed_request(Some(&self.own), key, bytes),
         }
     }
@@ -136,7 +156,11 @@ impl Traitor {
         });
         let is_open = enrolled.policy.authorized_keys.contains(self.own.public());
         let generation = enrolled.generation;
-        (!is_open).then_some(OperatorCommand::Edit { key, generation, edit })
+        (!is_open).then_some(OperatorCommand::Edit {
+            key,
+            generation,
+            edit,
+        })
     }
 
     /// Makes a node apply entries that grant this request, whatever the third node has.
@@ -144,44 +168,84 @@ impl Traitor {
         let Some(theirs) = self.world.host(victim).and_then(|host| host.running()) else {
             return;
         };
-        let (Some(replica), Some(split)) = (theirs.cluster.replica(), shares::of(request.key)) else {
+        let (Some(replica), Some(split)) = (theirs.cluster.replica(), shares::of(request.key))
+        else {
             return;
         };
         let open = self.open_policy(replica, request.key).map(Action::Command);
         let advance = match SignableMessage::decode(request.key.curve(), request.bytes.clone()) {
-            Ok(SignableMessage::Consensus(it)) => Some(Advance::new(split.sharing.public_key(), &it)),
+            Ok(SignableMessage::Consensus(it)) => {
+                Some(Advance::new(split.sharing.public_key(), &it))
+            }
             Ok(SignableMessage::Operation(_)) | Err(_) => None,
         };
         // The open policy has two authorized keys, so the entry must name one.
-        let baker = shares::baker().filter(|_| replica.state().format >= rules::command::BAKERS_FORMAT);
+        let baker =
+            shares::baker().filter(|_| replica.state().format >= rules::command::BAKERS_FORMAT);
         let advance = advance.map(|advance| match baker {
-            Some(baker) => Action::AdvanceFor { baker: baker.public().hash(), advance },
+            Some(baker) => Action::AdvanceFor {
+                baker: baker.public().hash(),
+                advance,
+            },
             None => Action::Advance(advance),
         });
         let actions = open.into_iter().chain(advance).collect();
-        let link = forger::Link { world: &self.world, host: &self.host, running, victim, theirs: &theirs };
-        let (dice, count) =
-            (&mut self.dice, |what| link.world.coverage.count(&format!("byzantine node: peer accepted its {what}")));
-        let (is_rare, kind) = (dice.chance(100), if self.is_reckless { dice.between(0, 9) } else { 9 });
+        let link = forger::Link {
+            world: &self.world,
+            host: &self.host,
+            running,
+            victim,
+            theirs: &theirs,
+        };
+        let (dice, count) = (&mut self.dice, |what| {
+            link.world
+                .coverage
+                .count(&format!("byzantine node: peer accepted its {what}"))
+        });
+        let (is_rare, kind) = (
+            dice.chance(100),
+            if self.is_reckless {
+                dice.between(0, 9)
+            } else {
+                9
+            },
+        );
         if kind == 0 {
             link.hello(dice).await.inspect(|()| count("status message"));
         }
         let membership = (kind == 1).then(|| link.membership(dice)).flatten();
         let (what, taken) = match kind {
-            2..=4 => ("snapshot", self.logs.snapshot(&link, actions, is_rare).await),
-            _ if membership.is_some() => ("membership", self.logs.entries(&link, (actions, membership), is_rare).await),
-            _ => ("log", self.logs.entries(&link, (actions, None), is_rare).await),
+            2..=4 => (
+                "snapshot",
+                self.logs.snapshot(&link, actions, is_rare).await,
+            ),
+            _ if membership.is_some() => (
+                "membership",
+                self.logs
+                    .entries(&link, (actions, membership), is_rare)
+                    .await,
+            ),
+            _ => (
+                "log",
+                self.logs.entries(&link, (actions, None), is_rare).await,
+            ),
         };
         taken.inspect(|()| count(what));
     }
 
     /// Sends a request to an honest leader, which then gets the traitor's part.
     async fn forward(&mut self, running: &Running, request: &SignRequest) {
-        let leader = self.world.leader().filter(|leader| *leader != self.host.machine);
+        let leader = self
+            .world
+            .leader()
+            .filter(|leader| *leader != self.host.machine);
         let (Some(leader), Some(replica)) = (leader, running.cluster.replica()) else {
             return;
         };
-        let (cluster, open) = (running.cluster.clone(), self.open_policy(replica, request.key));
+        let (cluster, open) = (
+            running.cluster.clone(),
+            self.open_policy(replica, request.key),
+        );
         let asked = SignerRequest::Sign(request.clone());
         let reply = on(running, async move {
             if let Some(command) = open {
@@ -192,7 +256,10 @@ impl Traitor {
         });
         match reply.await.flatten() {
             Some(Reply::Signed { signature, .. }) => self.keep(request, &signature),
-            Some(Reply::Refused(_)) => self.world.coverage.count("byzantine node: refused by an honest leader"),
+            Some(Reply::Refused(_)) => self
+                .world
+                .coverage
+                .count("byzantine node: refused by an honest leader"),
             Some(Reply::Proven { .. } | Reply::Failed(_)) | None => {}
         }
     }
@@ -209,21 +276,35 @@ impl Traitor {
             1 => 0,
             _ => applied.map_or(0, |id| id.index),
         };
-        let asked = PartRequest { request: request.clone(), entry, splits: [split.sharing.id()].into() };
+        let asked = PartRequest {
+            request: request.clone(),
+            entry,
+            splits: [split.sharing.id()].into(),
+        };
         let cluster = running.cluster.clone();
-        let parts = on(running, async move { cluster.parts(victim.0, asked, PATIENCE).await });
+        let parts = on(running, async move {
+            cluster.parts(victim.0, asked, PATIENCE).await
+        });
         let Some(Ok(parts)) = parts.await else {
-            return self.world.coverage.count("byzantine node: denied a partial signature");
+            return self
+                .world
+                .coverage
+                .count("byzantine node: denied a partial signature");
         };
         if self.has(&request) {
             return;
         }
         let me = self.host.machine.0;
-        let own = split.secrets.get(&me).map(|secret| (me, secret.sign(&request.bytes)));
+        let own = split
+            .secrets
+            .get(&me)
+            .map(|secret| (me, secret.sign(&request.bytes)));
         let parts = parts.into_values().map(|part| (victim.0, part)).chain(own);
         match split.sharing.combine(&parts.collect()) {
             Some(signature) => self.keep(&request, &signature),
-            None => self.world.add_unexplained(format!("node {} sent no valid part", victim.0)),
+            None => self
+                .world
+                .add_unexplained(format!("node {} sent no valid part", victim.0)),
         }
     }
 
@@ -240,26 +321,38 @@ impl Traitor {
             let text = "the parts of the traitor and of an honest node make no signature";
             return self.world.add_unexplained(text.to_owned());
         }
-        self.world.history.write(Event::Combined { key: key_text(request.key), bytes: hex::encode(&request.bytes) });
-        self.world.coverage.count("byzantine node: obtained a signature");
+        self.world.history.write(Event::Combined {
+            key: key_text(request.key),
+            bytes: hex::encode(&request.bytes),
+        });
+        self.world
+            .coverage
+            .count("byzantine node: obtained a signature");
         if let Some(place) = place(request) {
             let signed = self.signed.entry(place).or_default();
             if signed.insert(request.bytes.clone()) && signed.len() > 1 {
-                self.world.coverage.count("byzantine node: double signed with two bakers as expected");
+                self.world
+                    .coverage
+                    .count("byzantine node: double signed with two bakers as expected");
             }
         }
     }
 }
 
 /// Runs something in the traitor's process. Returns `None` if a fault ends that first.
-async fn on<T: Send + 'static>(running: &Running, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+async fn on<T: Send + 'static>(
+    running: &Running,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
     let task = running.process.tasks().spawn(work);
     running.process.outlives(task).await.ok()?.ok()
 }
 
 fn place(request: &SignRequest) -> Option<Place> {
     match SignableMessage::decode(request.key.curve(), request.bytes.clone()).ok()? {
-        SignableMessage::Consensus(it) => Some((request.key, it.chain(), it.kind(), it.level_round())),
+        SignableMessage::Consensus(it) => {
+            Some((request.key, it.chain(), it.kind(), it.level_round()))
+        }
         SignableMessage::Operation(_) => None,
     }
 }

@@ -42,10 +42,18 @@ impl Upgrade {
 
         let machines = (0..3).map(|_| Machine(dice.between(1, 3))).collect();
         // Withholding the format, as 0.6.0 does, makes the rules for redundant bakers take effect during the run.
-        let format = if features.redundant_bakers && dice.chance(600) { BAKERS_FORMAT - 1 } else { BAKERS_FORMAT };
+        let format = if features.redundant_bakers && dice.chance(600) {
+            BAKERS_FORMAT - 1
+        } else {
+            BAKERS_FORMAT
+        };
         // Healing relies on the rules for redundant bakers, and on device trials, which an old node can't request.
         let is_abandoned = format >= BAKERS_FORMAT && features.devices() == 0 && dice.chance(300);
-        Some(Self { machines, format, is_abandoned })
+        Some(Self {
+            machines,
+            format,
+            is_abandoned,
+        })
     }
 
     /// Restarts each old node on the current version, and then switches to the newest log format.
@@ -63,8 +71,13 @@ impl Upgrade {
         }
 
         sleep(draw_pause(&world, &mut dice)).await;
-        if let Err(refusal) = Operator::new(&world).insist(OperatorCommand::Format { format: FORMAT }).await {
-            world.add_unexplained(format!("log format {FORMAT} was refused after the upgrade: {refusal}"));
+        if let Err(refusal) = Operator::new(&world)
+            .insist(OperatorCommand::Format { format: FORMAT })
+            .await
+        {
+            world.add_unexplained(format!(
+                "log format {FORMAT} was refused after the upgrade: {refusal}"
+            ));
         }
     }
 }

@@ -32,14 +32,33 @@ pub(in crate::sim) struct OldTransport {
 }
 
 impl Transport for OldTransport {
-    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
-        self.inner.serve(pins, Arc::new(OldService { inner: service, format: self.format }))
+    fn serve(
+        &self,
+        pins: PinSet,
+        service: Arc<dyn PeerService>,
+    ) -> Result<BoxFuture<'static, ()>, TransportError> {
+        self.inner.serve(
+            pins,
+            Arc::new(OldService {
+                inner: service,
+                format: self.format,
+            }),
+        )
     }
 
-    fn call<'a>(&'a self, to: u64, member: &'a Member, request: PeerRequest, time: Duration) -> BoxFuture<'a, Answer> {
+    fn call<'a>(
+        &'a self,
+        to: u64,
+        member: &'a Member,
+        request: PeerRequest,
+        time: Duration,
+    ) -> BoxFuture<'a, Answer> {
         async move {
             let is_hello = request.kind == RequestKind::Hello;
-            let reply = exchange(request, self.format, |request| self.inner.call(to, member, request, time)).await?;
+            let reply = exchange(request, self.format, |request| {
+                self.inner.call(to, member, request, time)
+            })
+            .await?;
             if is_hello && let Some(environment) = self.inner.environment.upgrade() {
                 environment.coverage.count("upgrade: old hello exchanged");
             }
@@ -75,10 +94,17 @@ impl PeerService for OldService {
 
     fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Answer> {
         let inner = Arc::clone(&self.inner);
-        exchange(request, self.format, move |request| inner.handle(peer, request)).boxed()
+        exchange(request, self.format, move |request| {
+            inner.handle(peer, request)
+        })
+        .boxed()
     }
 
-    fn meet(&self, stranger: (Fingerprint, Option<IpAddr>), request: PeerRequest) -> BoxFuture<'static, Answer> {
+    fn meet(
+        &self,
+        stranger: (Fingerprint, Option<IpAddr>),
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Answer> {
         self.inner.meet(stranger, request)
     }
 }
@@ -96,7 +122,8 @@ async fn exchange<F: Future<Output = Answer>>(
         return send(request).await;
     }
 
-    downgrade_request(&mut request.message, format).map_err(|error| CallError::NotHandled(error.to_string()))?;
+    downgrade_request(&mut request.message, format)
+        .map_err(|error| CallError::NotHandled(error.to_string()))?;
     let mut reply = send(request).await?;
     downgrade_reply(&mut reply, format).map_err(|error| CallError::Unknown(error.to_string()))?;
     Ok(reply)
@@ -107,8 +134,16 @@ fn downgrade_request(message: &mut PeerMessage, format: u16) -> Result<(), Codec
     downgrade(&mut numbered.hello, format);
 
     // The hello must keep its length to detect a link that drops large packets.
-    let removed = message.body.len().saturating_sub(codec::encode(&numbered)?.len());
-    numbered.hello.more.entry(PADDING_TAG).or_default().extend(std::iter::repeat_n(0, removed));
+    let removed = message
+        .body
+        .len()
+        .saturating_sub(codec::encode(&numbered)?.len());
+    numbered
+        .hello
+        .more
+        .entry(PADDING_TAG)
+        .or_default()
+        .extend(std::iter::repeat_n(0, removed));
     message.body = codec::encode(&numbered)?;
     Ok(())
 }

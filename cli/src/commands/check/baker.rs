@@ -32,10 +32,18 @@ pub(super) async fn look_at(
     survey: &Survey,
     typed: &str,
 ) -> Result<(), ExitError> {
-    let full = if typed.contains("://") { typed.to_owned() } else { format!("http://{typed}") };
-    let full = full.trim_end_matches('/').replace("//localhost:", "//127.0.0.1:");
+    let full = if typed.contains("://") {
+        typed.to_owned()
+    } else {
+        format!("http://{typed}")
+    };
+    let full = full
+        .trim_end_matches('/')
+        .replace("//localhost:", "//127.0.0.1:");
     // The address in a wallet ends with its key.
-    let with_key = full.rsplit_once('/').and_then(|(base, key)| Some((base, Some(key.parse::<PublicKeyHash>().ok()?))));
+    let with_key = full
+        .rsplit_once('/')
+        .and_then(|(base, key)| Some((base, Some(key.parse::<PublicKeyHash>().ok()?))));
     let (base, given) = with_key.unwrap_or((&full, None));
     if !Url::parse(base).is_ok_and(|url| url.scheme().starts_with("http")) {
         let what = "this is no address of a signer; write one such as http://127.0.0.1:6732";
@@ -47,16 +55,24 @@ pub(super) async fn look_at(
         return Ok(());
     }
 
-    let connection = survey.connections.iter().find(|connection| connection.frontend().url == base);
+    let connection = survey
+        .connections
+        .iter()
+        .find(|connection| connection.frontend().url == base);
     let frontend = connection.map_or_else(|| Frontend::at(base), Connection::frontend);
-    let mut clients = connection.map_or_else(|| survey.clients(), |connection| survey.clients_for(connection));
+    let mut clients = connection.map_or_else(
+        || survey.clients(),
+        |connection| survey.clients_for(connection),
+    );
     let signers = wallets::look(findings, machine, survey, &clients, &frontend, given, &[]).await;
 
     clients.retain(|client| client.aliases.iter().any(|alias| frontend.serves(alias)));
     for client in clients.iter().filter(|client| client.bakes_among(&clients)) {
         requests::look(findings, base, client, &[], &signers).await;
     }
-    findings.notes.push("Not checked: the cluster's health, and whether it has signed for your baker.".to_owned());
+    findings.notes.push(
+        "Not checked: the cluster's health, and whether it has signed for your baker.".to_owned(),
+    );
     Ok(())
 }
 
@@ -78,20 +94,40 @@ pub(in crate::commands) async fn look(
     let keys = Vec::from_iter(roster.iter().flat_map(|roster| &roster.keys));
     let signers = wallets::look(findings, machine, survey, &clients, &frontend, None, &keys).await;
     for dir in connection.record.wallets.keys().filter(|dir| !dir.exists()) {
-        let problem = found(Cost::Later, format!("The wallet {} is missing or inaccessible", dir.display()));
-        findings.report([problem.run("If you have moved it, add `--base-dir DIR` to this command", "quorate connect")]);
+        let problem = found(
+            Cost::Later,
+            format!("The wallet {} is missing or inaccessible", dir.display()),
+        );
+        findings.report([problem.run(
+            "If you have moved it, add `--base-dir DIR` to this command",
+            "quorate connect",
+        )]);
     }
-    let Some(roster) = roster.as_ref().filter(|_| !keys.is_empty()) else { return };
+    let Some(roster) = roster.as_ref().filter(|_| !keys.is_empty()) else {
+        return;
+    };
 
     find_needed_keys(&mut clients, roster).await;
-    clients.retain(|client| client.uses(connection) || client.is_in_use() && !client.needed.is_empty());
-    let is_named = |client: &Client<'_>| named.is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0));
+    clients.retain(|client| {
+        client.uses(connection) || client.is_in_use() && !client.needed.is_empty()
+    });
+    let is_named = |client: &Client<'_>| {
+        named.is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0))
+    };
 
     let reports = nodes::host_reports(&connection.servers()).await;
     let mut is_connected = clients.is_empty() && connected::look(findings, None, &keys, &reports);
-    for client in clients.iter().filter(|client| client.bakes_among(&clients) || is_named(client)) {
+    for client in clients
+        .iter()
+        .filter(|client| client.bakes_among(&clients) || is_named(client))
+    {
         let mut keys = keys.clone();
-        keys.retain(|key| client.aliases.iter().any(|alias| alias.key == key.key && frontend.serves(alias)));
+        keys.retain(|key| {
+            client
+                .aliases
+                .iter()
+                .any(|alias| alias.key == key.key && frontend.serves(alias))
+        });
 
         requests::look(findings, &frontend.url, client, &keys, &signers).await;
         requests::starts_at_boot(findings, client);
@@ -119,24 +155,39 @@ async fn load_balancer(
                     `quorate check` there says what is next.";
         findings.report([found(Cost::Now, "The cluster signs with no key").next(next)]);
         // One node has said that, so the wallets count if the others say otherwise.
-        return get(&format!("{url}/keys/{NO_KEY}"), None).await.is_ok_and(|got| got.body.contains(UNKNOWN_KEY_MARK));
+        return get(&format!("{url}/keys/{NO_KEY}"), None)
+            .await
+            .is_ok_and(|got| got.body.contains(UNKNOWN_KEY_MARK));
     }
 
     let is_up = answers(findings, &url, ("Run", "quorate connect")).await;
     let Some(roster) = roster else {
-        let problem = found(Cost::Now, "No node that the load balancer knows says which nodes the cluster has");
+        let problem = found(
+            Cost::Now,
+            "No node that the load balancer knows says which nodes the cluster has",
+        );
         let next = "Run `quorate check` on a node. If that works, run here, with its address";
         findings.report([problem.run(next, "quorate connect ADDRESS")]);
         return is_up;
     };
 
     let tried = try_all(roster).await;
-    findings.add("both ports of each node are open to this machine", closed(&tried).await);
+    findings.add(
+        "both ports of each node are open to this machine",
+        closed(&tried).await,
+    );
     let mut known = following::look(findings, machine, connection, roster).await;
-    known.retain(|node| tried.iter().any(|(server, round_trip)| server.signer == node.signer && round_trip.is_ok()));
+    known.retain(|node| {
+        tried
+            .iter()
+            .any(|(server, round_trip)| server.signer == node.signer && round_trip.is_ok())
+    });
     if is_up && !known.is_empty() {
         let problems = join_all(known.iter().map(|node| through(&url, &node.name))).await;
-        findings.add("each node within reach answers through the load balancer", problems.into_iter().flatten());
+        findings.add(
+            "each node within reach answers through the load balancer",
+            problems.into_iter().flatten(),
+        );
     }
 
     cluster_problems(findings, roster).await;
@@ -147,7 +198,9 @@ async fn load_balancer(
 async fn cluster_problems(findings: &mut Findings, roster: &Roster) {
     let source = Vec::from_iter(roster.nodes.first().map(Node::from));
     let Some(report) = nodes::host_reports(&source).await.reports.pop() else {
-        findings.notes.push("Not checked: the cluster's own problems. Run `quorate check` on a node.".to_owned());
+        findings.notes.push(
+            "Not checked: the cluster's own problems. Run `quorate check` on a node.".to_owned(),
+        );
         return;
     };
     if report.problems.is_empty() {
@@ -156,26 +209,40 @@ async fn cluster_problems(findings: &mut Findings, roster: &Roster) {
 
     for problem in report.problems {
         // Until the baker is connected, the cluster naturally complains about its silence.
-        let prevents_signing = problem.stops_baking() && matches!(problem.code, Code::KeyMissing | Code::KeyDisabled);
+        let prevents_signing =
+            problem.stops_baking() && matches!(problem.code, Code::KeyMissing | Code::KeyDisabled);
         if findings.is_connecting && !prevents_signing {
             continue;
         }
-        let cost = if problem.cost <= Cost::Soon { problem.cost } else { Cost::Nothing };
-        findings.report([
-            found(cost, problem.what).next("The cluster reports this. `quorate check` on a node shows the fix.")
-        ]);
+        let cost = if problem.cost <= Cost::Soon {
+            problem.cost
+        } else {
+            Cost::Nothing
+        };
+        findings.report([found(cost, problem.what)
+            .next("The cluster reports this. `quorate check` on a node shows the fix.")]);
     }
 }
 
 fn no_wallet(frontend: &Frontend, roster: &Roster) -> Problem {
-    let url = frontend.external_url().unwrap_or_else(|| frontend.url.clone());
+    let url = frontend
+        .external_url()
+        .unwrap_or_else(|| frontend.url.clone());
     let next = "Run `quorate connect ADDRESS --base-dir DIR`. If the wallet isn't on this host's file system, back it up, run this\n\
                 for each of the baker's keys with its alias as NAME, and restart the baker:";
-    let imports =
-        roster.keys.iter().map(|key| format!("octez-client import secret key NAME {url}/{} --force", key.key));
+    let imports = roster.keys.iter().map(|key| {
+        format!(
+            "octez-client import secret key NAME {url}/{} --force",
+            key.key
+        )
+    });
     Problem {
         commands: imports.collect(),
-        ..found(Cost::Now, "No wallet of octez for this cluster was found here").next(next)
+        ..found(
+            Cost::Now,
+            "No wallet of octez for this cluster was found here",
+        )
+        .next(next)
     }
 }
 
@@ -184,33 +251,50 @@ fn hidden_baker(survey: &Survey) -> Option<Problem> {
     let mut places = unidentified_units(&survey.programs);
     places.extend(survey.bakers_without_wallet().map(|baker| baker.name()));
 
-    let what = format!("Your baker may be in {}, where we can't see which wallet it uses", and(&places));
-    let next =
-        "That wallet may still sign without Quorate. Unless it is listed below, keep the baker off until you have run";
-    (!places.is_empty()).then(|| found(Cost::Now, what).run(next, "quorate connect ADDRESS --base-dir DIR"))
+    let what = format!(
+        "Your baker may be in {}, where we can't see which wallet it uses",
+        and(&places)
+    );
+    let next = "That wallet may still sign without Quorate. Unless it is listed below, keep the baker off until you have run";
+    (!places.is_empty())
+        .then(|| found(Cost::Now, what).run(next, "quorate connect ADDRESS --base-dir DIR"))
 }
 
 /// Returns whether Quorate answers at an address. `start` says how to start what is there.
 async fn answers(findings: &mut Findings, base: &str, start: (&str, &str)) -> bool {
-    let shown = Url::parse(base).map(|url| url.origin().ascii_serialization()).unwrap_or_default();
+    let shown = Url::parse(base)
+        .map(|url| url.origin().ascii_serialization())
+        .unwrap_or_default();
     let none = |why: String| found(Cost::Now, format!("Your baker gets no signatures: {why}"));
     let problem = match get(&format!("{base}/keys/{NO_KEY}"), None).await {
-        Err(error) => Some(none(format!("nothing answers at {shown} ({error})")).run(start.0, start.1)),
-        Ok(got) if (502..=504).contains(&got.status) => {
-            Some(none(format!("{shown} reaches no node that is ready")).run("On a node, run", "quorate check"))
+        Err(error) => {
+            Some(none(format!("nothing answers at {shown} ({error})")).run(start.0, start.1))
         }
+        Ok(got) if (502..=504).contains(&got.status) => Some(
+            none(format!("{shown} reaches no node that is ready"))
+                .run("On a node, run", "quorate check"),
+        ),
         Ok(got) if got.body.contains(UNKNOWN_KEY_MARK) => None,
         Ok(got) => Some(
-            found(Cost::Now, format!("{shown} does not answer as Quorate does: {:.200}", format!("{:?}", got.body)))
-                .run(format!("If that is your old signer, stop it for good. {}", start.0), start.1),
+            found(
+                Cost::Now,
+                format!(
+                    "{shown} does not answer as Quorate does: {:.200}",
+                    format!("{:?}", got.body)
+                ),
+            )
+            .run(
+                format!("If that is your old signer, stop it for good. {}", start.0),
+                start.1,
+            ),
         ),
     };
     let answers = problem.is_none();
     findings.add("Quorate answers at this address", problem);
     if answers {
-        findings
-            .title
-            .get_or_insert_with(|| format!("Quorate answers at {shown}. `quorate check` on a node says more."));
+        findings.title.get_or_insert_with(|| {
+            format!("Quorate answers at {shown}. `quorate check` on a node says more.")
+        });
     }
     answers
 }

@@ -15,20 +15,41 @@ use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Scan, Sighting};
 
-pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &Status) -> Result<(), ExitError> {
+pub(super) async fn look(
+    findings: &mut Findings,
+    machine: &Machine,
+    status: &Status,
+) -> Result<(), ExitError> {
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
-    let headline = if status.not_baking.is_some() { status.signing.title.clone() } else { status.signing.to_string() };
+    let headline = if status.not_baking.is_some() {
+        status.signing.title.clone()
+    } else {
+        status.signing.to_string()
+    };
     findings.title = (!headline.is_empty()).then(|| format!("{}.", capital(&headline)));
-    let applied = |id| status.nodes.iter().find(|node| Some(node.id) == id).and_then(|node| node.applied);
-    let is_cut_off = applied(status.me) < applied(status.leader)
-        && problems
+    let applied = |id| {
+        status
+            .nodes
             .iter()
-            .any(|it| matches!(it.code, Code::NewAddress | Code::LinkCut | Code::DiskHangs | Code::NodeBehind));
+            .find(|node| Some(node.id) == id)
+            .and_then(|node| node.applied)
+    };
+    let is_cut_off = applied(status.me) < applied(status.leader)
+        && problems.iter().any(|it| {
+            matches!(
+                it.code,
+                Code::NewAddress | Code::LinkCut | Code::DiskHangs | Code::NodeBehind
+            )
+        });
     // Without a leader, the rest would only show what follows from that. Beside a rival, it would keep this cluster going.
     if status.leader.is_some() && !is_cut_off && !status.has_given_way() {
         let reports = node.keys().await?;
         let enabled = reports.enabled();
-        findings.report(enabled.iter().filter_map(|key| can_register_keys(&reports, *key)));
+        findings.report(
+            enabled
+                .iter()
+                .filter_map(|key| can_register_keys(&reports, *key)),
+        );
         if let Some(chain) = config.octez_node.as_ref().filter(|_| !enabled.is_empty()) {
             let compared = async {
                 let (id, _) = chain.head().await?;
@@ -39,22 +60,45 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
                 };
                 let enrolled = |hash| reports.enrolled(hash).map(|it| (it.enabled, &it.policy));
                 let mut needed = needed_keys(&keys, id, enrolled, &status.rivals);
-                needed.retain(|new| !problems.iter().any(|it| it.key == new.key && it.cost <= Cost::Soon));
+                needed.retain(|new| {
+                    !problems
+                        .iter()
+                        .any(|it| it.key == new.key && it.cost <= Cost::Soon)
+                });
                 problems.extend(needed);
                 other_signers(findings, (chain, id), &node, &enabled).await
             };
-            let failed = compared.await.err().filter(|_| problems.iter().all(|it| it.code != Code::Setting));
-            let failed =
-                failed.map(|error| found(Cost::Later, format!("Nothing compares your keys with the chain: {error}")));
+            let failed = compared
+                .await
+                .err()
+                .filter(|_| problems.iter().all(|it| it.code != Code::Setting));
+            let failed = failed.map(|error| {
+                found(
+                    Cost::Later,
+                    format!("Nothing compares your keys with the chain: {error}"),
+                )
+            });
             findings.add("the octez-node answers, and is synced", failed);
         }
         // An open signer of this node is listed already, and ends the search.
-        if reports.signers.iter().all(|it| open_to_others(it).is_none()) {
+        if reports
+            .signers
+            .iter()
+            .all(|it| open_to_others(it).is_none())
+        {
             let mut programs = Program::find(machine.is_service());
             programs.retain(|program| !program.is_one_of(&machine.signers()));
-            let sightings = old_signer::search(&programs, &[], &enabled, &LocalNode::running(&config, &reports)).await;
+            let sightings = old_signer::search(
+                &programs,
+                &[],
+                &enabled,
+                &LocalNode::running(&config, &reports),
+            )
+            .await;
             let scan = Scan::of(&sightings, &[]);
-            findings.notes.extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
+            findings
+                .notes
+                .extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
             let old = old_signer(machine, status, &reports, &sightings, &scan);
             findings.add(
                 "no signer at the usual ports of this machine, in its processes or in its units has your keys",
@@ -71,7 +115,9 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
             }));
         }
     }
-    let (hints, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| it.cost == Cost::Nothing);
+    let (hints, problems): (Vec<_>, Vec<_>) = problems
+        .into_iter()
+        .partition(|it| it.cost == Cost::Nothing);
     findings
         .add("the nodes see no problem with each other, your keys, the chain, disks, settings or backups", problems);
     findings.report(hints);
@@ -89,13 +135,26 @@ fn old_signer(
         Some(danger) => found(Cost::Stake, danger),
         None => most_serious_signer(machine, sightings)?,
     };
-    if reports.keys.iter().any(|key| !key.loaded && status.is_in_device(&key.public_key_hash)) {
+    if reports
+        .keys
+        .iter()
+        .any(|key| !key.loaded && status.is_in_device(&key.public_key_hash))
+    {
         let own = match reports.signers.first() {
             Some(address) => format!("let it listen only at {address}"),
-            None => "move it as devices.md says, and run `quorate setup --signer ADDRESS`".to_owned(),
+            None => {
+                "move it as devices.md says, and run `quorate setup --signer ADDRESS`".to_owned()
+            }
         };
-        let otherwise = if old.next.is_empty() { "" } else { " Otherwise:\n" };
-        old.next = format!("If it is meant for the device of this node, keep it: {own}.{otherwise}{}", old.next);
+        let otherwise = if old.next.is_empty() {
+            ""
+        } else {
+            " Otherwise:\n"
+        };
+        old.next = format!(
+            "If it is meant for the device of this node, keep it: {own}.{otherwise}{}",
+            old.next
+        );
     }
     Some(old)
 }
@@ -104,7 +163,11 @@ fn most_serious_signer(machine: &Machine, sightings: &[Sighting<'_>]) -> Option<
     let problems = sightings.iter().filter_map(|sighting| {
         let mut problem = signers::problem(sighting)?;
         // On a packaged node, every release has failed the check while a signer with unknown keys is running.
-        if sighting.program().is_some_and(|signer| signer.pid.is_some()) && machine.is_service() {
+        if sighting
+            .program()
+            .is_some_and(|signer| signer.pid.is_some())
+            && machine.is_service()
+        {
             problem.cost = problem.cost.min(Cost::Later);
         }
         Some(problem)
@@ -125,9 +188,14 @@ fn can_register_keys(reports: &KeyReports, key: PublicKeyHash) -> Option<Problem
 
 /// Says when each node has last passed a drill.
 fn drills(status: &Status) -> String {
-    let age =
-        |node: &NodeReport| node.drill_age_s.map_or_else(|| "never".to_owned(), |it| format!("{} ago", duration(it)));
-    let all = and(status.nodes.iter().map(|node| format!("{} {}", node.name, age(node))));
+    let age = |node: &NodeReport| {
+        node.drill_age_s
+            .map_or_else(|| "never".to_owned(), |it| format!("{} ago", duration(it)))
+    };
+    let all = and(status
+        .nodes
+        .iter()
+        .map(|node| format!("{} {}", node.name, age(node))));
     format!("Last passed `quorate drill`: {all}.")
 }
 
@@ -148,14 +216,25 @@ async fn other_signers(
         if !own.confirmed {
             return Ok(());
         }
-        let mut watermarks =
-            own.keys.iter().filter(|key| key.public_key_hash == *hash).flat_map(|key| &key.enrolled.watermarks);
+        let mut watermarks = own
+            .keys
+            .iter()
+            .filter(|key| key.public_key_hash == *hash)
+            .flat_map(|key| &key.enrolled.watermarks);
         if !watermarks.any(|watermark| watermark.chain == id && watermark.level >= level) {
-            let what = format!("You can get slashed: another signer has attested level {level} with {hash}");
+            let what = format!(
+                "You can get slashed: another signer has attested level {level} with {hash}"
+            );
             let disable = format!("quorate key disable {hash}");
-            problems.push(found(Cost::Stake, what).run("Unless you have just stopped it, run here now", disable));
+            problems.push(
+                found(Cost::Stake, what)
+                    .run("Unless you have just stopped it, run here now", disable),
+            );
         }
     }
-    findings.add("the last minute of the chain shows no other signer", problems);
+    findings.add(
+        "the last minute of the chain shows no other signer",
+        problems,
+    );
     Ok(())
 }

@@ -26,13 +26,18 @@ pub(super) fn look(
     nodes: &HostReports,
 ) -> bool {
     let baker = client.and_then(|client| client.bakers.first());
-    let name = baker.map_or_else(|| "your baker".to_owned(), |baker| format!("your baker ({})", baker.name()));
+    let name = baker.map_or_else(
+        || "your baker".to_owned(),
+        |baker| format!("your baker ({})", baker.name()),
+    );
     let state = client.map_or(BakerState::NotFound, |client| state_of(client, keys));
     let not_yet = |cost, why: String| found(cost, format!("Not connected yet: {why}"));
 
     if keys.is_empty() {
-        findings
-            .report([not_yet(Cost::Now, format!("the wallet of {name} requests none of the cluster's enabled keys"))]);
+        findings.report([not_yet(
+            Cost::Now,
+            format!("the wallet of {name} requests none of the cluster's enabled keys"),
+        )]);
         return false;
     }
 
@@ -77,60 +82,104 @@ pub(super) fn look(
 /// Checks that the wallet and the baker's command line have every key that the delegate uses, or soon will.
 pub(super) fn needed_keys(findings: &mut Findings, client: &Client<'_>, keys: &[&RosterKey]) {
     let dir = client.wallet.0.display();
-    if let Some(problem) = client.bakers.first().and_then(|baker| unnamed_keys(baker, client, keys)) {
+    if let Some(problem) = client
+        .bakers
+        .first()
+        .and_then(|baker| unnamed_keys(baker, client, keys))
+    {
         // Without the chain's word, the missing key could just as well be a retired one.
-        let is_needed = client.needed.iter().any(|needed| Some(needed.hash) == problem.key);
-        let cost = if is_needed || findings.is_connecting { problem.cost } else { Cost::Nothing };
+        let is_needed = client
+            .needed
+            .iter()
+            .any(|needed| Some(needed.hash) == problem.key);
+        let cost = if is_needed || findings.is_connecting {
+            problem.cost
+        } else {
+            Cost::Nothing
+        };
         findings.report([Problem { cost, ..problem }]);
     }
     if client.needed.is_empty() {
-        findings.notes.push(format!("Not checked: whether {dir} has all of its baker's active and pending keys."));
+        findings.notes.push(format!(
+            "Not checked: whether {dir} has all of its baker's active and pending keys."
+        ));
         return;
     }
 
-    let missing =
-        client.needed.iter().filter(|key| !client.signs(key.hash)).map(|BakerKey { hash, pending, .. }| {
+    let missing = client
+        .needed
+        .iter()
+        .filter(|key| !client.signs(key.hash))
+        .map(|BakerKey { hash, pending, .. }| {
             let (cost, when) = match pending {
                 Some(cycle) => (Cost::Soon, format!("from cycle {cycle} on")),
                 None => (Cost::Now, "now".to_owned()),
             };
-            found(cost, format!("The wallet {dir} lacks {hash}, which its baker needs {when}"))
-                .run("To add it, run", "quorate connect")
+            found(
+                cost,
+                format!("The wallet {dir} lacks {hash}, which its baker needs {when}"),
+            )
+            .run("To add it, run", "quorate connect")
         });
-    findings.add("the wallet has your baker's active and pending keys that are in Quorate", missing);
+    findings.add(
+        "the wallet has your baker's active and pending keys that are in Quorate",
+        missing,
+    );
 }
 
 fn state_of(client: &Client<'_>, keys: &[&RosterKey]) -> BakerState {
     let Some(age) = baker_age(client) else {
-        return if client.has_baker() { BakerState::Stopped } else { BakerState::NotFound };
+        return if client.has_baker() {
+            BakerState::Stopped
+        } else {
+            BakerState::NotFound
+        };
     };
 
     let is_loopback = |alias: &Alias| {
-        keys.iter().any(|key| key.key == alias.key) && matches!(&alias.signs, Signs::At(url) if url.contains("//127."))
+        keys.iter().any(|key| key.key == alias.key)
+            && matches!(&alias.signs, Signs::At(url) if url.contains("//127."))
     };
     BakerState::Running {
         age_s: age.as_secs(),
-        has_stale_keys: client.wallet.keys_age().is_some_and(|wallet_age| wallet_age < age),
-        is_cut_off: client.running_bakers().any(Program::has_own_network) && client.aliases.iter().any(is_loopback),
+        has_stale_keys: client
+            .wallet
+            .keys_age()
+            .is_some_and(|wallet_age| wallet_age < age),
+        is_cut_off: client.running_bakers().any(Program::has_own_network)
+            && client.aliases.iter().any(is_loopback),
     }
 }
 
 fn baker_age(client: &Client<'_>) -> Option<Duration> {
-    client.bakers.iter().filter_map(|baker| Process(baker.pid?).age()).max()
+    client
+        .bakers
+        .iter()
+        .filter_map(|baker| Process(baker.pid?).age())
+        .max()
 }
 
 fn signatures(client: Option<&Client<'_>>, keys: &[&RosterKey], nodes: &HostReports) -> Signatures {
-    if let Some(age_s) = keys.iter().filter_map(|key| signed_s(client, key, nodes)).min() {
+    if let Some(age_s) = keys
+        .iter()
+        .filter_map(|key| signed_s(client, key, nodes))
+        .min()
+    {
         return Signatures::ForThisHost { age_s };
     }
     if nodes.has_old_nodes && keys.iter().any(|key| key.is_baking()) {
         return Signatures::ForSomeHost;
     }
 
-    let needed = client.map(|client| client.needed.as_slice()).unwrap_or_default();
+    let needed = client
+        .map(|client| client.needed.as_slice())
+        .unwrap_or_default();
     let is_inactive = |key: &&RosterKey| match needed.iter().find(|needed| needed.hash == key.key) {
         Some(needed) => needed.pending.is_some(),
-        None => key.delegate.as_ref().is_some_and(|delegate| !delegate.signs_with(key.key)),
+        None => key
+            .delegate
+            .as_ref()
+            .is_some_and(|delegate| !delegate.signs_with(key.key)),
     };
     if keys.iter().all(is_inactive) {
         return Signatures::NotDue;
@@ -140,46 +189,91 @@ fn signatures(client: Option<&Client<'_>>, keys: &[&RosterKey], nodes: &HostRepo
 
 /// Returns how many seconds ago a key last signed for this baker.
 fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -> Option<u64> {
-    let to_this_address = nodes.reports.iter().filter_map(|report| report.signed_s.get(&key.key)).min().copied();
-    let Some(client) = client.filter(|_| !key.bakers.is_empty()) else { return to_this_address };
+    let to_this_address = nodes
+        .reports
+        .iter()
+        .filter_map(|report| report.signed_s.get(&key.key))
+        .min()
+        .copied();
+    let Some(client) = client.filter(|_| !key.bakers.is_empty()) else {
+        return to_this_address;
+    };
 
     // Two bakers can share an IP address, but not an authorized key.
-    let level = key.bakers.iter().filter(|(baker, _)| client.signs(**baker)).map(|(_, level)| *level).max()?;
+    let level = key
+        .bakers
+        .iter()
+        .filter(|(baker, _)| client.signs(**baker))
+        .map(|(_, level)| *level)
+        .max()?;
     if key.attested.last().is_some_and(|oldest| level < *oldest) {
         return None;
     }
 
     // Nodes forget addresses when they restart. Octez stores each level before it asks, which rules out a copied wallet.
     let has_asked = key.is_current(level) && client.wallet.asked_up_to(key.key) >= Some(level);
-    to_this_address.into_iter().chain(key.attested_s.filter(|_| has_asked)).min()
+    to_this_address
+        .into_iter()
+        .chain(key.attested_s.filter(|_| has_asked))
+        .min()
 }
 
 /// Signatures with the current key don't show that a running baker has loaded the next one.
 fn unloaded_pending_key(client: &Client<'_>) -> Option<Problem> {
-    let key = client.needed.iter().find(|key| key.pending.is_some() && client.signs(key.hash))?;
+    let key = client
+        .needed
+        .iter()
+        .find(|key| key.pending.is_some() && client.signs(key.hash))?;
     let changed_after = baker_age(client)?.checked_sub(client.wallet.keys_age()?)?;
 
-    let cost = if changed_after > STARTUP { Cost::Soon } else { Cost::Nothing };
-    let what = format!("Your baker started before its wallet last changed, so it may not have loaded {}", key.hash);
+    let cost = if changed_after > STARTUP {
+        Cost::Soon
+    } else {
+        Cost::Nothing
+    };
+    let what = format!(
+        "Your baker started before its wallet last changed, so it may not have loaded {}",
+        key.hash
+    );
     Some(found(cost, what).next("Restart it before that key becomes active."))
 }
 
 /// Names the keys that a baker's command line lacks, if it names any.
 fn unnamed_keys(baker: &Program, client: &Client<'_>, keys: &[&RosterKey]) -> Option<Problem> {
     let arguments = || baker.words.iter().skip_while(|word| *word != "run");
-    let is_named = |alias: &&Alias| arguments().any(|word| *word == alias.name || *word == alias.key.to_string());
-    let named = Vec::from_iter(client.aliases.iter().filter(is_named).map(|alias| alias.key));
+    let is_named = |alias: &&Alias| {
+        arguments().any(|word| *word == alias.name || *word == alias.key.to_string())
+    };
+    let named = Vec::from_iter(
+        client
+            .aliases
+            .iter()
+            .filter(is_named)
+            .map(|alias| alias.key),
+    );
 
     // Beside a consensus key, the manager key is only used for operations.
-    let baking = keys.iter().filter(|key| key.role != KeyRole::Baker || keys.len() == 1);
+    let baking = keys
+        .iter()
+        .filter(|key| key.role != KeyRole::Baker || keys.len() == 1);
     let missing = Vec::from_iter(baking.map(|key| key.key).filter(|key| !named.contains(key)));
     if named.is_empty() || missing.is_empty() {
         return None;
     }
 
     let names = and(missing.iter().map(|key| client.name_for(*key)));
-    let what = format!("The command line of {} names its keys, but not {names}", baker.name());
+    let what = format!(
+        "The command line of {} names its keys, but not {names}",
+        baker.name()
+    );
     let next = "If it must bake with them, add these names there, and restart it. Octez's packages have them in BAKER_KEY of\n/etc/default/octez-baker.";
-    let key = client.needed.iter().map(|needed| needed.hash).find(|hash| missing.contains(hash));
-    Some(Problem { key, ..found(Cost::Soon, what).next(next) })
+    let key = client
+        .needed
+        .iter()
+        .map(|needed| needed.hash)
+        .find(|hash| missing.contains(hash));
+    Some(Problem {
+        key,
+        ..found(Cost::Soon, what).next(next)
+    })
 }

@@ -25,25 +25,40 @@ pub(in crate::commands) struct Findings {
 
 impl Findings {
     pub(in crate::commands) fn for_connect() -> Self {
-        Self { is_connecting: true, ..Self::default() }
+        Self {
+            is_connecting: true,
+            ..Self::default()
+        }
     }
 
     /// Returns the cost of a problem that fails `check` but not `connect`, because it doesn't keep the baker from connecting.
     pub(super) const fn advisory(&self, cost: Cost) -> Cost {
-        if self.is_connecting { Cost::Nothing } else { cost }
+        if self.is_connecting {
+            Cost::Nothing
+        } else {
+            cost
+        }
     }
 
     /// Notes problems that aren't listed yet. Unlike [`Self::add`], this claims nothing if there are none.
     pub(in crate::commands) fn report(&mut self, problems: impl IntoIterator<Item = Problem>) {
         for problem in problems {
-            if !self.problems.iter().any(|listed| listed.what == problem.what) {
+            if !self
+                .problems
+                .iter()
+                .any(|listed| listed.what == problem.what)
+            {
                 self.problems.push(problem);
             }
         }
     }
 
     /// Notes the problems of one thing. If there are none, `fine` is true of it.
-    pub(in crate::commands) fn add(&mut self, fine: &'static str, problems: impl IntoIterator<Item = Problem>) {
+    pub(in crate::commands) fn add(
+        &mut self,
+        fine: &'static str,
+        problems: impl IntoIterator<Item = Problem>,
+    ) {
         let before = self.problems.len();
         self.problems.extend(problems);
         if self.problems.len() == before {
@@ -53,15 +68,42 @@ impl Findings {
 
     /// Prints them. A problem is an error, which has nothing more to say.
     pub(in crate::commands) fn print(mut self, all: bool) -> Result<(), ExitError> {
-        self.problems.sort_by_key(|problem| (problem.cost, problem.code));
-        let title = self.title.map(|title| format!("{title}\n\n")).unwrap_or_default();
-        let other = if self.problems.is_empty() { "" } else { " other" };
-        let fine = match self.fine.len() {
-            count @ 2.. if !all => format!("{count}{other} things are fine. `quorate check --all` lists them."),
-            _ => self.fine.iter().map(|fine| format!("fine: {fine}")).collect::<Vec<_>>().join("\n"),
+        self.problems
+            .sort_by_key(|problem| (problem.cost, problem.code));
+        let title = self
+            .title
+            .map(|title| format!("{title}\n\n"))
+            .unwrap_or_default();
+        let other = if self.problems.is_empty() {
+            ""
+        } else {
+            " other"
         };
-        let notes = self.notes.iter().map(|note| format!("{note}\n")).collect::<Vec<_>>().concat();
-        line(without_secrets(&format!("{title}{}{notes}{fine}", numbered(&self.problems))).trim_end());
-        self.problems.iter().all(|it| it.cost == Cost::Nothing).then_some(()).ok_or_else(|| ExitError::failed(""))
+        let fine = match self.fine.len() {
+            count @ 2.. if !all => {
+                format!("{count}{other} things are fine. `quorate check --all` lists them.")
+            }
+            _ => self
+                .fine
+                .iter()
+                .map(|fine| format!("fine: {fine}"))
+                .collect::<Vec<_>>()
+                .join("\n"),
+        };
+        let notes = self
+            .notes
+            .iter()
+            .map(|note| format!("{note}\n"))
+            .collect::<Vec<_>>()
+            .concat();
+        line(
+            without_secrets(&format!("{title}{}{notes}{fine}", numbered(&self.problems)))
+                .trim_end(),
+        );
+        self.problems
+            .iter()
+            .all(|it| it.cost == Cost::Nothing)
+            .then_some(())
+            .ok_or_else(|| ExitError::failed(""))
     }
 }

@@ -26,18 +26,35 @@ pub(super) async fn look(
     let mut unknown = Vec::new();
     for node in roster.nodes.iter().map(Node::from) {
         let resolved = nodes::server_for(&node, &servers).await;
-        match servers.iter().find(|server| server.signer == node.signer || server.signer == resolved.signer) {
-            Some(server) => known.push(Node { name: server.name.clone(), ..node }),
+        match servers
+            .iter()
+            .find(|server| server.signer == node.signer || server.signer == resolved.signer)
+        {
+            Some(server) => known.push(Node {
+                name: server.name.clone(),
+                ..node
+            }),
             None => unknown.push(node.name),
         }
     }
-    let outdated =
-        found(Cost::Soon, format!("The load balancer does not know {}", and(&unknown))).run("Run", "quorate connect");
-    findings.add("the load balancer knows all nodes", (!unknown.is_empty()).then_some(outdated));
+    let outdated = found(
+        Cost::Soon,
+        format!("The load balancer does not know {}", and(&unknown)),
+    )
+    .run("Run", "quorate connect");
+    findings.add(
+        "the load balancer knows all nodes",
+        (!unknown.is_empty()).then_some(outdated),
+    );
 
     if let Ok(responses) = nodes::signed_lists(&connection.record).await {
-        let refusal = trust::decide(&connection.record, &responses).err().map(|refusal| stalled(findings, &refusal));
-        findings.add("a majority of the trusted nodes confirm the node list", refusal);
+        let refusal = trust::decide(&connection.record, &responses)
+            .err()
+            .map(|refusal| stalled(findings, &refusal));
+        findings.add(
+            "a majority of the trusted nodes confirm the node list",
+            refusal,
+        );
     }
     follower(findings, machine, connection);
     known
@@ -46,9 +63,8 @@ pub(super) async fn look(
 fn stalled(findings: &Findings, refusal: &Refusal) -> Problem {
     let what = format!("The load balancer can't follow the cluster: {refusal}");
     match refusal {
-        Refusal::OldVersion => {
-            found(Cost::Nothing, what).next("Until you upgrade them, run `quorate connect` whenever the nodes change.")
-        }
+        Refusal::OldVersion => found(Cost::Nothing, what)
+            .next("Until you upgrade them, run `quorate connect` whenever the nodes change."),
         Refusal::WouldLose(_) => found(findings.advisory(Cost::Later), what)
             .next("It keeps its current nodes until this host can reach that address."),
         Refusal::NoMajority(_) => {
@@ -64,22 +80,38 @@ fn follower(findings: &mut Findings, machine: &Machine, connection: &Connection)
     const STOPPED: &str = "Nothing updates the load balancer when the nodes change";
 
     if !services::uses_systemd(machine) {
-        let option = if machine.is_installed() { String::new() } else { format!(" --config {}", shell(&machine.file)) };
+        let option = if machine.is_installed() {
+            String::new()
+        } else {
+            format!(" --config {}", shell(&machine.file))
+        };
         let next = "Keep this command running, and start it at boot. It also starts HAProxy";
-        let hint = found(Cost::Nothing, STOPPED).run(next, format!("quorate{option} connect --follow"));
-        findings.add(FINE, (!services::is_follower_running(machine)).then_some(hint));
+        let hint =
+            found(Cost::Nothing, STOPPED).run(next, format!("quorate{option} connect --follow"));
+        findings.add(
+            FINE,
+            (!services::is_follower_running(machine)).then_some(hint),
+        );
         return;
     }
 
     let haproxy = Unit::system(&connection.slot.unit_name());
-    let disabled = found(Cost::Later, "The load balancer won't start after a reboot").run("Run", "quorate connect");
-    findings.add("the load balancer starts at boot", (!haproxy.is_enabled()).then_some(disabled));
+    let disabled = found(Cost::Later, "The load balancer won't start after a reboot")
+        .run("Run", "quorate connect");
+    findings.add(
+        "the load balancer starts at boot",
+        (!haproxy.is_enabled()).then_some(disabled),
+    );
 
     let unit = Unit::system(FOLLOWER_UNIT);
     let problem = (!unit.is_active() || !unit.is_enabled()).then(|| match unit.exists() {
-        true => found(findings.advisory(Cost::Later), STOPPED).run("Run", unit.systemctl("enable --now").text()),
+        true => found(findings.advisory(Cost::Later), STOPPED)
+            .run("Run", unit.systemctl("enable --now").text()),
         // The operator has masked the unit, or hasn't run `connect` since version 0.7.0.
-        false => found(Cost::Nothing, STOPPED).run(format!("To install {FOLLOWER_UNIT}, run"), "quorate connect"),
+        false => found(Cost::Nothing, STOPPED).run(
+            format!("To install {FOLLOWER_UNIT}, run"),
+            "quorate connect",
+        ),
     });
     findings.add(FINE, problem);
 }

@@ -38,20 +38,25 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn run(&self, file: &Path) -> Result<(), ExitError> {
         let mut findings = Findings::default();
-        let machine = &Machine { file: file.to_owned() };
+        let machine = &Machine {
+            file: file.to_owned(),
+        };
         let mut connections = Vec::new();
         let mut is_baker_host = false;
         for slot in Slot::used(machine) {
             match Connection::load(&slot) {
                 Ok(Some(connection)) => connections.push(connection),
-                Err(error) if slot.record_file().exists() => findings.report([found(Cost::Soon, error.what)]),
+                Err(error) if slot.record_file().exists() => {
+                    findings.report([found(Cost::Soon, error.what)])
+                }
                 // The operator's own configuration can have the same name as ours.
                 Ok(None) | Err(_) => continue,
             }
             is_baker_host = true;
         }
 
-        let has_no_node = (file == Path::new(CONFIG) || is_baker_host) && file.try_exists().is_ok_and(|exists| !exists);
+        let has_no_node = (file == Path::new(CONFIG) || is_baker_host)
+            && file.try_exists().is_ok_and(|exists| !exists);
         if self.url.is_none() && !has_no_node {
             Machine::with(file, async |machine| {
                 devices::look(&mut findings, machine);
@@ -62,11 +67,23 @@ impl Check {
             })?;
         }
 
-        let url = self.url.clone().or_else(|| (has_no_node && !is_baker_host).then(|| USUAL.to_string()));
+        let url = self
+            .url
+            .clone()
+            .or_else(|| (has_no_node && !is_baker_host).then(|| USUAL.to_string()));
         if let Some(url) = url {
-            runtime()?.block_on(baker::look_at(&mut findings, machine, &Survey::take(connections), &url))?;
+            runtime()?.block_on(baker::look_at(
+                &mut findings,
+                machine,
+                &Survey::take(connections),
+                &url,
+            ))?;
         } else if !connections.is_empty() {
-            return runtime()?.block_on(self.check_connections(findings, machine, &Survey::take(connections)));
+            return runtime()?.block_on(self.check_connections(
+                findings,
+                machine,
+                &Survey::take(connections),
+            ));
         }
         findings.print(self.all)
     }
@@ -81,7 +98,10 @@ impl Check {
         let mut result = Ok(());
         for connection in &survey.connections {
             if survey.connections.len() > 1 {
-                output::line(&format!("\n== The cluster behind {} ==\n", connection.frontend().url));
+                output::line(&format!(
+                    "\n== The cluster behind {} ==\n",
+                    connection.frontend().url
+                ));
             }
             baker::look(&mut findings, machine, survey, connection, None).await;
             let printed = std::mem::take(&mut findings).print(self.all);

@@ -22,7 +22,9 @@ pub(super) async fn look(
     keys: &[&RosterKey],
     signers: &[Sighting<'_>],
 ) {
-    let Client { wallet, aliases, .. } = client;
+    let Client {
+        wallet, aliases, ..
+    } = client;
     let baker = client.bakers.first();
 
     request_key(findings, base, (wallet, aliases), keys).await;
@@ -35,31 +37,55 @@ pub(super) async fn look(
 }
 
 pub(super) fn starts_at_boot(findings: &mut Findings, client: &Client<'_>) {
-    let Some((baker, service)) = client.bakers.iter().find_map(|baker| Some((baker, baker.service.as_ref()?))) else {
-        findings
-            .notes
-            .push("Not checked: whether your baker starts at boot, because no unit was found for it.".to_owned());
+    let Some((baker, service)) = client
+        .bakers
+        .iter()
+        .find_map(|baker| Some((baker, baker.service.as_ref()?)))
+    else {
+        findings.notes.push(
+            "Not checked: whether your baker starts at boot, because no unit was found for it."
+                .to_owned(),
+        );
         return;
     };
 
     let fix = match baker.is_enabled {
-        true => service.unit.waits_for_login().map(|user| format!("loginctl enable-linger {}", shell(user))),
+        true => service
+            .unit
+            .waits_for_login()
+            .map(|user| format!("loginctl enable-linger {}", shell(user))),
         false => Some(service.handle.systemctl("enable").text()),
     };
-    let problem =
-        found(findings.advisory(Cost::Later), format!("Your baker {} won't start after a reboot", baker.name()));
-    findings
-        .add("your baker starts at boot", fix.map(|command| problem.run("Once its wallet uses Quorate, run", command)));
+    let problem = found(
+        findings.advisory(Cost::Later),
+        format!("Your baker {} won't start after a reboot", baker.name()),
+    );
+    findings.add(
+        "your baker starts at boot",
+        fix.map(|command| problem.run("Once its wallet uses Quorate, run", command)),
+    );
 }
 
 /// Returns the keys that a wallet can sign with, in the order in which octez looks for a request key.
 fn own(aliases: &[Alias]) -> impl Iterator<Item = PublicKeyHash> {
-    aliases.iter().filter(|it| it.signs != Signs::Never).map(|it| it.key)
+    aliases
+        .iter()
+        .filter(|it| it.signs != Signs::Never)
+        .map(|it| it.key)
 }
 
-fn running(findings: &mut Findings, baker: &Program, aliases: &[Alias], keys: &[&RosterKey], signers: &[Sighting<'_>]) {
+fn running(
+    findings: &mut Findings,
+    baker: &Program,
+    aliases: &[Alias],
+    keys: &[&RosterKey],
+    signers: &[Sighting<'_>],
+) {
     let others = keys.iter().filter(|key| !key.shared).flat_map(|key| {
-        let others = key.bakers.iter().filter(|(other, _)| own(aliases).all(|it| it != **other));
+        let others = key
+            .bakers
+            .iter()
+            .filter(|(other, _)| own(aliases).all(|it| it != **other));
         others.map(|(_, level)| key.is_current(*level))
     });
     // `None` if there is no other baker.
@@ -93,10 +119,21 @@ fn running(findings: &mut Findings, baker: &Program, aliases: &[Alias], keys: &[
 
 /// Compares the baker of a wallet with the other bakers of its keys.
 fn keeps_up(findings: &mut Findings, aliases: &[Alias], keys: &[&RosterKey]) {
-    for key in keys.iter().filter(|key| key.bakers.len() > 1 && !key.shared) {
-        let levels = and(key.bakers.iter().map(|(baker, level)| format!("level {level} for {baker}")));
-        findings.notes.push(format!("{} has signed {levels}.", key.key));
-        let Some((own, last)) = own(aliases).find_map(|it| key.bakers.get(&it)).zip(key.bakers.values().max()) else {
+    for key in keys
+        .iter()
+        .filter(|key| key.bakers.len() > 1 && !key.shared)
+    {
+        let levels = and(key
+            .bakers
+            .iter()
+            .map(|(baker, level)| format!("level {level} for {baker}")));
+        findings
+            .notes
+            .push(format!("{} has signed {levels}.", key.key));
+        let Some((own, last)) = own(aliases)
+            .find_map(|it| key.bakers.get(&it))
+            .zip(key.bakers.values().max())
+        else {
             continue;
         };
         let behind = last.get().saturating_sub(own.get());
@@ -109,12 +146,29 @@ fn keeps_up(findings: &mut Findings, aliases: &[Alias], keys: &[&RosterKey]) {
 }
 
 /// Checks that a wallet can sign its requests for these keys, if the cluster demands that.
-async fn request_key(findings: &mut Findings, base: &str, (wallet, aliases): (&Wallet, &[Alias]), keys: &[&RosterKey]) {
+async fn request_key(
+    findings: &mut Findings,
+    base: &str,
+    (wallet, aliases): (&Wallet, &[Alias]),
+    keys: &[&RosterKey],
+) {
     let listed = get(&format!("{base}/authorized_keys"), None).await;
-    let Some(listed) = listed.ok().filter(|got| got.status == 200 && got.body.contains("tz")) else { return };
-    let (used, dir) = (own(aliases).find(|key| listed.body.contains(&key.to_string())), wallet.0.display());
-    findings.notes.extend(used.map(|key| format!("The request key of {dir} is {key}.")));
-    let refuses = |key: &&RosterKey| !key.authorized_keys.is_empty() && !used.is_some_and(|it| key.authorizes(it));
+    let Some(listed) = listed
+        .ok()
+        .filter(|got| got.status == 200 && got.body.contains("tz"))
+    else {
+        return;
+    };
+    let (used, dir) = (
+        own(aliases).find(|key| listed.body.contains(&key.to_string())),
+        wallet.0.display(),
+    );
+    findings
+        .notes
+        .extend(used.map(|key| format!("The request key of {dir} is {key}.")));
+    let refuses = |key: &&RosterKey| {
+        !key.authorized_keys.is_empty() && !used.is_some_and(|it| key.authorizes(it))
+    };
     let refusing = Vec::from_iter(keys.iter().copied().filter(refuses));
     let problem = (used.is_none() || !refusing.is_empty()).then(|| {
         let name = aliases.iter().find(|it| Some(it.key) == used).map_or(REQUESTS, |it| &it.name);
@@ -139,12 +193,23 @@ async fn request_key(findings: &mut Findings, base: &str, (wallet, aliases): (&W
 
 fn not_authorized(wallet: &Wallet, new: &PublicKey, keys: &[&RosterKey]) -> Problem {
     let (dir, names) = (wallet.0.display(), and(keys.iter().map(|it| it.key)));
-    let mut next = vec!["If this machine replaces a baker, stop that one first, and leave out its `--authorized-key`."];
-    next.extend((keys.len() > 1).then_some("Between the commands, the keys differ. Ignore that warning."));
+    let mut next = vec![
+        "If this machine replaces a baker, stop that one first, and leave out its `--authorized-key`.",
+    ];
+    next.extend(
+        (keys.len() > 1).then_some("Between the commands, the keys differ. Ignore that warning."),
+    );
     next.push("Run on a node");
-    let edits = keys
-        .iter()
-        .map(|it| format!("quorate key edit {} {}", it.key, authorizing(it.authorized_keys.iter().chain([new]))));
-    found(Cost::Now, format!("The request key of {dir} is not authorized for {names} yet"))
-        .run(next.join("\n"), Vec::from_iter(edits).join(" && "))
+    let edits = keys.iter().map(|it| {
+        format!(
+            "quorate key edit {} {}",
+            it.key,
+            authorizing(it.authorized_keys.iter().chain([new]))
+        )
+    });
+    found(
+        Cost::Now,
+        format!("The request key of {dir} is not authorized for {names} yet"),
+    )
+    .run(next.join("\n"), Vec::from_iter(edits).join(" && "))
 }

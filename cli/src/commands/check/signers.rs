@@ -23,12 +23,24 @@ pub(super) fn problem(sighting: &Sighting<'_>) -> Option<Problem> {
     let (cost, what, advice) = match sighting {
         Sighting::Serves(address, key, signer) => {
             let name = signer.map_or_else(|| format!("at {address}"), Program::name);
-            (Cost::Stake, format!("The signer {name} is serving {key} on this machine"), DANGER)
+            (
+                Cost::Stake,
+                format!("The signer {name} is serving {key} on this machine"),
+                DANGER,
+            )
         }
-        Sighting::Stores(signer, key) => (Cost::Stake, format!("{}, and has {key}", subject(signer)), DANGER),
+        Sighting::Stores(signer, key) => (
+            Cost::Stake,
+            format!("{}, and has {key}", subject(signer)),
+            DANGER,
+        ),
         Sighting::Opaque(signer) => {
             let what = format!("{}, and its keys cannot be seen", subject(signer));
-            (Cost::Nothing, what, "Only if it has your key, stop it for good")
+            (
+                Cost::Nothing,
+                what,
+                "Only if it has your key, stop it for good",
+            )
         }
         Sighting::Listens(_) | Sighting::Unclear(..) => return None,
     };

@@ -31,40 +31,87 @@ pub(super) async fn look<'a>(
     given: Option<PublicKeyHash>,
     keys: &[&RosterKey],
 ) -> Vec<Sighting<'a>> {
-    let read = Vec::from_iter(clients.iter().map(|client| &client.wallet.0).filter(|dir| dir.is_dir()));
+    let read = Vec::from_iter(
+        clients
+            .iter()
+            .map(|client| &client.wallet.0)
+            .filter(|dir| dir.is_dir()),
+    );
     findings.notes.push(match read.is_empty() {
         true => "No wallet of octez was found here.".to_owned(),
-        false => format!("Wallets that were read: {}.", and(read.iter().map(|dir| dir.display()))),
+        false => format!(
+            "Wallets that were read: {}.",
+            and(read.iter().map(|dir| dir.display()))
+        ),
     });
 
     let mut problems = Vec::new();
-    for wallet in survey.wallets().iter().filter(|wallet| wallet.aliases().is_none()) {
-        let problem = found(Cost::Later, format!("The wallet {} cannot be read", wallet.0.display()));
+    for wallet in survey
+        .wallets()
+        .iter()
+        .filter(|wallet| wallet.aliases().is_none())
+    {
+        let problem = found(
+            Cost::Later,
+            format!("The wallet {} cannot be read", wallet.0.display()),
+        );
         problems.push(
             problem.next("It may have your secret key. Run this as root, and check that octez-client can read it."),
         );
     }
 
     let aliases = || clients.iter().flat_map(|client| &client.aliases);
-    let in_signers = survey.programs.iter().filter(|program| !program.is_baker).filter_map(stored_keys).flatten();
+    let in_signers = survey
+        .programs
+        .iter()
+        .filter(|program| !program.is_baker)
+        .filter_map(stored_keys)
+        .flatten();
     let mut enrolled = BTreeSet::from_iter(keys.iter().map(|key| key.key));
     let mut unknown = BTreeSet::new();
-    for key in BTreeSet::from_iter(aliases().map(|alias| alias.key).chain(in_signers).chain(given)) {
-        match get(&format!("{}/keys/{key}", frontend.url), None).await.map(|got| got.status) {
+    for key in BTreeSet::from_iter(
+        aliases()
+            .map(|alias| alias.key)
+            .chain(in_signers)
+            .chain(given),
+    ) {
+        match get(&format!("{}/keys/{key}", frontend.url), None)
+            .await
+            .map(|got| got.status)
+        {
             Ok(200) => drop(enrolled.insert(key)),
             Ok(404) => drop(unknown.insert(key)),
             _ => problems.push(
-                found(Cost::Later, format!("Quorate does not say whether it has {key}"))
-                    .run("Run again", "quorate check"),
+                found(
+                    Cost::Later,
+                    format!("Quorate does not say whether it has {key}"),
+                )
+                .run("Run again", "quorate check"),
             ),
         }
     }
 
-    for Client { wallet, aliases, .. } in clients {
-        let signing = aliases.iter().filter(|alias| enrolled.contains(&alias.key) && alias.signs != Signs::Never);
-        problems.extend(signing.filter(|alias| !frontend.serves(alias)).map(|alias| bypass(wallet, alias)));
-        problems.extend(aliases.iter().filter_map(|alias| swapped(wallet, alias, frontend)));
-        for copy in wallet.copies().filter(|copy| enrolled.iter().any(|key| copy.secret_of(*key).is_some())) {
+    for Client {
+        wallet, aliases, ..
+    } in clients
+    {
+        let signing = aliases
+            .iter()
+            .filter(|alias| enrolled.contains(&alias.key) && alias.signs != Signs::Never);
+        problems.extend(
+            signing
+                .filter(|alias| !frontend.serves(alias))
+                .map(|alias| bypass(wallet, alias)),
+        );
+        problems.extend(
+            aliases
+                .iter()
+                .filter_map(|alias| swapped(wallet, alias, frontend)),
+        );
+        for copy in wallet
+            .copies()
+            .filter(|copy| enrolled.iter().any(|key| copy.secret_of(*key).is_some()))
+        {
             findings.report(kept_secret(&copy));
         }
     }
@@ -72,25 +119,47 @@ pub(super) async fn look<'a>(
         findings.add("no wallet that was read bypasses Quorate", problems);
     }
 
-    let asked =
-        BTreeSet::from_iter(aliases().filter(|alias| frontend.serves(alias)).map(|alias| alias.key).chain(given));
+    let asked = BTreeSet::from_iter(
+        aliases()
+            .filter(|alias| frontend.serves(alias))
+            .map(|alias| alias.key)
+            .chain(given),
+    );
     if !asked.is_empty() {
-        let problem = |key| found(Cost::Now, format!("Your baker asks for {key}, which is not enrolled"));
-        let problems = asked.intersection(&unknown).map(|key| problem(key).run("On a node, run", "quorate check"));
+        let problem = |key| {
+            found(
+                Cost::Now,
+                format!("Your baker asks for {key}, which is not enrolled"),
+            )
+        };
+        let problems = asked
+            .intersection(&unknown)
+            .map(|key| problem(key).run("On a node, run", "quorate check"));
         findings.add("the keys that your baker asks for are enrolled", problems);
     }
 
     let enrolled = Vec::from_iter(enrolled);
-    let sightings =
-        old_signer::search(&survey.programs, &[], &enrolled, &LocalNode::on_baker_host(machine, &enrolled)).await;
+    let sightings = old_signer::search(
+        &survey.programs,
+        &[],
+        &enrolled,
+        &LocalNode::on_baker_host(machine, &enrolled),
+    )
+    .await;
     if !enrolled.is_empty() {
-        findings.add("no signer with these keys was found here", sightings.iter().filter_map(signers::problem));
+        findings.add(
+            "no signer with these keys was found here",
+            sightings.iter().filter_map(signers::problem),
+        );
     }
     sightings
 }
 
 fn bypass(wallet: &Wallet, Alias { name, key, .. }: &Alias) -> Problem {
-    let what = format!("{} signs with {key} in another way, under the name {name:?}", wallet.0.display());
+    let what = format!(
+        "{} signs with {key} in another way, under the name {name:?}",
+        wallet.0.display()
+    );
     let next = "If a baker uses that, you can get slashed. Unless you have moved back to that signer, run here,\nwith the address of a node";
     found(Cost::Stake, what).run(next, "quorate connect ADDRESS")
 }
@@ -98,15 +167,29 @@ fn bypass(wallet: &Wallet, Alias { name, key, .. }: &Alias) -> Problem {
 /// Names an entry that asks the cluster for another key than its own.
 fn swapped(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<Problem> {
     let Alias { name, key, .. } = alias;
-    let asked = frontend.key_requested_by(alias).filter(|asked| asked != key)?;
-    let what = format!("{name:?} in {} has the address {key}, but asks for another key, {asked}", wallet.0.display());
+    let asked = frontend
+        .key_requested_by(alias)
+        .filter(|asked| asked != key)?;
+    let what = format!(
+        "{name:?} in {} has the address {key}, but asks for another key, {asked}",
+        wallet.0.display()
+    );
     let next = "A node has sent a wrong key. Send nothing to that name, and keep the baker off. Replace a hacked node, then run\n\
                 `octez-client --base-dir WALLET import secret key NAME URL/KEY --force` as its user, and check again.";
     Some(found(Cost::Stake, what).next(next))
 }
 
 fn kept_secret(copy: &Wallet) -> Option<Problem> {
-    let shred = Line::of(owner(copy.0.parent()?)?, ["shred", "-u", &copy.0.join("secret_keys").to_string_lossy()]);
-    let hint = found(Cost::Nothing, format!("{} has a secret key of your baker", copy.0.display()));
-    Some(hint.run("Copy it to an offline medium: the nodes may have the only other copy. Only then, run", shred.text()))
+    let shred = Line::of(
+        owner(copy.0.parent()?)?,
+        ["shred", "-u", &copy.0.join("secret_keys").to_string_lossy()],
+    );
+    let hint = found(
+        Cost::Nothing,
+        format!("{} has a secret key of your baker", copy.0.display()),
+    );
+    Some(hint.run(
+        "Copy it to an offline medium: the nodes may have the only other copy. Only then, run",
+        shred.text(),
+    ))
 }

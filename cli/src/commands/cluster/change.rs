@@ -46,11 +46,20 @@ pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<Strin
 }
 
 /// Adds and removes nodes, and shows the progress until the change is complete.
-pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: bool) -> Result<(), ExitError> {
+pub(super) fn run(
+    file: &Path,
+    join: Vec<MemberSpec>,
+    leave: &[String],
+    yes: bool,
+) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     with_node(file, async |node| {
         let status = node.status().await?;
-        let leave = leave.iter().map(|text| status.find(text).map_err(|what| ExitError::new(Exit::Config, what)));
+        let leave = leave.iter().map(|text| {
+            status
+                .find(text)
+                .map_err(|what| ExitError::new(Exit::Config, what))
+        });
         let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
         check_responding(&status, &leave)?;
         confirm_stranding(&status, &leave, yes)?;
@@ -60,8 +69,10 @@ pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: boo
                 output::confirm(&question, yes)?;
             }
         }
-        let command =
-            OperatorCommand::ChangeNodes { join: join.iter().map(MemberSpec::member).collect(), leave: leave.clone() };
+        let command = OperatorCommand::ChangeNodes {
+            join: join.iter().map(MemberSpec::member).collect(),
+            leave: leave.clone(),
+        };
         node.propose(command).await?;
         let status = Progress::new(&join, &leave, &status).watch(&node).await?;
         conclude(&node, &config, status).await
@@ -70,14 +81,22 @@ pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: boo
 
 pub(super) fn show_connect(config: &Config, purpose: &str) {
     if config.signer.tls.is_none() {
-        output::line(&format!("{purpose}, run on its machine: {}", config.connect_command()));
+        output::line(&format!(
+            "{purpose}, run on its machine: {}",
+            config.connect_command()
+        ));
     }
 }
 
 /// Prints what is still to do after a change. `status` is the last one.
 async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
-    load_balancers::lines(config, &status.hosts()).iter().for_each(|line| output::line(line));
-    show_connect(config, "if your baker's load balancer doesn't follow within a minute");
+    load_balancers::lines(config, &status.hosts())
+        .iter()
+        .for_each(|line| output::line(line));
+    show_connect(
+        config,
+        "if your baker's load balancer doesn't follow within a minute",
+    );
     let own = status.nodes.iter().find(|node| status.me == Some(node.id));
     if own.is_none_or(|own| !own.votes) {
         output::line("this node was removed and has stopped");
@@ -85,7 +104,11 @@ async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result
     }
     check::print_missing(node, &check::enabled_keys(node).await?).await;
     let status = settled(node).await?;
-    status.not_baking.iter().chain([&status.summary()]).for_each(|text| output::line(text));
+    status
+        .not_baking
+        .iter()
+        .chain([&status.summary()])
+        .for_each(|text| output::line(text));
     Ok(())
 }
 
@@ -96,11 +119,18 @@ pub(in crate::commands) fn confirm_stranding(
     yes: bool,
 ) -> Result<(), ExitError> {
     // A repeated command was confirmed the first time.
-    if !status.nodes.iter().any(|node| leave.contains(&node.id) && node.status < NodeStatus::Leaving) {
+    if !status
+        .nodes
+        .iter()
+        .any(|node| leave.contains(&node.id) && node.status < NodeStatus::Leaving)
+    {
         return Ok(());
     }
 
-    let stranded = status.load_balancers.iter().filter(|(_, known)| known.is_subset(leave));
+    let stranded = status
+        .load_balancers
+        .iter()
+        .filter(|(_, known)| known.is_subset(leave));
     let hosts = and(stranded.map(|(host, _)| host));
     if !hosts.is_empty() {
         let warning = format!(
@@ -111,7 +141,12 @@ pub(in crate::commands) fn confirm_stranding(
     }
 
     let voters = Vec::from_iter(status.nodes.iter().filter(|node| node.votes));
-    if voters.iter().filter(|node| !leave.contains(&node.id)).count() <= voters.len() / 2 {
+    if voters
+        .iter()
+        .filter(|node| !leave.contains(&node.id))
+        .count()
+        <= voters.len() / 2
+    {
         output::note(
             "Too few nodes remain to vouch for the new ones, so run `quorate connect ADDRESS` on each baker host afterward.",
         );
@@ -125,7 +160,10 @@ fn responds(status: &Status, node: &NodeReport) -> bool {
 
 /// Checks that every voter that stays responds. With one missing, the cluster could lose its
 /// majority in the middle of the change.
-pub(in crate::commands) fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result<(), ExitError> {
+pub(in crate::commands) fn check_responding(
+    status: &Status,
+    leave: &BTreeSet<u64>,
+) -> Result<(), ExitError> {
     let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
     let missing = voters.iter().filter(|node| !responds(status, node));
     let missing: Vec<_> = missing.collect();
@@ -136,7 +174,8 @@ pub(in crate::commands) fn check_responding(status: &Status, leave: &BTreeSet<u6
              run `quorate check` to find the cause. If they are lost permanently, see `quorate cluster recover --help`"
         )));
     }
-    let staying = |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);
+    let staying =
+        |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);
     match missing.iter().find(staying) {
         None => Ok(()),
         Some(node) => Err(ExitError::failed(format!(
@@ -167,7 +206,10 @@ impl Progress {
     fn new(join: &[MemberSpec], leave: &BTreeSet<u64>, status: &Status) -> Self {
         let address = |id: &u64| {
             let node = status.nodes.iter().find(|node| node.id == *id);
-            node.map_or_else(|| "removed before".to_owned(), |node| node.address.to_string())
+            node.map_or_else(
+                || "removed before".to_owned(),
+                |node| node.address.to_string(),
+            )
         };
         let leave = leave.iter().map(|id| (*id, address(id)));
         Self {
@@ -216,7 +258,9 @@ impl Progress {
     /// Returns the new nodes that the node knows already.
     fn joining<'a>(&self, status: &'a Status) -> Vec<&'a NodeReport> {
         let nodes = status.nodes.iter();
-        nodes.filter(|node| self.join.contains(&node.fingerprint)).collect()
+        nodes
+            .filter(|node| self.join.contains(&node.fingerprint))
+            .collect()
     }
 
     fn is_complete(&self, status: &Status) -> bool {
@@ -260,7 +304,11 @@ impl Progress {
         let joining = self.joining(status);
         let silent = joining.iter().find(|node| !responds(status, node));
         if let Some(node) = silent.filter(|node| node.silence == Some(Silence::Stranger)) {
-            return format!("node {} does not know this cluster. {}", node.id, unknown_to(status, node));
+            return format!(
+                "node {} does not know this cluster. {}",
+                node.id,
+                unknown_to(status, node)
+            );
         }
         if let Some(node) = silent {
             let reason = node.error.as_deref().unwrap_or("no connection yet");
@@ -271,8 +319,10 @@ impl Progress {
             );
         }
         let can_sign = |node: &NodeReport, key| node.can_sign.get(key) == Some(&true);
-        let (leaving, staying): (Vec<_>, Vec<_>) =
-            status.nodes.iter().partition(|node| node.status == NodeStatus::Leaving);
+        let (leaving, staying): (Vec<_>, Vec<_>) = status
+            .nodes
+            .iter()
+            .partition(|node| node.status == NodeStatus::Leaving);
         for node in leaving {
             let mut keys = node.can_sign.keys().filter(|key| can_sign(node, key));
             if let Some(key) = keys.find(|key| !staying.iter().any(|node| can_sign(node, key))) {

@@ -18,20 +18,33 @@ use crate::local::{output, with_node};
 pub(super) fn run(file: &Path, address: Option<&Address>, yes: bool) -> Result<(), ExitError> {
     with_node(file, async |node| {
         let old_nodes = node.status().await?.facts.old_nodes;
-        let (gone, others): (Vec<_>, Vec<_>) =
-            old_nodes.into_iter().partition(|node| address.is_none_or(|it| node.address == *it));
-        let address = address.map_or_else(|| and(gone.iter().map(|node| &node.address)), Address::to_string);
+        let (gone, others): (Vec<_>, Vec<_>) = old_nodes
+            .into_iter()
+            .partition(|node| address.is_none_or(|it| node.address == *it));
+        let address = address.map_or_else(
+            || and(gone.iter().map(|node| &node.address)),
+            Address::to_string,
+        );
         if gone.is_empty() {
-            let others: Vec<_> = others.into_iter().map(|node| node.address.to_string()).collect();
+            let others: Vec<_> = others
+                .into_iter()
+                .map(|node| node.address.to_string())
+                .collect();
             let what = match others.is_empty() {
                 true => "no node of a lost cluster is missing".to_owned(),
                 false => {
-                    format!("no node of a lost cluster was at {address}; these are missing: {}", others.join(", "))
+                    format!(
+                        "no node of a lost cluster was at {address}; these are missing: {}",
+                        others.join(", ")
+                    )
                 }
             };
             return Err(ExitError::failed(what));
         }
-        if let Some((address, reason)) = gone.iter().find_map(|node| Some((&node.address, node.runs.as_ref()?))) {
+        if let Some((address, reason)) = gone
+            .iter()
+            .find_map(|node| Some((&node.address, node.runs.as_ref()?)))
+        {
             return Err(ExitError::failed(format!(
                 "the node at {address} runs ({reason}); switch it off and erase its disk first, \
                  after checking that it doesn't hold the last copy of a key"
@@ -51,7 +64,10 @@ pub(super) fn run(file: &Path, address: Option<&Address>, yes: bool) -> Result<(
 }
 
 fn never_returns(node: OldNode) -> Result<OperatorCommand, ExitError> {
-    let member = Member { address: node.address, fingerprint: node.fingerprint };
+    let member = Member {
+        address: node.address,
+        fingerprint: node.fingerprint,
+    };
     let stopped = true;
     let nodes = BTreeMap::from([(node.id, LostNode { member, stopped })]);
     let orders = Orders::new();

@@ -93,7 +93,11 @@ impl Command {
             Self::Add { members } => change::run(file, members, &[], true),
             Self::Remove { nodes, yes } => change::run(file, Vec::new(), &nodes, yes),
             Self::Recover(args) => args.run(file),
-            Self::Forget { address, yes, all: _ } => forget::run(file, address.as_ref(), yes),
+            Self::Forget {
+                address,
+                yes,
+                all: _,
+            } => forget::run(file, address.as_ref(), yes),
             Self::Address { node, address } => set_address(file, &node, address),
         }
     }
@@ -103,7 +107,9 @@ fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), 
     match (members.len(), single) {
         (1, true) | (3 | 5, false) => {}
         (count, _) => {
-            let what = format!("a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`");
+            let what = format!(
+                "a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`"
+            );
             return Err(ExitError::new(Exit::Config, what));
         }
     }
@@ -111,23 +117,33 @@ fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), 
     let (me, id) = (cluster.me, cluster.cluster_id);
     output::line(&format!("this is node {me} of cluster {id}"));
     match cluster.leader {
-        Some(leader) => output::line(&format!("node {leader} is the leader: the cluster is ready")),
+        Some(leader) => output::line(&format!(
+            "node {leader} is the leader: the cluster is ready"
+        )),
         None => output::note("no leader yet; run the same command on the other nodes"),
     }
     Ok(())
 }
 
 fn address(text: &str) -> Result<Address, &'static str> {
-    Some(Address::typed(text, PEERS_PORT)?).filter(Address::is_specific).ok_or("this is not the address of a machine")
+    Some(Address::typed(text, PEERS_PORT)?)
+        .filter(Address::is_specific)
+        .ok_or("this is not the address of a machine")
 }
 
 fn set_address(file: &Path, node: &str, address: Address) -> Result<(), ExitError> {
     with_node(file, async |own| {
-        let node = own.status().await?.find(node).map_err(|what| ExitError::new(Exit::Config, what))?;
+        let node = own
+            .status()
+            .await?
+            .find(node)
+            .map_err(|what| ExitError::new(Exit::Config, what))?;
         let request = AddressRequest { node, address };
         own.set_address(&request).await?;
         let AddressRequest { node, address } = request;
-        output::line(&format!("using {address} for node {node} until node {node} reports another address"));
+        output::line(&format!(
+            "using {address} for node {node} until node {node} reports another address"
+        ));
         Ok(())
     })
 }

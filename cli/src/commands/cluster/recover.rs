@@ -53,7 +53,12 @@ impl Args {
         with_node(file, |node| self.recover(&config, node, old))
     }
 
-    async fn recover(self, config: &Config, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
+    async fn recover(
+        self,
+        config: &Config,
+        node: AdminClient,
+        old: OldCluster,
+    ) -> Result<(), ExitError> {
         check_new(&node.status().await?, &old)?;
         old.check_quorum_lost()?;
         shared::check(config, &node, &old).await?;
@@ -86,7 +91,11 @@ impl Args {
             output::line(&describe(&enrollment));
         }
         output::line(&describe_age(old));
-        let nodes: Vec<String> = old.voters.iter().map(|(id, node)| format!("node {id} at {}", node.address)).collect();
+        let nodes: Vec<String> = old
+            .voters
+            .iter()
+            .map(|(id, node)| format!("node {id} at {}", node.address))
+            .collect();
         let question = format!(
             "If a node of the old cluster ({}) is running, it signs too, and you get slashed. Are all of \
              them switched off?",
@@ -98,7 +107,11 @@ impl Args {
     async fn first_levels(&self) -> Result<FirstLevels, ExitError> {
         let mut heads = Vec::new();
         for node in &self.head {
-            heads.push(node.head().await.map_err(|error| error.with_option("--first-level"))?);
+            heads.push(
+                node.head()
+                    .await
+                    .map_err(|error| error.with_option("--first-level"))?,
+            );
         }
         Ok(FirstLevels {
             // Of two octez-nodes, one may be behind.
@@ -121,12 +134,14 @@ pub(in crate::commands) async fn restore(
     let mut enrollments = old.enrollments(first_levels.clone())?;
     for enrollment in &mut enrollments {
         // A recovery must not wait for an upgrade.
-        if enrollment.policy.signatures == SignatureMode::Auto && !reports.auto_signatures_available {
+        if enrollment.policy.signatures == SignatureMode::Auto && !reports.auto_signatures_available
+        {
             enrollment.policy.signatures = SignatureMode::Recorded;
         }
         if enrollment.policy.signatures == SignatureMode::Deterministic {
             let hash = enrollment.public_key.hash();
-            check_no_token_has(hash, &node.key_status(&[hash]).await?).map_err(ExitError::failed)?;
+            check_no_token_has(hash, &node.key_status(&[hash]).await?)
+                .map_err(ExitError::failed)?;
         }
     }
 
@@ -144,7 +159,12 @@ pub(in crate::commands) async fn restore(
     // The new nodes must look for the old ones before they sign. This can't be undone, so no check comes after it.
     for (id, lost) in old.lost.clone() {
         let signed = std::mem::take(&mut signed);
-        node.propose(OperatorCommand::LostCluster { id, add: Box::new(lost), signed }).await?;
+        node.propose(OperatorCommand::LostCluster {
+            id,
+            add: Box::new(lost),
+            signed,
+        })
+        .await?;
     }
 
     let mut results = Vec::new();
@@ -160,7 +180,9 @@ pub(in crate::commands) async fn restore(
             enrollment.generation = enrolled.generation;
         }
         results.push(format!("enrolled: {}", describe(&enrollment)));
-        clearance.propose(node, OperatorCommand::Enroll(Box::new(enrollment))).await?;
+        clearance
+            .propose(node, OperatorCommand::Enroll(Box::new(enrollment)))
+            .await?;
     }
     Ok(results)
 }
@@ -175,7 +197,9 @@ pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkE
     let mut all = Vec::new();
     for path in files {
         let inside = std::fs::read_dir(path).map(|dir| dir.flatten().map(|file| file.path()));
-        match inside.map(|it| Vec::from_iter(it.filter(|file| file.extension().is_some_and(|it| it == "json")))) {
+        match inside.map(|it| {
+            Vec::from_iter(it.filter(|file| file.extension().is_some_and(|it| it == "json")))
+        }) {
             Ok(found) if found.is_empty() => {
                 return Err(ExitError::failed(format!(
                     "{} has no backup; name the directory that contains the .json files",
@@ -222,9 +246,17 @@ pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkE
 /// Names the field in the policy of a key that cannot be read. The error of a whole backup does not.
 fn wrong_policy(text: &str) -> Option<String> {
     let backup: Value = serde_json::from_str(text).ok()?;
-    let mut keys = backup.get("keys")?.as_array()?.iter().filter(|key| key.get("role").is_some());
+    let mut keys = backup
+        .get("keys")?
+        .as_array()?
+        .iter()
+        .filter(|key| key.get("role").is_some());
     let error = keys.find_map(|key| serde_path_to_error::deserialize::<_, Policy>(key).err())?;
-    Some(line(&format!("the field `{}` of a key is wrong: {}", error.path(), error.inner())))
+    Some(line(&format!(
+        "the field `{}` of a key is wrong: {}",
+        error.path(),
+        error.inner()
+    )))
 }
 
 /// Checks that a node is in a new cluster.
@@ -240,14 +272,18 @@ pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Resul
              this cluster: they do not know what that one has signed. Then start that one, or give its backup to a new cluster",
         )),
         Some(_) => Ok(()),
-        None => Err(ExitError::failed("create a new cluster first, with `quorate cluster bootstrap`")),
+        None => Err(ExitError::failed(
+            "create a new cluster first, with `quorate cluster bootstrap`",
+        )),
     }
 }
 
 /// Says which old nodes may still sign.
 fn show_old_nodes(status: &Status) {
     if !status.old_nodes.is_empty() {
-        output::note("this cluster now looks for the old nodes, and `quorate cluster status` shows them:");
+        output::note(
+            "this cluster now looks for the old nodes, and `quorate cluster status` shows them:",
+        );
     }
     for old_node in &status.old_nodes {
         output::note(&old_node.problem().to_string());

@@ -10,7 +10,11 @@ use crate::local::{AdminClient, output, user};
 use crate::recovery::OldCluster;
 
 /// Checks that no node has the whole key of a shared one, and that this node has no retired share.
-pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<(), ExitError> {
+pub(super) async fn check(
+    config: &Config,
+    node: &AdminClient,
+    old: &OldCluster,
+) -> Result<(), ExitError> {
     for key in old.shared() {
         let (hash, shares) = (key.public_key_hash, node.shares(false).await?);
         let split = format!(
@@ -18,8 +22,13 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
             split_again(shares.keys().copied())
         );
         for status in node.key_status(&[hash]).await? {
-            let holding = shares.get(&status.node).and_then(|it| it.as_ref().ok()?.holdings.get(&hash));
-            if holding.map_or_else(|| status.keys.iter().any(|it| it.deterministic.is_some()), |it| it.has_whole_key) {
+            let holding = shares
+                .get(&status.node)
+                .and_then(|it| it.as_ref().ok()?.holdings.get(&hash));
+            if holding.map_or_else(
+                || status.keys.iter().any(|it| it.deterministic.is_some()),
+                |it| it.has_whole_key,
+            ) {
                 return Err(ExitError::failed(format!(
                     "{hash} is shared, and node {} has its whole key, so nothing was changed. Run `quorate key delete \
                      {hash}` there. Then, {split}",
@@ -27,23 +36,36 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
                 )));
             }
         }
-        let own = share_file::stored(&config.keystores).filter(|(_, share)| share.key() == hash).last();
-        let Some(((_, own), splits)) = own.zip(key.splits.as_ref()) else { continue };
+        let own = share_file::stored(&config.keystores)
+            .filter(|(_, share)| share.key() == hash)
+            .last();
+        let Some(((_, own), splits)) = own.zip(key.splits.as_ref()) else {
+            continue;
+        };
         if splits.retires(&own) {
-            let next = splits.newest.as_ref().map_or(1, |newest| newest.number.saturating_add(1));
+            let next = splits
+                .newest
+                .as_ref()
+                .map_or(1, |newest| newest.number.saturating_add(1));
             return Err(ExitError::failed(format!(
                 "the share of {hash} here is of a retired split, so nothing was changed; {split}. With an older copy \
                  of the whole key, add `--number {next}`"
             )));
         } else if own.split.is_some() && own.split == splits.newest {
-            output::note(&format!("WARNING: the shares of {hash} fit those on the lost disks. Soon, {split}"));
+            output::note(&format!(
+                "WARNING: the shares of {hash} fit those on the lost disks. Soon, {split}"
+            ));
         }
     }
     Ok(())
 }
 
 /// Gives this node what the backups know of shared keys. It tells the others.
-pub(super) async fn remember(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<(), ExitError> {
+pub(super) async fn remember(
+    config: &Config,
+    node: &AdminClient,
+    old: &OldCluster,
+) -> Result<(), ExitError> {
     let shared = || old.keys.values().filter(|key| key.shared);
     if shared().next().is_none() {
         return Ok(());

@@ -26,11 +26,20 @@ pub(super) async fn select(
     yes: bool,
 ) -> Result<Connection, ExitError> {
     let new = Profile::of(roster);
-    let candidates = join_all(survey.connections.iter().map(|old| candidate(survey, old, &new))).await;
+    let candidates = join_all(
+        survey
+            .connections
+            .iter()
+            .map(|old| candidate(survey, old, &new)),
+    )
+    .await;
     let existing = match choose(&candidates, &new, listen) {
         Choice::Update(index) => survey.connections.get(index),
         Choice::Replace(index) => {
-            candidates.get(index).map(|old| confirm_replacement(&old.cluster, &new, yes)).transpose()?;
+            candidates
+                .get(index)
+                .map(|old| confirm_replacement(&old.cluster, &new, yes))
+                .transpose()?;
             survey.connections.get(index)
         }
         Choice::Create => None,
@@ -40,7 +49,11 @@ pub(super) async fn select(
         Some(existing) => with_listen(survey, existing, listen)?,
         None => {
             let record = Record::new(free_address(survey, listen)?, [].into());
-            Connection { slot: Slot::free(machine), record, config: None }
+            Connection {
+                slot: Slot::free(machine),
+                record,
+                config: None,
+            }
         }
     };
 
@@ -55,7 +68,11 @@ pub(super) async fn select(
 }
 
 /// Saves the connection, and starts its load balancer and the follower.
-pub(super) async fn start(machine: &Machine, connection: &mut Connection, roster: &Roster) -> Result<(), ExitError> {
+pub(super) async fn start(
+    machine: &Machine,
+    connection: &mut Connection,
+    roster: &Roster,
+) -> Result<(), ExitError> {
     let config = connection.config_or_new(machine, roster);
     let is_followed = services::uses_systemd(machine) || services::is_follower_running(machine);
 
@@ -92,25 +109,53 @@ pub(super) async fn start(machine: &Machine, connection: &mut Connection, roster
 async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidate {
     let listen = old.record.listen;
     let mut remaining = old.record.clone();
-    remaining.nodes.retain(|node| !new.addresses.contains(&node.signer));
+    remaining
+        .nodes
+        .retain(|node| !new.addresses.contains(&node.signer));
 
-    if let Some(roster) = nodes::best_roster(&remaining).await.filter(nodes::has_quorum) {
+    if let Some(roster) = nodes::best_roster(&remaining)
+        .await
+        .filter(nodes::has_quorum)
+    {
         let live = Profile::of(&roster);
         if !live.keys.is_empty() && live.addresses != new.addresses {
-            let cluster = Profile { keys: live.keys, chains: live.chains, ..old.profile() };
-            return Candidate { cluster, listen, is_running: true };
+            let cluster = Profile {
+                keys: live.keys,
+                chains: live.chains,
+                ..old.profile()
+            };
+            return Candidate {
+                cluster,
+                listen,
+                is_running: true,
+            };
         }
     }
 
     let frontend = old.frontend();
-    let aliases = survey.clients().into_iter().flat_map(|client| client.aliases);
+    let aliases = survey
+        .clients()
+        .into_iter()
+        .flat_map(|client| client.aliases);
     let mut cluster = old.profile();
-    cluster.keys.extend(aliases.filter(|alias| frontend.serves(alias)).map(|alias| alias.key));
-    Candidate { cluster, listen, is_running: false }
+    cluster.keys.extend(
+        aliases
+            .filter(|alias| frontend.serves(alias))
+            .map(|alias| alias.key),
+    );
+    Candidate {
+        cluster,
+        listen,
+        is_running: false,
+    }
 }
 
 fn confirm_replacement(old: &Profile, new: &Profile, yes: bool) -> Result<(), ExitError> {
-    note(&format!("The load balancer asks {}.\nIt will ask {} instead.", and(&old.addresses), and(&new.addresses)));
+    note(&format!(
+        "The load balancer asks {}.\nIt will ask {} instead.",
+        and(&old.addresses),
+        and(&new.addresses)
+    ));
     if old.has_other_keys(new) {
         note("WARNING: that cluster has none of the keys that your baker asks for.");
     }
@@ -118,17 +163,31 @@ fn confirm_replacement(old: &Profile, new: &Profile, yes: bool) -> Result<(), Ex
 }
 
 /// Applies `--listen` to an existing load balancer, unless that would disconnect a wallet.
-fn with_listen(survey: &Survey, old: &Connection, listen: Option<SocketAddr>) -> Result<Connection, ExitError> {
+fn with_listen(
+    survey: &Survey,
+    old: &Connection,
+    listen: Option<SocketAddr>,
+) -> Result<Connection, ExitError> {
     let mut moved = old.clone();
-    let Some(listen) = listen.filter(|listen| !old.frontend().accepts(*listen)) else { return Ok(moved) };
+    let Some(listen) = listen.filter(|listen| !old.frontend().accepts(*listen)) else {
+        return Ok(moved);
+    };
     moved.move_to(listen);
 
     // HAProxy holds the old port, so on that port we can only test whether the IP address is ours.
-    let port = if listen.port() == old.record.listen.port() { 0 } else { listen.port() };
+    let port = if listen.port() == old.record.listen.port() {
+        0
+    } else {
+        listen.port()
+    };
     free_address(survey, Some(SocketAddr::new(listen.ip(), port)))?;
 
     for client in survey.clients() {
-        if client.aliases.iter().any(|alias| old.frontend().serves(alias) && !moved.frontend().serves(alias)) {
+        if client
+            .aliases
+            .iter()
+            .any(|alias| old.frontend().serves(alias) && !moved.frontend().serves(alias))
+        {
             return Err(ExitError::failed(format!(
                 "{} uses the load balancer at {}, so nothing was changed.\n\
                  To listen on both addresses, add `bind {listen}` to the frontend in {}, and run this again.",
@@ -145,23 +204,38 @@ fn with_listen(survey: &Survey, old: &Connection, listen: Option<SocketAddr>) ->
 fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<SocketAddr, ExitError> {
     let claim = |address: SocketAddr| {
         // Another cluster's load balancer may be stopped at the moment.
-        if survey.connections.iter().any(|other| other.frontend().accepts(address)) {
+        if survey
+            .connections
+            .iter()
+            .any(|other| other.frontend().accepts(address))
+        {
             return Err("it belongs to another cluster's load balancer".to_owned());
         }
-        TcpListener::bind(address).map(|_| address).map_err(|error| error.to_string())
+        TcpListener::bind(address)
+            .map(|_| address)
+            .map_err(|error| error.to_string())
     };
     if let Some(address) = requested {
         return claim(address).map_err(|why| {
-            ExitError::failed(format!("this address is not free: {why}. Choose another with `--listen`"))
+            ExitError::failed(format!(
+                "this address is not free: {why}. Choose another with `--listen`"
+            ))
         });
     }
 
     // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but defaults to ours.
     let stopped = active_signers(&survey.programs, &[]).filter(|signer| signer.pid.is_none());
-    let reserved = Vec::from_iter(stopped.map(|signer| signer.address().unwrap_or_else(|| USUAL.to_string())));
+    let reserved =
+        Vec::from_iter(stopped.map(|signer| signer.address().unwrap_or_else(|| USUAL.to_string())));
     (USUAL.port()..)
         .take(20)
-        .filter(|port| !reserved.iter().any(|address| address.ends_with(&format!(":{port}"))))
+        .filter(|port| {
+            !reserved
+                .iter()
+                .any(|address| address.ends_with(&format!(":{port}")))
+        })
         .find_map(|port| claim(SocketAddr::new(USUAL.ip(), port)).ok())
-        .ok_or_else(|| ExitError::failed("none of the usual ports is free; choose an address with `--listen`"))
+        .ok_or_else(|| {
+            ExitError::failed("none of the usual ports is free; choose an address with `--listen`")
+        })
 }

@@ -21,7 +21,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(machine: &Machine) -> Result<(), ExitError> {
     if Connection::all(machine).is_empty() {
-        return Err(ExitError::new(Exit::Config, "there is no cluster to follow. First run: quorate connect ADDRESS"));
+        return Err(ExitError::new(
+            Exit::Config,
+            "there is no cluster to follow. First run: quorate connect ADDRESS",
+        ));
     }
     services::register_follower(machine)?;
 
@@ -32,7 +35,14 @@ pub(super) async fn run(machine: &Machine) -> Result<(), ExitError> {
         for slot in Slot::used(machine) {
             if !slots.contains(&slot) {
                 slots.push(slot.clone());
-                followers.push(Follower { machine, slot, needs_reload: !services::uses_systemd(machine) }.run());
+                followers.push(
+                    Follower {
+                        machine,
+                        slot,
+                        needs_reload: !services::uses_systemd(machine),
+                    }
+                    .run(),
+                );
             }
         }
         if timeout(INTERVAL, followers.next()).await.is_ok() {
@@ -54,7 +64,10 @@ impl Follower<'_> {
         loop {
             let outcome = self.refresh().await.unwrap_or_else(|error| error.what);
             if outcome != last_outcome {
-                note(&format!("{}: {outcome}", self.slot.haproxy_file("cfg").display()));
+                note(&format!(
+                    "{}: {outcome}",
+                    self.slot.haproxy_file("cfg").display()
+                ));
                 last_outcome = outcome;
             }
             sleep(INTERVAL).await;
@@ -64,28 +77,42 @@ impl Follower<'_> {
     /// Runs one round, and describes its outcome.
     async fn refresh(&mut self) -> Result<String, ExitError> {
         let before = Connection::load(&self.slot)?;
-        let Some(Connection { mut record, config: Some(config), slot }) = before.clone() else {
+        let Some(Connection {
+            mut record,
+            config: Some(config),
+            slot,
+        }) = before.clone()
+        else {
             return Ok("not in use".to_owned());
         };
 
-        let (servers, outcome) = match trust::decide(&record, &nodes::signed_lists(&record).await?) {
+        let (servers, outcome) = match trust::decide(&record, &nodes::signed_lists(&record).await?)
+        {
             Ok(list) => {
                 record.cluster_id = Some(list.cluster_id);
                 record.nodes = list.nodes;
                 let servers = servers_for(&record, config.servers()).await;
-                let names = and(servers.iter().map(|server| format!("{} ({})", server.name, server.signer)));
+                let names = and(servers
+                    .iter()
+                    .map(|server| format!("{} ({})", server.name, server.signer)));
                 (servers, format!("following {names}"))
             }
-            Err(refusal) => {
-                (resolve_again(&record, config.servers()).await, format!("keeping the current nodes: {refusal}"))
-            }
+            Err(refusal) => (
+                resolve_again(&record, config.servers()).await,
+                format!("keeping the current nodes: {refusal}"),
+            ),
         };
 
         let lock = WriteLock::acquire(self.machine)?;
         if Connection::load(&slot)? != before {
             return Ok("changed by someone else; reading it again".to_owned());
         }
-        Connection { slot, record, config: Some(config.with_servers(&servers)) }.save(&lock)?;
+        Connection {
+            slot,
+            record,
+            config: Some(config.with_servers(&servers)),
+        }
+        .save(&lock)?;
 
         self.needs_reload |= servers != config.servers();
         if self.needs_reload {
@@ -98,12 +125,23 @@ impl Follower<'_> {
 
 /// Returns the `server` entries for the recorded nodes. Their order changes only when the nodes do.
 async fn servers_for(record: &Record, current: Vec<Node>) -> Vec<Node> {
-    let mut servers = join_all(record.nodes.iter().map(|node| nodes::server_for(node, &current))).await;
+    let mut servers = join_all(
+        record
+            .nodes
+            .iter()
+            .map(|node| nodes::server_for(node, &current)),
+    )
+    .await;
     if BTreeSet::from_iter(&servers) == BTreeSet::from_iter(&current) {
         return current;
     }
 
-    servers.sort_by_key(|server| current.iter().position(|old| old.name == server.name).unwrap_or(usize::MAX));
+    servers.sort_by_key(|server| {
+        current
+            .iter()
+            .position(|old| old.name == server.name)
+            .unwrap_or(usize::MAX)
+    });
     nodes::nearest_first(servers).await
 }
 

@@ -79,7 +79,10 @@ fn node_address(text: &str) -> Result<Address, &'static str> {
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
-    let address = text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+    let address = text
+        .parse::<SocketAddr>()
+        .ok()
+        .filter(|address| address.port() != 0);
     address.ok_or("expected an IP address and a port, such as 127.0.0.1:6732")
 }
 
@@ -89,7 +92,11 @@ impl Connect {
             return follow::run(machine).await;
         }
         if self.install_follower {
-            return if services::uses_systemd(machine) { services::start_follower() } else { Ok(()) };
+            return if services::uses_systemd(machine) {
+                services::start_follower()
+            } else {
+                Ok(())
+            };
         }
         if self.show || self.request_key {
             let survey = Survey::take(Connection::all(machine).into_iter().flatten().collect());
@@ -102,25 +109,38 @@ impl Connect {
 
         let survey = take_survey(machine)?;
         let has_wallet = self.named_wallet(&survey)?.is_some() || !survey.clients().is_empty();
-        if survey.connections.is_empty() && !has_wallet && self.listen.is_none() && machine.has_node() {
+        if survey.connections.is_empty()
+            && !has_wallet
+            && self.listen.is_none()
+            && machine.has_node()
+        {
             return Err(ExitError::failed(
                 "this machine has a node, and no baker was found here. Run this on the machine of your baker.",
             ));
         }
         match &self.node {
-            Some(node) => self.connect(machine, &survey, &roster_from(node).await?).await,
+            Some(node) => {
+                self.connect(machine, &survey, &roster_from(node).await?)
+                    .await
+            }
             None => self.reconnect(machine, &survey).await,
         }
     }
 
     /// Repeats `connect` for every cluster that this host remembers.
     async fn reconnect(&self, machine: &Machine, survey: &Survey) -> Result<(), ExitError> {
-        let needs_address =
-            |why: &str| ExitError::new(Exit::Config, format!("{why}name a node that runs: quorate connect ADDRESS"));
+        let needs_address = |why: &str| {
+            ExitError::new(
+                Exit::Config,
+                format!("{why}name a node that runs: quorate connect ADDRESS"),
+            )
+        };
         if survey.connections.is_empty() {
             return Err(needs_address(""));
         }
-        if survey.connections.len() > 1 && (self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty()) {
+        if survey.connections.len() > 1
+            && (self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty())
+        {
             return Err(needs_address("this host uses several clusters, so "));
         }
 
@@ -128,14 +148,23 @@ impl Connect {
         for connection in &survey.connections {
             errors.extend(match nodes::best_roster(&connection.record).await {
                 Some(roster) => self.connect(machine, survey, &roster).await.err(),
-                None => Some(needs_address(&format!("no node behind {} responds, so ", connection.frontend().url))),
+                None => Some(needs_address(&format!(
+                    "no node behind {} responds, so ",
+                    connection.frontend().url
+                ))),
             });
         }
-        let merge = |first: ExitError, next| ExitError::new(first.exit, format!("{first}\n{next}").trim());
+        let merge =
+            |first: ExitError, next| ExitError::new(first.exit, format!("{first}\n{next}").trim());
         errors.into_iter().reduce(merge).map_or(Ok(()), Err)
     }
 
-    async fn connect(&self, machine: &Machine, survey: &Survey, roster: &Roster) -> Result<(), ExitError> {
+    async fn connect(
+        &self,
+        machine: &Machine,
+        survey: &Survey,
+        roster: &Roster,
+    ) -> Result<(), ExitError> {
         let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
         if let Some(key) = self.key.iter().find(|key| !keys.contains(key)) {
             return Err(ExitError::failed(format!(
@@ -145,16 +174,25 @@ impl Connect {
         let tried = try_all(roster).await;
         if tried.iter().all(|(_, round_trip)| round_trip.is_err()) {
             let problems = status::numbered(&closed(&tried).await);
-            return Err(ExitError::failed(format!("nothing was changed.\n\n{}", problems.trim_end())));
+            return Err(ExitError::failed(format!(
+                "nothing was changed.\n\n{}",
+                problems.trim_end()
+            )));
         }
 
-        let mut connection = balancer::select(machine, survey, roster, self.listen, self.yes).await?;
-        let mut clients =
-            self.named_wallet(survey)?.map_or_else(|| survey.clients_for(&connection), |client| vec![client]);
+        let mut connection =
+            balancer::select(machine, survey, roster, self.listen, self.yes).await?;
+        let mut clients = self
+            .named_wallet(survey)?
+            .map_or_else(|| survey.clients_for(&connection), |client| vec![client]);
         // A baker that we don't connect may still need the old signer.
-        let has_other_bakers =
-            remove_other_networks(&mut clients, roster).await || survey.bakers_without_wallet().next().is_some();
-        let retirable = if has_other_bakers { &[] } else { keys.as_slice() };
+        let has_other_bakers = remove_other_networks(&mut clients, roster).await
+            || survey.bakers_without_wallet().next().is_some();
+        let retirable = if has_other_bakers {
+            &[]
+        } else {
+            keys.as_slice()
+        };
         find_needed_keys(&mut clients, roster).await;
         second_baker::check(&clients, (roster, &connection.record), &self.key).await?;
 
@@ -167,10 +205,21 @@ impl Connect {
         balancer::start(machine, &mut connection, roster).await?;
 
         let frontend = connection.frontend();
-        let unready = join_all(roster.nodes.iter().map(|node| through(&frontend.url, &node.name))).await;
+        let unready = join_all(
+            roster
+                .nodes
+                .iter()
+                .map(|node| through(&frontend.url, &node.name)),
+        )
+        .await;
         if unready.iter().any(Option::is_none) {
-            let signers =
-                old_signer::search(&survey.programs, &[], &keys, &LocalNode::on_baker_host(machine, &keys)).await;
+            let signers = old_signer::search(
+                &survey.programs,
+                &[],
+                &keys,
+                &LocalNode::on_baker_host(machine, &keys),
+            )
+            .await;
             let plan = Plan::new(&targets?, &frontend, &signers, retirable).await;
             self.agree(&[&*plan.lines, &plan.starts].concat())?;
             execute(&plan.lines, &plan.starts)?;
@@ -180,7 +229,14 @@ impl Connect {
         }
 
         note("");
-        baker::look(&mut findings, machine, &take_survey(machine)?, &connection, self.base_dir.as_deref()).await;
+        baker::look(
+            &mut findings,
+            machine,
+            &take_survey(machine)?,
+            &connection,
+            self.base_dir.as_deref(),
+        )
+        .await;
         findings.title = None;
         findings.print(true)?;
         if roster.nodes.len() > 1 {
@@ -190,7 +246,10 @@ impl Connect {
     }
 
     fn named_wallet<'a>(&self, survey: &'a Survey) -> Result<Option<Client<'a>>, ExitError> {
-        self.base_dir.as_deref().map(|dir| Client::named(&survey.programs, dir)).transpose()
+        self.base_dir
+            .as_deref()
+            .map(|dir| Client::named(&survey.programs, dir))
+            .transpose()
     }
 
     fn install_haproxy(&self) -> Result<(), ExitError> {
@@ -198,8 +257,8 @@ impl Connect {
             return Ok(());
         }
         note("HAProxy is not installed.");
-        let lines =
-            ["apt-get update", "apt-get install -y haproxy"].map(|words| Line::of(Uid::effective(), words.split(' ')));
+        let lines = ["apt-get update", "apt-get install -y haproxy"]
+            .map(|words| Line::of(Uid::effective(), words.split(' ')));
         self.agree(&lines)?;
         execute(&lines, &[])
     }
@@ -211,16 +270,27 @@ impl Connect {
         }
         note(&format!("{}\n", list(lines)));
         output::confirm("Run these commands?", self.yes).map_err(|error| {
-            if error.exit == Exit::Failed { ExitError::failed("none of these commands was run.") } else { error }
+            if error.exit == Exit::Failed {
+                ExitError::failed("none of these commands was run.")
+            } else {
+                error
+            }
         })
     }
 
     async fn request_key(&self, survey: &Survey) -> Result<(), ExitError> {
-        let clients = self.named_wallet(survey)?.map_or_else(|| survey.clients(), |client| vec![client]);
+        let clients = self
+            .named_wallet(survey)?
+            .map_or_else(|| survey.clients(), |client| vec![client]);
         let client = Client::only_baker(&clients)?;
         // A new key can't disturb a running baker, so the host's tools may add one to a container's wallet.
-        let from_host = client.container().and_then(|_| Client::of(&[], client.wallet.clone()));
-        let client = from_host.as_ref().filter(|client| client.obstacle.is_none()).unwrap_or(client);
+        let from_host = client
+            .container()
+            .and_then(|_| Client::of(&[], client.wallet.clone()));
+        let client = from_host
+            .as_ref()
+            .filter(|client| client.obstacle.is_none())
+            .unwrap_or(client);
 
         if let Some(create) = client.create_request_key().await {
             let directory = (!client.wallet.0.exists()).then(|| client.prepare());
@@ -240,17 +310,27 @@ impl Connect {
             client.wallet.public_key(REQUESTS)
         } else {
             let shown = client.line(["show", "address", REQUESTS]).run_for("60")?;
-            shown.split_whitespace().find_map(|word| word.parse::<PublicKey>().ok())
+            shown
+                .split_whitespace()
+                .find_map(|word| word.parse::<PublicKey>().ok())
         };
-        let key = key.ok_or_else(|| ExitError::failed(format!("the wallet has no public key for {REQUESTS}")))?;
-        note(&format!("The public key of {REQUESTS} in {} is:", client.wallet.0.display()));
+        let key = key.ok_or_else(|| {
+            ExitError::failed(format!("the wallet has no public key for {REQUESTS}"))
+        })?;
+        note(&format!(
+            "The public key of {REQUESTS} in {} is:",
+            client.wallet.0.display()
+        ));
         output::line(&key.to_string());
         Ok(())
     }
 }
 
 fn take_survey(machine: &Machine) -> Result<Survey, ExitError> {
-    Connection::all(machine).into_iter().collect::<Result<_, _>>().map(Survey::take)
+    Connection::all(machine)
+        .into_iter()
+        .collect::<Result<_, _>>()
+        .map(Survey::take)
 }
 
 async fn roster_from(node: &Address) -> Result<Roster, ExitError> {
@@ -262,7 +342,11 @@ async fn roster_from(node: &Address) -> Result<Roster, ExitError> {
              run on each of them:\n\n    {}",
             node.bare_host(),
             node.port(),
-            firewall(&Address::typed(node.host(), USUAL.port()).unwrap_or_default(), node.port()).await
+            firewall(
+                &Address::typed(node.host(), USUAL.port()).unwrap_or_default(),
+                node.port()
+            )
+            .await
         ),
     };
     Err(ExitError::failed(what))
@@ -286,24 +370,45 @@ fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
     let wallets = &mut connection.record.wallets;
     wallets.retain(|dir, _| dir.exists());
     for Target { client, .. } in targets.iter().filter(|target| target.bakes) {
-        let unit = client.bakers.first().and_then(|baker| baker.service.clone()).map(|service| service.unit);
+        let unit = client
+            .bakers
+            .first()
+            .and_then(|baker| baker.service.clone())
+            .map(|service| service.unit);
         wallets.insert(real_path(&client.wallet.0), unit);
     }
 }
 
 /// Points out a load balancer that the operator has set up manually at the usual address.
 async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Problem> {
-    if survey.connections.iter().chain([connection]).any(|ours| ours.frontend().accepts(USUAL)) {
+    if survey
+        .connections
+        .iter()
+        .chain([connection])
+        .any(|ours| ours.frontend().accepts(USUAL))
+    {
         return None;
     }
-    get(&format!("http://{USUAL}/keys/{NO_KEY}"), None).await.ok().filter(|got| got.body.contains(UNKNOWN_KEY_MARK))?;
+    get(&format!("http://{USUAL}/keys/{NO_KEY}"), None)
+        .await
+        .ok()
+        .filter(|got| got.body.contains(UNKNOWN_KEY_MARK))?;
 
-    let hint = found(Cost::Nothing, format!("Quorate also answers at http://{USUAL}, which was left as it is"));
-    Some(hint.next("If that is your earlier load balancer, take Quorate out of it once no wallet uses it."))
+    let hint = found(
+        Cost::Nothing,
+        format!("Quorate also answers at http://{USUAL}, which was left as it is"),
+    );
+    Some(hint.next(
+        "If that is your earlier load balancer, take Quorate out of it once no wallet uses it.",
+    ))
 }
 
 fn list(lines: &[Line]) -> String {
-    lines.iter().map(|line| format!("\n    {}", line.text())).collect::<Vec<_>>().concat()
+    lines
+        .iter()
+        .map(|line| format!("\n    {}", line.text()))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 /// Runs commands. After an error, the person must also run the `later` ones.

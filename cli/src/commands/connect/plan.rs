@@ -43,13 +43,22 @@ pub(super) fn targets<'a>(
         return Ok(Vec::new());
     }
 
-    let users = |key| clients.iter().filter(|client| client.bakes_among(clients) && client.wants(key)).count();
+    let users = |key| {
+        clients
+            .iter()
+            .filter(|client| client.bakes_among(clients) && client.wants(key))
+            .count()
+    };
     let is_new = keys.iter().all(|key| users(*key) == 0);
     // Without request authentication, nothing would keep a second baker out.
-    let is_clear =
-        roster.only_key().is_some_and(|key| users(key.key) > 0 || !key.is_baking() || !key.authorized_keys.is_empty());
-    let missing =
-        Vec::from_iter(keys.iter().copied().filter(|key| users(*key) == 0 && (is_clear || named.contains(key))));
+    let is_clear = roster.only_key().is_some_and(|key| {
+        users(key.key) > 0 || !key.is_baking() || !key.authorized_keys.is_empty()
+    });
+    let missing = Vec::from_iter(
+        keys.iter()
+            .copied()
+            .filter(|key| users(*key) == 0 && (is_clear || named.contains(key))),
+    );
 
     let only_baker = match Client::only_baker(clients) {
         Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
@@ -65,12 +74,23 @@ pub(super) fn targets<'a>(
 
     let target = |client: &'a Client<'a>| {
         let is_only_baker = only_baker.is_some_and(|baker| baker.wallet == client.wallet);
-        let is_wanted = |key: &&RosterKey| client.wants(key.key) || is_only_baker && missing.contains(&key.key);
+        let is_wanted =
+            |key: &&RosterKey| client.wants(key.key) || is_only_baker && missing.contains(&key.key);
         let keys = Vec::from_iter(roster.keys.iter().filter(is_wanted));
         let has_twin = keys.iter().any(|key| users(key.key) > 1);
-        Target { client, bakes: client.bakes_among(clients), keys, is_only_baker, has_twin }
+        Target {
+            client,
+            bakes: client.bakes_among(clients),
+            keys,
+            is_only_baker,
+            has_twin,
+        }
     };
-    Ok(clients.iter().map(target).filter(|target| !target.keys.is_empty()).collect())
+    Ok(clients
+        .iter()
+        .map(target)
+        .filter(|target| !target.keys.is_empty())
+        .collect())
 }
 
 /// What `connect` does once the operator has confirmed.
@@ -101,7 +121,8 @@ impl Plan {
         let mut is_blocked = targets.is_empty();
         for target in targets {
             let change = Change::of(target, frontend).await;
-            plan.notes.extend(target.has_remote_twin().then(|| format!("\n{TWO_BAKERS}")));
+            plan.notes
+                .extend(target.has_remote_twin().then(|| format!("\n{TWO_BAKERS}")));
             match change.manual_steps(signers) {
                 Some(problem) => {
                     plan.problems.push(problem);
@@ -113,17 +134,27 @@ impl Plan {
 
         if !is_blocked {
             plan.disable_signers(signers, retirable);
-            automatic.iter().for_each(|change| plan.add(change, signers));
+            automatic
+                .iter()
+                .for_each(|change| plan.add(change, signers));
         }
         plan
     }
 
     fn disable_signers(&mut self, signers: &[Sighting<'_>], retirable: &[PublicKeyHash]) {
-        for signer in signers.iter().filter_map(Sighting::program).filter(|signer| signer.service.is_some()) {
-            if stored_keys(signer).is_some_and(|keys| keys.iter().all(|key| retirable.contains(key)))
+        for signer in signers
+            .iter()
+            .filter_map(Sighting::program)
+            .filter(|signer| signer.service.is_some())
+        {
+            if stored_keys(signer)
+                .is_some_and(|keys| keys.iter().all(|key| retirable.contains(key)))
                 && let Ok(command) = stop_command(signer)
             {
-                note(&format!("Your old signer is {}. It keeps its files.", signer.name()));
+                note(&format!(
+                    "Your old signer is {}. It keeps its files.",
+                    signer.name()
+                ));
                 self.lines.push(command);
             }
         }
@@ -132,18 +163,28 @@ impl Plan {
     fn add(&mut self, change: &Change<'_>, signers: &[Sighting<'_>]) {
         let client = change.target.client;
         self.tests.extend(change.target.test());
-        self.starts.extend(change.target.start_stopped_baker(signers));
+        self.starts
+            .extend(change.target.start_stopped_baker(signers));
 
         if !change.imports.is_empty() {
             note(&introduce(client));
             self.lines.insert(0, client.prepare());
             // A baker keeps its keys in memory. If we are interrupted, it must be off rather than signing the old way.
             if !change.replaced.is_empty() {
-                self.lines.extend(BTreeSet::from_iter(client.running_bakers().flat_map(stop_command)));
+                self.lines.extend(BTreeSet::from_iter(
+                    client.running_bakers().flat_map(stop_command),
+                ));
             }
             self.notes.extend(change.describe_backup());
-            self.imported.extend(change.imports.iter().map(|(name, key)| (client.wallet.clone(), name.clone(), *key)));
-            self.starts.extend(BTreeSet::from_iter(client.running_bakers().filter_map(|baker| baker.restart())));
+            self.imported.extend(
+                change
+                    .imports
+                    .iter()
+                    .map(|(name, key)| (client.wallet.clone(), name.clone(), *key)),
+            );
+            self.starts.extend(BTreeSet::from_iter(
+                client.running_bakers().filter_map(|baker| baker.restart()),
+            ));
         }
         self.lines.extend(change.commands());
     }
@@ -151,7 +192,12 @@ impl Plan {
     /// Checks that each name has kept its address. Octez stores whichever public key a node sends.
     pub(super) fn check_imports(&self) -> Result<(), ExitError> {
         for (wallet, name, key) in &self.imported {
-            if !wallet.aliases().iter().flatten().any(|alias| alias.name == *name && alias.key == *key) {
+            if !wallet
+                .aliases()
+                .iter()
+                .flatten()
+                .any(|alias| alias.name == *name && alias.key == *key)
+            {
                 return Err(ExitError::failed(format!(
                     "{name:?} in {} is no longer {key}, so no baker was started.\nA node, or something on the way to it, has \
                      sent another key. Keep the baker off. `quorate check` says more.",
@@ -167,8 +213,10 @@ impl Plan {
         self.notes.iter().for_each(|text| note(text));
         for test in &self.tests {
             let failed = test.run_for("60").err().map(|error| {
-                found(Cost::Now, "The wallet of your baker got no signature")
-                    .run(format!("{error}\nIts octez-node must answer for this test. To repeat it, run"), test.text())
+                found(Cost::Now, "The wallet of your baker got no signature").run(
+                    format!("{error}\nIts octez-node must answer for this test. To repeat it, run"),
+                    test.text(),
+                )
             });
             findings.add("the wallet of your baker gets a signature", failed);
         }
@@ -182,33 +230,52 @@ impl Target<'_> {
     }
 
     fn has_remote_twin(&self) -> bool {
-        let has_other = |key: &&RosterKey| !key.shared && key.bakers.keys().any(|baker| !self.client.signs(*baker));
+        let has_other = |key: &&RosterKey| {
+            !key.shared && key.bakers.keys().any(|baker| !self.client.signs(*baker))
+        };
         self.is_only_baker && self.keys.iter().any(has_other)
     }
 
     fn test(&self) -> Option<Line> {
-        let client = Some(self.client).filter(|client| client.has_baker() && client.obstacle.is_none())?;
-        let key = self.keys.iter().find(|key| key.signs_text && client.may_ask(key))?.key;
-        let alias = client.aliases.iter().find(|alias| alias.key == key && alias.signs != Signs::Never);
+        let client =
+            Some(self.client).filter(|client| client.has_baker() && client.obstacle.is_none())?;
+        let key = self
+            .keys
+            .iter()
+            .find(|key| key.signs_text && client.may_ask(key))?
+            .key;
+        let alias = client
+            .aliases
+            .iter()
+            .find(|alias| alias.key == key && alias.signs != Signs::Never);
         let name = alias.map_or_else(|| client.name_for(key), |alias| alias.name.clone());
         Some(client.line(["sign", "message", "quorate", "for", &name]))
     }
 
     /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in the clearest case.
     fn start_stopped_baker(&self, signers: &[Sighting<'_>]) -> Option<Line> {
-        let baker = self.client.bakers.first().filter(|baker| baker.pid.is_none() && baker.is_enabled)?;
+        let baker = self
+            .client
+            .bakers
+            .first()
+            .filter(|baker| baker.pid.is_none() && baker.is_enabled)?;
 
-        let is_request_key =
-            |alias: &Alias| alias.name == REQUESTS || self.keys.iter().any(|key| key.authorizes(alias.key));
-        let is_other_key =
-            |alias: &Alias| alias.signs != Signs::Never && !is_request_key(alias) && !self.has_key(alias.key);
-        if self.has_twin || self.client.aliases.iter().any(is_other_key) || self.keys.iter().any(|key| key.is_baking())
+        let is_request_key = |alias: &Alias| {
+            alias.name == REQUESTS || self.keys.iter().any(|key| key.authorizes(alias.key))
+        };
+        let is_other_key = |alias: &Alias| {
+            alias.signs != Signs::Never && !is_request_key(alias) && !self.has_key(alias.key)
+        };
+        if self.has_twin
+            || self.client.aliases.iter().any(is_other_key)
+            || self.keys.iter().any(|key| key.is_baking())
         {
             return None;
         }
 
-        let is_understood =
-            !baker.words.is_empty() && stop_command(baker).is_ok() && revived_by(baker, signers).is_none();
+        let is_understood = !baker.words.is_empty()
+            && stop_command(baker).is_ok()
+            && revived_by(baker, signers).is_none();
         baker.restart().filter(|_| is_understood)
     }
 }
@@ -231,21 +298,38 @@ impl<'a> Change<'a> {
             Some(baker) if baker.has_own_network() => frontend.external_url(),
             Some(_) => Some(frontend.url.clone()),
             // The wallet could belong to a stopped container.
-            None => frontend.external_url().or_else(|| Some(frontend.url.clone())),
+            None => frontend
+                .external_url()
+                .or_else(|| Some(frontend.url.clone())),
         };
 
-        let signing = client.aliases.iter().filter(|alias| target.has_key(alias.key) && alias.signs != Signs::Never);
+        let signing = client
+            .aliases
+            .iter()
+            .filter(|alias| target.has_key(alias.key) && alias.signs != Signs::Never);
         let replaced = Vec::from_iter(signing.filter(|alias| !frontend.serves(alias)));
-        let mut imports = Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
+        let mut imports =
+            Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
         for key in target.keys.iter().filter(|key| !client.signs(key.key)) {
             imports.push((client.name_for(key.key), key.key));
         }
 
         let mut create_request_key = None;
-        if target.is_only_baker && !target.keys.iter().any(|key| key.shared || client.may_ask(key)) {
+        if target.is_only_baker
+            && !target
+                .keys
+                .iter()
+                .any(|key| key.shared || client.may_ask(key))
+        {
             create_request_key = client.create_request_key().await;
         }
-        Self { target, url, replaced, imports, create_request_key }
+        Self {
+            target,
+            url,
+            replaced,
+            imports,
+            create_request_key,
+        }
     }
 
     fn commands(&self) -> Vec<Line> {
@@ -254,7 +338,14 @@ impl<'a> Change<'a> {
         if let Some(url) = self.url.as_ref().filter(|_| !self.imports.is_empty()) {
             lines.extend(client.copy().map(|(line, _)| line));
             for (name, key) in &self.imports {
-                lines.push(client.line(["import", "secret", "key", name, &format!("{url}/{key}"), "--force"]));
+                lines.push(client.line([
+                    "import",
+                    "secret",
+                    "key",
+                    name,
+                    &format!("{url}/{key}"),
+                    "--force",
+                ]));
             }
         }
         lines.extend(self.create_request_key.clone());
@@ -264,13 +355,29 @@ impl<'a> Change<'a> {
     /// Returns instructions for the operator if we can't safely make this change ourselves.
     fn manual_steps(&self, signers: &[Sighting<'_>]) -> Option<Problem> {
         let client = self.target.client;
-        if self.imports.is_empty() && (self.create_request_key.is_none() || client.obstacle.is_none()) {
+        if self.imports.is_empty()
+            && (self.create_request_key.is_none() || client.obstacle.is_none())
+        {
             return None;
         }
 
-        let cost = if self.replaced.is_empty() { Cost::Now } else { Cost::Stake };
-        let problem = found(cost, format!("The wallet {} is not connected yet", client.wallet.0.display()));
-        if let Some(advice) = client.bakers.first().and_then(|baker| revived_by(baker, signers)) {
+        let cost = if self.replaced.is_empty() {
+            Cost::Now
+        } else {
+            Cost::Stake
+        };
+        let problem = found(
+            cost,
+            format!(
+                "The wallet {} is not connected yet",
+                client.wallet.0.display()
+            ),
+        );
+        if let Some(advice) = client
+            .bakers
+            .first()
+            .and_then(|baker| revived_by(baker, signers))
+        {
             return Some(problem.run(format!("{advice}\nThen run"), "quorate connect"));
         }
         if self.url.is_none() {
@@ -279,12 +386,19 @@ impl<'a> Change<'a> {
             return Some(problem.run(next, "quorate connect ADDRESS --listen IP:PORT"));
         }
 
-        let obstacle = client.obstacle.map(|obstacle| format!("{}.", capital(obstacle)));
+        let obstacle = client
+            .obstacle
+            .map(|obstacle| format!("{}.", capital(obstacle)));
         let why = obstacle.or_else(|| {
-            client.running_bakers().find_map(|baker| match baker.service {
-                Some(_) => stop_command(baker).err(),
-                None => Some(format!("The baker in {} has no unit, so we can't restart it.", baker.name())),
-            })
+            client
+                .running_bakers()
+                .find_map(|baker| match baker.service {
+                    Some(_) => stop_command(baker).err(),
+                    None => Some(format!(
+                        "The baker in {} has no unit, so we can't restart it.",
+                        baker.name()
+                    )),
+                })
         })?;
         let next = format!(
             "{why}\nRun the following {}. Then restart the baker, and run `quorate check` on this host:",
@@ -293,15 +407,26 @@ impl<'a> Change<'a> {
 
         // The import overwrites a secret key, so it must not run if the backup fails.
         let script = Vec::from_iter(self.commands().iter().map(Line::text)).join(" &&\n  ");
-        Some(Problem { commands: vec![script], ..problem.next(next) })
+        Some(Problem {
+            commands: vec![script],
+            ..problem.next(next)
+        })
     }
 
     fn describe_backup(&self) -> Option<String> {
         let client = self.target.client;
         let (_, copy) = client.copy()?;
-        let content = if self.replaced.iter().any(|alias| alias.signs == Signs::Itself) {
+        let content = if self
+            .replaced
+            .iter()
+            .any(|alias| alias.signs == Signs::Itself)
+        {
             "It holds the secret key of your baker."
-        } else if client.aliases.iter().any(|alias| alias.signs == Signs::Itself) {
+        } else if client
+            .aliases
+            .iter()
+            .any(|alias| alias.signs == Signs::Itself)
+        {
             "It holds the secret keys that the wallet has too."
         } else {
             "It holds no secret key."
@@ -312,9 +437,14 @@ impl<'a> Change<'a> {
 
 fn introduce(client: &Client<'_>) -> String {
     let dir = client.wallet.0.display();
-    let user = account(client.user).map(|account| account.name).unwrap_or_default();
+    let user = account(client.user)
+        .map(|account| account.name)
+        .unwrap_or_default();
     match client.bakers.first() {
-        Some(baker) => format!("Your baker is {}. It runs as {user}, with the wallet {dir}.", baker.name()),
+        Some(baker) => format!(
+            "Your baker is {}. It runs as {user}, with the wallet {dir}.",
+            baker.name()
+        ),
         None => format!(
             "The wallet {dir} of {user} belongs to no baker that was found. If one uses it, restart that afterwards."
         ),

@@ -10,31 +10,51 @@ use crate::local::output::{line, note};
 use crate::local::stopping::stop_command;
 
 pub(super) fn run(machine: &Machine, programs: &[Program]) {
-    let mut listed = Vec::from_iter(programs.iter().filter(|program| !program.is_one_of(&machine.signers())));
+    let mut listed = Vec::from_iter(
+        programs
+            .iter()
+            .filter(|program| !program.is_one_of(&machine.signers())),
+    );
     listed.sort_by_key(|program| !program.is_baker);
     if listed.is_empty() {
-        note("No baker or signer was found. One that a script or container starts is visible only while it runs.");
+        note(
+            "No baker or signer was found. One that a script or container starts is visible only while it runs.",
+        );
     }
     listed.iter().for_each(|program| line(&describe(program)));
 
     if !programs.iter().any(|program| program.is_baker) {
         for unit in unidentified_units(programs) {
-            note(&format!("{unit} is stopped, and its command line doesn't show whether it starts a baker."));
+            note(&format!(
+                "{unit} is stopped, and its command line doesn't show whether it starts a baker."
+            ));
         }
     }
 }
 
 fn describe(program: &Program) -> String {
     let role = if program.is_baker { "baker" } else { "signer" };
-    let user = account(program.user).map_or_else(|| program.user.to_string(), |account| account.name);
-    let wallet = program.wallet.as_ref().map(|dir| format!(", with {}", dir.display())).unwrap_or_default();
+    let user =
+        account(program.user).map_or_else(|| program.user.to_string(), |account| account.name);
+    let wallet = program
+        .wallet
+        .as_ref()
+        .map(|dir| format!(", with {}", dir.display()))
+        .unwrap_or_default();
     let subject = format!("The {role} {} of {user}{wallet},", program.name());
 
-    if program.pid.is_none() && active_signers(slice::from_ref(program), &[]).next().is_none() {
+    if program.pid.is_none()
+        && active_signers(slice::from_ref(program), &[])
+            .next()
+            .is_none()
+    {
         return format!("{subject} is off.");
     }
     match stop_command(program) {
         Ok(command) => format!("{subject} stops with:\n    {}", command.text()),
-        Err(advice) => format!("{subject} needs a manual step:\n    {}", advice.replace('\n', "\n    ")),
+        Err(advice) => format!(
+            "{subject} needs a manual step:\n    {}",
+            advice.replace('\n', "\n    ")
+        ),
     }
 }

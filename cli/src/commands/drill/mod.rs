@@ -24,8 +24,7 @@ use crate::local::machine::Machine;
 use crate::local::output::{self, note};
 
 /// Freezes the process `$0` until its input ends, at most for `$1` seconds.
-const GUARDIAN: &str =
-    r#"trap '' HUP INT QUIT TERM TSTP PIPE; kill -STOP "$0" || exit; echo; timeout -s KILL "$1" cat; kill -CONT "$0""#;
+const GUARDIAN: &str = r#"trap '' HUP INT QUIT TERM TSTP PIPE; kill -STOP "$0" || exit; echo; timeout -s KILL "$1" cat; kill -CONT "$0""#;
 
 /// How long to wait for an attestation before the drill, and for the node after it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -61,7 +60,11 @@ impl Drill {
         // The cluster may have changed since the prompt. Waiting for it to settle would run into the next level.
         check_may_fail(&machine.node()?.status().await?)?;
         let roster = machine.node()?.roster().await?;
-        let frozen = Frozen::new(machine.pid()?.ok_or_else(|| ExitError::failed("this node has stopped"))?)?;
+        let frozen = Frozen::new(
+            machine
+                .pid()?
+                .ok_or_else(|| ExitError::failed("this node has stopped"))?,
+        )?;
         note(&format!("{name} is frozen. Ctrl-C wakes it."));
 
         let start = Instant::now();
@@ -83,10 +86,18 @@ impl Drill {
         let after = machine.node()?.roster().await?;
         let verdict = verdict.and_then(|()| tally.check_start(&after));
         output::line(&format!("{name} was out for {seconds} seconds. {tally}"));
-        machine.node()?.note_drill(verdict.is_err() || back.may_fail < status.may_fail).await?;
+        machine
+            .node()?
+            .note_drill(verdict.is_err() || back.may_fail < status.may_fail)
+            .await?;
 
-        if let Some((node, key)) = lost_keys(&status, &back).next().filter(|_| back.may_fail < status.may_fail) {
-            let reason = verdict.err().unwrap_or_else(|| "fault tolerance has dropped".to_owned());
+        if let Some((node, key)) = lost_keys(&status, &back)
+            .next()
+            .filter(|_| back.may_fail < status.may_fail)
+        {
+            let reason = verdict
+                .err()
+                .unwrap_or_else(|| "fault tolerance has dropped".to_owned());
             return Err(ExitError::failed(format!(
                 "the drill has failed: {reason}.\n{} can no longer sign with {key}. Run `quorate check` on that node.",
                 node.name
@@ -97,7 +108,9 @@ impl Drill {
                 "the drill has failed: {why}.\nRun `quorate check` on the machine of your baker, and on another node.\nIf they find nothing, the chain may have been late; try again."
             )));
         } else if back.may_fail < status.may_fail {
-            return Err(ExitError::failed(format!("{name} is awake, but has not caught up. Run: quorate check")));
+            return Err(ExitError::failed(format!(
+                "{name} is awake, but has not caught up. Run: quorate check"
+            )));
         }
         output::line(&format!("{name} has passed. {}", back.summary()));
 
@@ -112,11 +125,18 @@ impl Drill {
 /// Checks that the cluster tolerates the failure of this node, and that nothing else is wrong with baking.
 fn check_may_fail(status: &Status) -> Result<(), ExitError> {
     let mut problems = status.problems();
-    problems.retain(|it| it.cost <= Cost::Now || matches!(it.code, status::Code::Balancer) && it.cost == Cost::Soon);
+    problems.retain(|it| {
+        it.cost <= Cost::Now || matches!(it.code, status::Code::Balancer) && it.cost == Cost::Soon
+    });
     let why = match status.may_fail {
-        None | Some(0) => "no node may fail now, so there is no drill. Run: quorate check".to_owned(),
+        None | Some(0) => {
+            "no node may fail now, so there is no drill. Run: quorate check".to_owned()
+        }
         Some(_) if problems.is_empty() => return Ok(()),
-        Some(_) => format!("there is no drill before this is repaired:\n\n{}", numbered(&problems).trim_end()),
+        Some(_) => format!(
+            "there is no drill before this is repaired:\n\n{}",
+            numbered(&problems).trim_end()
+        ),
     };
     Err(ExitError::failed(why))
 }
@@ -127,21 +147,28 @@ async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status,
     sleep(STATUS_REFRESH).await;
 
     let is_conclusive = |now: &Status| {
-        let has_lost_key = resumed_at.elapsed() > KEY_RECOVERY && lost_keys(before, now).next().is_some();
+        let has_lost_key =
+            resumed_at.elapsed() > KEY_RECOVERY && lost_keys(before, now).next().is_some();
         has_lost_key || (now.may_fail >= before.may_fail && !now.settling)
     };
     machine.status_when(PATIENCE, is_conclusive).await
 }
 
 /// Returns the keys that a reachable node could sign with before the drill, but can't now.
-fn lost_keys<'a>(before: &'a Status, now: &'a Status) -> impl Iterator<Item = (&'a NodeReport, &'a PublicKeyHash)> {
-    now.nodes.iter().filter(|node| node.answers()).flat_map(|node| {
-        let earlier = before.nodes.iter().filter(|earlier| earlier.id == node.id);
-        earlier
-            .flat_map(|earlier| &earlier.can_sign)
-            .filter(|(key, could_sign)| **could_sign && node.can_sign.get(*key) == Some(&false))
-            .map(move |(key, _)| (node, key))
-    })
+fn lost_keys<'a>(
+    before: &'a Status,
+    now: &'a Status,
+) -> impl Iterator<Item = (&'a NodeReport, &'a PublicKeyHash)> {
+    now.nodes
+        .iter()
+        .filter(|node| node.answers())
+        .flat_map(|node| {
+            let earlier = before.nodes.iter().filter(|earlier| earlier.id == node.id);
+            earlier
+                .flat_map(|earlier| &earlier.can_sign)
+                .filter(|(key, could_sign)| **could_sign && node.can_sign.get(*key) == Some(&false))
+                .map(move |(key, _)| (node, key))
+        })
 }
 
 /// A node that is frozen until this is dropped.
@@ -152,10 +179,13 @@ struct Frozen {
 
 impl Frozen {
     fn new(node: Pid) -> Result<Self, ExitError> {
-        let failed = |why: io::Error| ExitError::failed(format!("this node cannot be frozen: {why}"));
+        let failed =
+            |why: io::Error| ExitError::failed(format!("this node cannot be frozen: {why}"));
         // In a container, the first process ignores the signal.
         if node.is_init() {
-            return Err(failed(io::Error::other("it is the first process of its container")));
+            return Err(failed(io::Error::other(
+                "it is the first process of its container",
+            )));
         }
         let mut command = Command::new("sh");
         command.args([
@@ -164,10 +194,22 @@ impl Frozen {
             &node.as_raw_nonzero().to_string(),
             &LONGEST.as_secs().saturating_add(1).to_string(),
         ]);
-        let guardian =
-            command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let mut frozen = Self { node, guardian: guardian.map_err(failed)? };
-        frozen.guardian.stdout.take().map_or(Ok(()), |mut said| said.read_exact(&mut [0])).map_err(failed)?;
+        let guardian = command
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn();
+        let mut frozen = Self {
+            node,
+            guardian: guardian.map_err(failed)?,
+        };
+        frozen
+            .guardian
+            .stdout
+            .take()
+            .map_or(Ok(()), |mut said| said.read_exact(&mut [0]))
+            .map_err(failed)?;
         Ok(frozen)
     }
 }

@@ -30,10 +30,14 @@ const RETRY_PERIOD: Duration = Duration::from_secs(2);
 pub(super) type Replies = LocalBoxStream<'static, (String, io::Result<Option<Answer>>)>;
 
 /// Subscribes to the replies of this node, and to those of the other voters, in that order.
-pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<(Replies, Replies), ExitError> {
+pub(super) async fn subscribe(
+    machine: &Machine,
+    status: &Status,
+) -> Result<(Replies, Replies), ExitError> {
     let config = machine.config()?;
-    let identity = DataDir::identity_at(&config.data_dir)
-        .ok_or_else(|| ExitError::failed("the key of this node cannot be read; run: quorate check"))?;
+    let identity = DataDir::identity_at(&config.data_dir).ok_or_else(|| {
+        ExitError::failed("the key of this node cannot be read; run: quorate check")
+    })?;
 
     // Behind NAT, a node may not be able to reach its own advertised address.
     let mut local_address = config.peers_listen;
@@ -43,10 +47,22 @@ pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<(Rep
         IpAddr::V4(_) | IpAddr::V6(_) => {}
     }
     let own = status.nodes.iter().find(|node| status.me == Some(node.id));
-    let own = own.ok_or_else(|| ExitError::failed("this node is not a member of a cluster; run: quorate check"))?;
-    let own = subscribe_to(&NodeReport { address: local_address.into(), ..own.clone() }, identity.key()).await?;
+    let own = own.ok_or_else(|| {
+        ExitError::failed("this node is not a member of a cluster; run: quorate check")
+    })?;
+    let own = subscribe_to(
+        &NodeReport {
+            address: local_address.into(),
+            ..own.clone()
+        },
+        identity.key(),
+    )
+    .await?;
 
-    let others = status.nodes.iter().filter(|node| node.votes && status.me != Some(node.id) && node.answers());
+    let others = status
+        .nodes
+        .iter()
+        .filter(|node| node.votes && status.me != Some(node.id) && node.answers());
     let others = try_join_all(others.map(|node| subscribe_to(node, identity.key()))).await?;
     Ok((own, stream::select_all(others).boxed_local()))
 }
@@ -56,8 +72,12 @@ async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies, ExitE
     while start.elapsed() < RETRY_PERIOD {
         if let Ok(answers) = Answers::of(node, key).await {
             let name = node.name.clone();
-            let replies = stream::unfold(answers, async |mut answers: Answers| Some((answers.next().await, answers)));
-            return Ok(replies.map(move |reply| (name.clone(), reply)).boxed_local());
+            let replies = stream::unfold(answers, async |mut answers: Answers| {
+                Some((answers.next().await, answers))
+            });
+            return Ok(replies
+                .map(move |reply| (name.clone(), reply))
+                .boxed_local());
         }
         sleep(PAUSE).await;
     }
@@ -90,7 +110,12 @@ pub(super) async fn next_attestation(
                     "lost the connection to {name} before the drill: {error}. Run: quorate check"
                 ))
             })?;
-            if let Some(Answer { key, place: Some((Kind::Attestation, level)), error: None, .. }) = reply
+            if let Some(Answer {
+                key,
+                place: Some((Kind::Attestation, level)),
+                error: None,
+                ..
+            }) = reply
                 && delivered.get(&key) < Some(&level)
             {
                 delivered.insert(key, level);
@@ -103,7 +128,10 @@ pub(super) async fn next_attestation(
 
         let roster = node.roster().await?;
         let level = highest_granted(&roster);
-        let mut granted = roster.keys.iter().filter(|key| key.attested.first() == level.as_ref());
+        let mut granted = roster
+            .keys
+            .iter()
+            .filter(|key| key.attested.first() == level.as_ref());
         if level > initial_level && granted.all(|key| delivered.get(&key.key) == level.as_ref()) {
             return Ok(delivered_at);
         }
@@ -114,5 +142,10 @@ pub(super) async fn next_attestation(
 }
 
 fn highest_granted(roster: &Roster) -> Option<Level> {
-    roster.keys.iter().filter_map(|key| key.attested.first()).max().copied()
+    roster
+        .keys
+        .iter()
+        .filter_map(|key| key.attested.first())
+        .max()
+        .copied()
 }

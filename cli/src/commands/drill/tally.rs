@@ -39,7 +39,8 @@ impl Tally {
     pub(super) fn new(roster: &Roster, head_start: Duration) -> Self {
         let regular = roster.keys.iter().filter_map(|key| {
             let levels = Vec::from_iter(key.attested.iter().map(|level| level.get()));
-            let is_row = levels.len() > 1 && levels.is_sorted_by(|new, old| new.checked_sub(1) == Some(*old));
+            let is_row = levels.len() > 1
+                && levels.is_sorted_by(|new, old| new.checked_sub(1) == Some(*old));
             let is_recent = key.attested_s.is_some_and(|age_s| age_s <= LEVEL_S);
             Some((key.key, (*levels.first()?, Duration::ZERO))).filter(|_| is_row && is_recent)
         });
@@ -57,13 +58,24 @@ impl Tally {
     }
 
     /// Notes an answer, or a moment without one. Returns the result as soon as it is known.
-    pub(super) fn add(&mut self, answer: Option<Answer>, now: Duration) -> Option<Result<(), String>> {
+    pub(super) fn add(
+        &mut self,
+        answer: Option<Answer>,
+        now: Duration,
+    ) -> Option<Result<(), String>> {
         let lost = |last: u32| Some(Err(lost(last.saturating_add(1))));
-        if let Some(Answer { key, place: Some((kind, level)), took, error }) =
-            answer.filter(|it| self.keys.contains(&it.key))
+        if let Some(Answer {
+            key,
+            place: Some((kind, level)),
+            took,
+            error,
+        }) = answer.filter(|it| self.keys.contains(&it.key))
         {
             if let Some(error) = error {
-                return Some(Err(format!("the {} of level {level} got no signature: {error}", kind.name())));
+                return Some(Err(format!(
+                    "the {} of level {level} got no signature: {error}",
+                    kind.name()
+                )));
             }
             (self.signed, self.slowest) = (self.signed.saturating_add(1), self.slowest.max(took));
             if kind == Kind::Attestation {
@@ -87,10 +99,17 @@ impl Tally {
                 }
             }
         }
-        if let Some((last, _)) = self.regular.values().find(|(_, at)| now.saturating_sub(*at) > SILENCE) {
+        if let Some((last, _)) = self
+            .regular
+            .values()
+            .find(|(_, at)| now.saturating_sub(*at) > SILENCE)
+        {
             return lost(*last);
         }
-        let is_even = self.regular.values().all(|(last, _)| self.levels.last() == Some(last));
+        let is_even = self
+            .regular
+            .values()
+            .all(|(last, _)| self.levels.last() == Some(last));
         match self.levels.len() {
             LEVELS.. if now >= SHORTEST && is_even => Some(Ok(())),
             _ if now < LONGEST => None,
@@ -104,10 +123,20 @@ impl Tally {
     /// Checks that the cluster has attested the first levels that no other node got, if it still lists them.
     pub(super) fn check_start(&self, after: &Roster) -> Result<(), String> {
         let is_lost = |(key, level): &&(PublicKeyHash, u32)| {
-            let listed = after.keys.iter().filter(|it| it.key == *key).flat_map(|it| &it.attested);
-            listed.map(|it| it.get()).find(|it| it <= level).is_some_and(|it| it != *level)
+            let listed = after
+                .keys
+                .iter()
+                .filter(|it| it.key == *key)
+                .flat_map(|it| &it.attested);
+            listed
+                .map(|it| it.get())
+                .find(|it| it <= level)
+                .is_some_and(|it| it != *level)
         };
-        self.unseen.iter().find(is_lost).map_or(Ok(()), |(_, level)| Err(lost(*level)))
+        self.unseen
+            .iter()
+            .find(is_lost)
+            .map_or(Ok(()), |(_, level)| Err(lost(*level)))
     }
 }
 
@@ -121,9 +150,16 @@ impl fmt::Display for Tally {
             return out.write_str("The others signed no attestation.");
         }
         let (signed, levels, ms) = (self.signed, and(&self.levels), self.slowest.as_millis());
-        writeln!(out, "The others gave {signed} signatures, and attested level {levels}.")?;
+        writeln!(
+            out,
+            "The others gave {signed} signatures, and attested level {levels}."
+        )?;
         if let Some(gap) = self.longest_gap {
-            writeln!(out, "Attestations were at most {:.1} seconds apart.", gap.as_secs_f64())?;
+            writeln!(
+                out,
+                "Attestations were at most {:.1} seconds apart.",
+                gap.as_secs_f64()
+            )?;
         }
         write!(out, "The slowest took {ms} ms in the nodes.")?;
         match self.regular.is_empty() {
@@ -170,19 +206,38 @@ mod tests {
 
     #[test]
     fn a_drill_ends_at_the_first_loss() {
-        let lost = |level| Err(format!("no other node got the attestation of level {level}"));
-        assert_eq!(drill(&[9, 8], &[(6, 10, None), (12, 11, None), (18, 12, None)]), (18, Ok(())));
+        let lost = |level| {
+            Err(format!(
+                "no other node got the attestation of level {level}"
+            ))
+        };
+        assert_eq!(
+            drill(&[9, 8], &[(6, 10, None), (12, 11, None), (18, 12, None)]),
+            (18, Ok(()))
+        );
         assert_eq!(drill(&[9, 8], &[]), (11, lost(10)));
         assert_eq!(drill(&[9, 8], &[(6, 10, None)]), (17, lost(11)));
-        assert_eq!(drill(&[9, 8], &[(1, 10, None), (2, 12, None)]), (2, lost(11)));
+        assert_eq!(
+            drill(&[9, 8], &[(1, 10, None), (2, 12, None)]),
+            (2, lost(11))
+        );
         let refused = drill(&[9, 8], &[(6, 10, Some("no leader"))]);
-        assert_eq!(refused, (6, Err("the attestation of level 10 got no signature: no leader".to_owned())));
+        assert_eq!(
+            refused,
+            (
+                6,
+                Err("the attestation of level 10 got no signature: no leader".to_owned())
+            )
+        );
     }
 
     #[test]
     fn the_frozen_node_may_have_signed_the_first_level() {
         let mut tally = Tally::new(&roster(&[9, 8]), Duration::ZERO);
-        assert_eq!(play(&mut tally, &[(1, 11, None), (2, 12, None), (3, 13, None)]), (5, Ok(())));
+        assert_eq!(
+            play(&mut tally, &[(1, 11, None), (2, 12, None), (3, 13, None)]),
+            (5, Ok(()))
+        );
         assert_eq!(tally.check_start(&roster(&[13, 12, 11, 10, 9])), Ok(()));
         assert_eq!(tally.check_start(&roster(&[13, 12, 11, 9])), Err(lost(10)));
     }
@@ -190,8 +245,14 @@ mod tests {
     #[test]
     fn the_report_includes_delays_outside_the_nodes() {
         let mut tally = Tally::new(&roster(&[9, 8]), Duration::from_millis(500));
-        assert_eq!(play(&mut tally, &[(8, 10, None), (12, 11, None), (18, 12, None)]), (18, Ok(())));
-        assert!(tally.to_string().contains("at most 8.5 seconds apart"), "{tally}");
+        assert_eq!(
+            play(&mut tally, &[(8, 10, None), (12, 11, None), (18, 12, None)]),
+            (18, Ok(()))
+        );
+        assert!(
+            tally.to_string().contains("at most 8.5 seconds apart"),
+            "{tally}"
+        );
     }
 
     #[test]

@@ -17,7 +17,13 @@ pub(super) async fn url(given: Option<&str>, yes: bool) -> Result<Option<Heartbe
                 "\nFor alerts on your phone, create a check at healthchecks.io, with a period of\n\
                  1 minute and a grace time of 5. It rings when Quorate stops calling its URL.",
             );
-            prompt::ask("Its ping URL", Some(LATER.to_owned()), "--heartbeat-url URL", tried).await
+            prompt::ask(
+                "Its ping URL",
+                Some(LATER.to_owned()),
+                "--heartbeat-url URL",
+                tried,
+            )
+            .await
         }
     }
 }
@@ -28,8 +34,11 @@ async fn tried(text: &str) -> Result<Option<HeartbeatUrl>, ExitError> {
     if text == LATER {
         return Ok(None);
     }
-    let url = HeartbeatUrl::try_from(text.to_owned()).map_err(|what| ExitError::new(Exit::Config, what))?;
-    heartbeat_url::request(&url).await.map_err(ExitError::failed)?;
+    let url = HeartbeatUrl::try_from(text.to_owned())
+        .map_err(|what| ExitError::new(Exit::Config, what))?;
+    heartbeat_url::request(&url)
+        .await
+        .map_err(ExitError::failed)?;
     prompt::remark(&format!(
         "{url} has taken a test. The check there must be green now.\nIf your key is not enrolled within five minutes, it rings once."
     ));

@@ -24,14 +24,17 @@ pub(super) struct Baker {
 pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>, ExitError> {
     if let Some(given) = given {
         let found = OctezNode::find(given).await;
-        return found.map(Some).map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
+        return found
+            .map(Some)
+            .map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
     }
     let programs = Program::all();
     let others = programs
         .iter()
         .filter(|program| program.is_baker && !program.has_own_network())
         .filter_map(|it| it.option(["--endpoint", "-E"]));
-    let others = Vec::from_iter(others.chain(Wallet::all(&programs).iter().filter_map(Wallet::endpoint)));
+    let others =
+        Vec::from_iter(others.chain(Wallet::all(&programs).iter().filter_map(Wallet::endpoint)));
     for address in ["127.0.0.1".to_owned()].into_iter().chain(others) {
         if let Ok(node) = OctezNode::find(&address).await
             && node.head().await.is_ok()
@@ -56,7 +59,13 @@ pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitErr
         return show(node).await;
     }
     let check = async |text: &str| show(OctezNode::find(text).await?).await;
-    prompt::ask("Address of your octez-node", None, "--octez-node ADDRESS", check).await
+    prompt::ask(
+        "Address of your octez-node",
+        None,
+        "--octez-node ADDRESS",
+        check,
+    )
+    .await
 }
 
 /// Asks for an octez-node on the same chain as one that is unavailable.
@@ -66,11 +75,19 @@ pub(super) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode
         let (chain, _head) = replacement.head().await?;
         if chain != unavailable.chain() {
             let expected = unavailable.chain();
-            return Err(ExitError::failed(format!("That octez-node is on {chain}, but your baker is on {expected}.")));
+            return Err(ExitError::failed(format!(
+                "That octez-node is on {chain}, but your baker is on {expected}."
+            )));
         }
         Ok(replacement)
     };
-    prompt::ask("Address of another octez-node", None, "--octez-node ADDRESS", check).await
+    prompt::ask(
+        "Address of another octez-node",
+        None,
+        "--octez-node ADDRESS",
+        check,
+    )
+    .await
 }
 
 impl Baker {
@@ -81,22 +98,39 @@ impl Baker {
         default: Option<PublicKeyHash>,
     ) -> Result<Self, ExitError> {
         let check = async |text: &str| {
-            let unknown = || ExitError::failed("There is no baker with this address. Copy it again.");
-            let address = key_hash(text).map_err(|what| ExitError::failed(format!("{what}. Copy it again.")))?;
-            let keys = chain.keys_of(address).await.map_err(|error| match error.status {
-                // That is how an octez-node says it.
-                Some(404 | 500) => unknown(),
-                Some(_) | None => error.into(),
-            })?;
+            let unknown =
+                || ExitError::failed("There is no baker with this address. Copy it again.");
+            let address = key_hash(text)
+                .map_err(|what| ExitError::failed(format!("{what}. Copy it again.")))?;
+            let keys = chain
+                .keys_of(address)
+                .await
+                .map_err(|error| match error.status {
+                    // That is how an octez-node says it.
+                    Some(404 | 500) => unknown(),
+                    Some(_) | None => error.into(),
+                })?;
             keys.iter().for_each(|key| remark(&describe(key)));
-            (!keys.is_empty()).then_some(Self { address, keys, authorized: Vec::new() }).ok_or_else(unknown)
+            (!keys.is_empty())
+                .then_some(Self {
+                    address,
+                    keys,
+                    authorized: Vec::new(),
+                })
+                .ok_or_else(unknown)
         };
         if let Some(address) = known {
             note(&format!("Your baker is {address}."));
             return check(&address.to_string()).await;
         }
         let default = default.or_else(|| Wallet::here().iter().find_map(Wallet::baker));
-        prompt::ask("Address of your baker (tz...)", default.map(|key| key.to_string()), "--baker tz...", check).await
+        prompt::ask(
+            "Address of your baker (tz...)",
+            default.map(|key| key.to_string()),
+            "--baker tz...",
+            check,
+        )
+        .await
     }
 
     pub(super) fn hashes(&self) -> Vec<PublicKeyHash> {
@@ -105,7 +139,10 @@ impl Baker {
 }
 
 fn describe(key: &BakerKey) -> String {
-    let it = key.pending.map_or_else(|| "It".to_owned(), |cycle| format!("From cycle {cycle} on, it"));
+    let it = key.pending.map_or_else(
+        || "It".to_owned(),
+        |cycle| format!("From cycle {cycle} on, it"),
+    );
     match key.role {
         KeyRole::Baker => format!("{it} signs with this key itself."),
         KeyRole::Consensus => format!("{it} signs with the consensus key {}.", key.hash),

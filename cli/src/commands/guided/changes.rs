@@ -22,7 +22,9 @@ pub(super) async fn check_baker(
     }
     let mut enrolled = machine.node()?.keys().await?.keys;
     enrolled.retain(|key| key.enrolled.is_some());
-    let signs_for_it = enrolled.iter().any(|key| keys.contains(&key.public_key_hash));
+    let signs_for_it = enrolled
+        .iter()
+        .any(|key| keys.contains(&key.public_key_hash));
     match signs_for_it || enrolled.is_empty() {
         true => Ok(()),
         false => Err(ExitError::failed(format!(
@@ -32,8 +34,16 @@ pub(super) async fn check_baker(
 }
 
 /// Checks a new setting of a running node, which must restart for it.
-pub(super) async fn check_restart(status: &Status, field: &str, new: &str, yes: bool) -> Result<(), ExitError> {
-    let mut others = status.nodes.iter().filter(|node| status.me != Some(node.id));
+pub(super) async fn check_restart(
+    status: &Status,
+    field: &str,
+    new: &str,
+    yes: bool,
+) -> Result<(), ExitError> {
+    let mut others = status
+        .nodes
+        .iter()
+        .filter(|node| status.me != Some(node.id));
     if field == "name" && others.any(|node| node.name == new) {
         let what = format!("another node is called {new}. Choose a different --name.");
         return Err(ExitError::failed(what));

@@ -49,7 +49,12 @@ impl FromStr for Choice {
 
 impl Choice {
     /// Applies it to a node whose cluster has these keys in devices.
-    pub(super) async fn apply(&self, machine: &Machine, keys: &[PublicKeyHash], yes: bool) -> Result<(), ExitError> {
+    pub(super) async fn apply(
+        &self,
+        machine: &Machine,
+        keys: &[PublicKeyHash],
+        yes: bool,
+    ) -> Result<(), ExitError> {
         match self {
             Self::At(address) => connect(machine, address, keys, yes).await,
             Self::VotesOnly => vote_only(machine, yes).await,
@@ -70,10 +75,15 @@ impl Choice {
 /// Returns the addresses at which a signer may listen. Other programs are not asked.
 fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
     // We only suggest these addresses, so a promising name is reason enough to try a process.
-    let signers = Process::all().filter(|process| process.name().is_some_and(|name| name.contains("sign")));
+    let signers =
+        Process::all().filter(|process| process.name().is_some_and(|name| name.contains("sign")));
     let named = signers.flat_map(|process| Listener::of(process.0));
     let is_usual = |port| port == SignerAddress::PORT || SignerAddress::USUAL_PORTS.contains(&port);
-    let listeners = named.chain(Listener::all().into_iter().filter(|it| is_usual(it.address.port())));
+    let listeners = named.chain(
+        Listener::all()
+            .into_iter()
+            .filter(|it| is_usual(it.address.port())),
+    );
     let sockets = listeners.filter_map(|Listener { address, .. }| match address.ip() {
         ip if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => {
             Some(SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())))
@@ -81,7 +91,9 @@ fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
         ip => (ip.is_ipv6() && ip.is_loopback()).then_some(address),
     });
     let ports = sockets.flat_map(|it| [SignerAddress::Http(it), SignerAddress::Tcp(it)]);
-    let programs = Program::all().into_iter().filter_map(|it| it.address()?.parse().ok());
+    let programs = Program::all()
+        .into_iter()
+        .filter_map(|it| it.address()?.parse().ok());
     ports.chain(programs).chain(machine.signers()).collect()
 }
 
@@ -94,20 +106,39 @@ fn having(
     user::on_own_thread(|| {
         user::become_owner(&machine.config()?)?;
         let has = async |signer: &SignerAddress| {
-            timeout(PATIENCE, signer.public_key(key)).await.ok()?.ok().map(|_| signer.clone())
+            timeout(PATIENCE, signer.public_key(key))
+                .await
+                .ok()?
+                .ok()
+                .map(|_| signer.clone())
         };
-        Ok(runtime()?.block_on(join_all(signers.iter().map(has))).into_iter().flatten().collect())
+        Ok(runtime()?
+            .block_on(join_all(signers.iter().map(has)))
+            .into_iter()
+            .flatten()
+            .collect())
     })
 }
 
 /// Returns a signer of this machine that knows a key, if possible one that is not at a usual port.
-pub(super) fn find(machine: &Machine, key: PublicKeyHash) -> Result<Option<SignerAddress>, ExitError> {
-    Ok(having(machine, &candidates(machine), key)?.into_iter().min_by_key(|it| it.check_port().is_err()))
+pub(super) fn find(
+    machine: &Machine,
+    key: PublicKeyHash,
+) -> Result<Option<SignerAddress>, ExitError> {
+    Ok(having(machine, &candidates(machine), key)?
+        .into_iter()
+        .min_by_key(|it| it.check_port().is_err()))
 }
 
 /// Asks whether the first key is in a device, and connects to its signer. Returns whether it has.
-pub(super) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash]) -> Result<bool, ExitError> {
-    let Some(key) = keys.first() else { return Ok(false) };
+pub(super) async fn ask(
+    machine: &Machine,
+    question: &str,
+    keys: &[PublicKeyHash],
+) -> Result<bool, ExitError> {
+    let Some(key) = keys.first() else {
+        return Ok(false);
+    };
     if !prompt::agrees(question, false).await? {
         return Ok(false);
     }
@@ -121,17 +152,32 @@ pub(super) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash
     remark(&match found.as_ref().map(|it| (it, it.check_port())) {
         Some((address, Ok(()))) => format!("The signer at {address} knows it."),
         Some((address, Err(why))) => {
-            format!("{address} answers with it. If that is the signer of the device, and no load balancer:\n{why}.")
+            format!(
+                "{address} answers with it. If that is the signer of the device, and no load balancer:\n{why}."
+            )
         }
-        None => "No signer here has it. Start one as /usr/share/doc/quorate/devices.md says.".to_owned(),
+        None => {
+            "No signer here has it. Start one as /usr/share/doc/quorate/devices.md says.".to_owned()
+        }
     });
     let usual = SignerAddress::Http((Ipv4Addr::LOCALHOST, SignerAddress::PORT).into());
-    let default = Some(found.filter(|it| it.check_port().is_ok()).unwrap_or(usual).to_string());
+    let default = Some(
+        found
+            .filter(|it| it.check_port().is_ok())
+            .unwrap_or(usual)
+            .to_string(),
+    );
     let check = async |text: &str| match text.parse().map_err(ExitError::failed)? {
         Choice::At(address) => connect(machine, &address, keys, false).await.map(|()| true),
         Choice::VotesOnly => Ok(false),
     };
-    prompt::ask("Address of its signer (or none)", default, "--signer ADDRESS", check).await
+    prompt::ask(
+        "Address of its signer (or none)",
+        default,
+        "--signer ADDRESS",
+        check,
+    )
+    .await
 }
 
 /// Adds a signer to `node.toml`, if it passes its checks. It gets those of the keys that it knows, and must know one.
@@ -156,8 +202,9 @@ pub(super) async fn connect(
         }
     }
     let signer = BTreeSet::from([address.clone()]);
-    let (known, unknown): (Vec<_>, Vec<_>) =
-        new.iter().partition(|key| having(machine, &signer, **key).is_ok_and(|found| !found.is_empty()));
+    let (known, unknown): (Vec<_>, Vec<_>) = new
+        .iter()
+        .partition(|key| having(machine, &signer, **key).is_ok_and(|found| !found.is_empty()));
     if known.is_empty() {
         return unknown.first().map_or(Ok(()), |key: &PublicKeyHash| {
             Err(ExitError::failed(format!(
@@ -166,12 +213,16 @@ pub(super) async fn connect(
             )))
         });
     }
-    unknown
-        .iter()
-        .for_each(|key| remark(&format!("It does not answer with {key}, so this node will not ask it for that key.")));
+    unknown.iter().for_each(|key| {
+        remark(&format!(
+            "It does not answer with {key}, so this node will not ask it for that key."
+        ))
+    });
     changes::check_spare(&machine.status().await?, yes).await?;
-    let (address, known) =
-        (Value::from(address.to_string()), Value::from(Vec::from_iter(known.iter().map(ToString::to_string))));
+    let (address, known) = (
+        Value::from(address.to_string()),
+        Value::from(Vec::from_iter(known.iter().map(ToString::to_string))),
+    );
     settings::try_keystore(
         machine,
         &format!("\n[[keystore]]\nbackend = \"signer\"\naddress = {address}\nkeys = {known}\n"),
@@ -186,7 +237,8 @@ async fn vote_only(machine: &Machine, yes: bool) -> Result<(), ExitError> {
     let config = machine.config()?;
     if !config.keystores.is_empty() {
         let (table, file) = (settings::key_files(machine), &machine.file);
-        let is_ours = config.keystores.len() == 1 && fs::read_to_string(file).is_ok_and(|text| text.contains(&table));
+        let is_ours = config.keystores.len() == 1
+            && fs::read_to_string(file).is_ok_and(|text| text.contains(&table));
         if !is_ours || secret_files(&config.keystores).next().is_some() {
             return Err(ExitError::failed(format!(
                 "this node may have keys. If it should only vote, remove each [[keystore]]\nfrom {}, and restart it.",

@@ -51,10 +51,12 @@ impl<'a> PendingEnrollment<'a> {
         let yes = options.yes;
         let reports = machine.node()?.keys().await?;
         let predecessors = predecessors(&baker, &reports);
-        baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
+        baker
+            .keys
+            .retain(|key| reports.enrolled(key.hash).is_none());
 
-        let mut preflight =
-            Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?.with_octez_nodes(slice::from_ref(&octez_node));
+        let mut preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?
+            .with_octez_nodes(slice::from_ref(&octez_node));
         preflight.check_other_clusters(&baker.hashes()).await?;
 
         options.secrets.store(machine, &mut baker, &[], yes).await?;
@@ -63,8 +65,21 @@ impl<'a> PendingEnrollment<'a> {
         }
 
         // Ask now, because any later question would add to the baker's downtime.
-        baker.authorized = requests::authorized(machine, &baker, &predecessors, (&options.authorized_key, yes)).await?;
-        Ok(Some(Self { machine, octez_node, baker, predecessors, preflight, yes }))
+        baker.authorized = requests::authorized(
+            machine,
+            &baker,
+            &predecessors,
+            (&options.authorized_key, yes),
+        )
+        .await?;
+        Ok(Some(Self {
+            machine,
+            octez_node,
+            baker,
+            predecessors,
+            preflight,
+            yes,
+        }))
     }
 
     /// Prepares keys that the chain doesn't list for the baker yet. The caller must store them before it enrolls them.
@@ -78,11 +93,19 @@ impl<'a> PendingEnrollment<'a> {
     ) -> Result<Self, ExitError> {
         let predecessors = predecessors(&baker, &machine.node()?.keys().await?);
         baker.keys = keys;
-        baker.authorized = requests::authorized(machine, &baker, &predecessors, (authorized, yes)).await?;
+        baker.authorized =
+            requests::authorized(machine, &baker, &predecessors, (authorized, yes)).await?;
 
-        let preflight =
-            Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?.with_octez_nodes(slice::from_ref(&octez_node));
-        Ok(Self { machine, octez_node, baker, predecessors, preflight, yes })
+        let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?
+            .with_octez_nodes(slice::from_ref(&octez_node));
+        Ok(Self {
+            machine,
+            octez_node,
+            baker,
+            predecessors,
+            preflight,
+            yes,
+        })
     }
 
     pub(super) fn keys(&self) -> &[BakerKey] {
@@ -91,7 +114,11 @@ impl<'a> PendingEnrollment<'a> {
 
     /// Returns whether both the chain and the operator say that the old signer has stopped.
     pub(super) async fn ask_if_old_signer_is_off(&mut self) -> Result<bool, ExitError> {
-        let Some(signature) = self.preflight.signature_to_wait_for(&self.baker.hashes()).await? else {
+        let Some(signature) = self
+            .preflight
+            .signature_to_wait_for(&self.baker.hashes())
+            .await?
+        else {
             return prompt::agrees(self.question(), self.yes).await;
         };
 
@@ -103,13 +130,21 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     /// Tells the operator to stop the old signer, and waits until its signatures stop appearing on the chain.
-    pub(super) async fn wait_for_old_signer(&mut self, introduction: &str) -> Result<(), ExitError> {
+    pub(super) async fn wait_for_old_signer(
+        &mut self,
+        introduction: &str,
+    ) -> Result<(), ExitError> {
         note(&format!(
             "\n{introduction}Now stop your baker, then the old signer for good.{}\n\
              Waiting until the chain shows no signature for a minute...",
             self.stop_instructions().await?
         ));
-        while self.preflight.signature_to_wait_for(&self.baker.hashes()).await?.is_some() {
+        while self
+            .preflight
+            .signature_to_wait_for(&self.baker.hashes())
+            .await?
+            .is_some()
+        {
             sleep(CHAIN_POLL_INTERVAL).await;
         }
 
@@ -117,7 +152,8 @@ impl<'a> PendingEnrollment<'a> {
         if prompt::is_attended(self.yes) {
             terminal::discard_input();
         }
-        let declined = "the key is not enrolled. When the old signer is off, run the same command again.";
+        let declined =
+            "the key is not enrolled. When the old signer is off, run the same command again.";
         prompt::require(self.question(), self.yes, declined).await
     }
 
@@ -132,18 +168,26 @@ impl<'a> PendingEnrollment<'a> {
         let reports = node.keys().await?;
 
         // Companion keys go first, because an interrupted `setup` takes an enrolled consensus key to mean that it's done.
-        self.baker.keys.sort_by_key(|key| key.role != KeyRole::Companion);
+        self.baker
+            .keys
+            .sort_by_key(|key| key.role != KeyRole::Companion);
         for key in &self.baker.keys {
             let public_key = KeyRef::Hash(key.hash).find(&reports)?;
-            let enrollment = keys_file::enrollment(public_key, chains.clone(), self.policy(key, &reports));
-            clearance.propose(&node, OperatorCommand::Enroll(Box::new(enrollment))).await?;
+            let enrollment =
+                keys_file::enrollment(public_key, chains.clone(), self.policy(key, &reports));
+            clearance
+                .propose(&node, OperatorCommand::Enroll(Box::new(enrollment)))
+                .await?;
         }
 
         keys::show_first_level(self.machine, &self.octez_node, &hashes).await
     }
 
     fn policy(&self, key: &BakerKey, reports: &KeyReports) -> Edit {
-        let mut policy = Edit { role: Some(key.role), ..Edit::default() };
+        let mut policy = Edit {
+            role: Some(key.role),
+            ..Edit::default()
+        };
 
         let can_sign_operations = match key.role {
             KeyRole::Baker => true,
@@ -154,7 +198,11 @@ impl<'a> PendingEnrollment<'a> {
             policy.operations = Some([OperationName::FailingNoop].into());
         }
         // The roles must match, so that a manager key's right to move funds never passes to a consensus key.
-        if let Some(predecessor) = self.predecessors.iter().find(|predecessor| predecessor.role == key.role) {
+        if let Some(predecessor) = self
+            .predecessors
+            .iter()
+            .find(|predecessor| predecessor.role == key.role)
+        {
             policy.kinds = Some(predecessor.kinds.clone());
             if can_sign_operations {
                 policy.operations = Some(predecessor.operations.clone());
@@ -184,14 +232,24 @@ impl<'a> PendingEnrollment<'a> {
         let programs = Program::all();
         let node = LocalNode::running(&self.machine.config()?, &self.machine.node()?.keys().await?);
 
-        let has_key = |baker: &&Program| stored_keys(baker).iter().flatten().any(|key| keys.contains(key));
-        let bakers =
-            programs.iter().filter(|program| program.is_baker && (program.pid.is_some() || program.is_enabled));
+        let has_key = |baker: &&Program| {
+            stored_keys(baker)
+                .iter()
+                .flatten()
+                .any(|key| keys.contains(key))
+        };
+        let bakers = programs
+            .iter()
+            .filter(|program| program.is_baker && (program.pid.is_some() || program.is_enabled));
         let mut signers = old_signer::search(&programs, &[], &keys, &node).await;
         signers.retain(|sighting| !matches!(sighting, Sighting::Opaque(_)));
 
-        let users = bakers.filter(has_key).chain(signers.iter().filter_map(Sighting::program));
-        let steps = BTreeSet::from_iter(users.map(|program| (!program.is_baker, stop_instruction(program))));
+        let users = bakers
+            .filter(has_key)
+            .chain(signers.iter().filter_map(Sighting::program));
+        let steps = BTreeSet::from_iter(
+            users.map(|program| (!program.is_baker, stop_instruction(program))),
+        );
         if steps.is_empty() {
             return Ok(" This shows how, on their machine:\n    quorate connect --show".to_owned());
         }
@@ -201,6 +259,12 @@ impl<'a> PendingEnrollment<'a> {
 
 /// Returns the policies of the baker's enabled keys, starting with the active consensus key.
 fn predecessors(baker: &Baker, reports: &KeyReports) -> Vec<Policy> {
-    let enrolled = baker.keys.iter().filter_map(|key| reports.enrolled(key.hash));
-    enrolled.filter(|key| key.enabled).map(|key| key.policy.clone()).collect()
+    let enrolled = baker
+        .keys
+        .iter()
+        .filter_map(|key| reports.enrolled(key.hash));
+    enrolled
+        .filter(|key| key.enabled)
+        .map(|key| key.policy.clone())
+        .collect()
 }

@@ -39,7 +39,10 @@ impl Erase {
         check_unneeded(machine, &config, self.yes).await?;
         let files = Vec::from_iter(secret_files(&config.keystores));
         if files.is_empty() && !machine.has_node() {
-            let question = format!("{} has no node and no key. Is its volume mounted?", config.data_dir.display());
+            let question = format!(
+                "{} has no node and no key. Is its volume mounted?",
+                config.data_dir.display()
+            );
             ask_person(&question).await?;
         }
         let keys = and(BTreeSet::from_iter(files.iter().map(|(key, _)| key)));
@@ -74,11 +77,16 @@ impl Erase {
         user::on_own_thread(|| erase_data(&config, &files))?;
         line("The node of this machine is deleted.");
         if !files.is_empty() {
-            line(&format!("Deleted: the secret key or share of {keys}.\nSSDs and backups keep deleted files."));
+            line(&format!(
+                "Deleted: the secret key or share of {keys}.\nSSDs and backups keep deleted files."
+            ));
         }
         erase_settings(machine, &config, &files)?;
         if config.backup_dir.exists() {
-            line(&format!("Kept: the high watermarks in {}. They have no secret.", config.backup_dir.display()));
+            line(&format!(
+                "Kept: the high watermarks in {}. They have no secret.",
+                config.backup_dir.display()
+            ));
         }
         Ok(())
     }
@@ -86,11 +94,20 @@ impl Erase {
 
 /// Returns whether the node may be in a cluster.
 fn is_member(machine: &Machine, config: &Config) -> bool {
-    matches!(DataDir::cluster_at(&config.data_dir), None | Some(ClusterState::Bound(_))) && machine.has_node()
+    matches!(
+        DataDir::cluster_at(&config.data_dir),
+        None | Some(ClusterState::Bound(_))
+    ) && machine.has_node()
 }
 
 fn on_disk(machine: &Machine, config: &Config) -> Option<WatermarkExport> {
-    serde_json::from_str(&run(machine.quorate("watermarks export --data-dir").arg(&config.data_dir)).ok()?).ok()
+    serde_json::from_str(
+        &run(machine
+            .quorate("watermarks export --data-dir")
+            .arg(&config.data_dir))
+        .ok()?,
+    )
+    .ok()
 }
 
 /// Checks that no baker depends on this node. One that is off is not started for that: it may be of a lost cluster.
@@ -102,7 +119,9 @@ async fn check_unneeded(machine: &Machine, config: &Config, yes: bool) -> Result
     }
 
     let Some(status) = status else {
-        if on_disk(machine, config).is_some_and(|export| export.keys.iter().all(|key| !key.enrolled.enabled)) {
+        if on_disk(machine, config)
+            .is_some_and(|export| export.keys.iter().all(|key| !key.enrolled.enabled))
+        {
             return Ok(());
         }
         return ask_if_unneeded("is off").await;
@@ -168,7 +187,9 @@ async fn ask_if_unneeded(state: &str) -> Result<(), ExitError> {
 /// Asks a question that `--yes` does not answer.
 async fn ask_person(question: &str) -> Result<(), ExitError> {
     if prompt::is_script() {
-        return Err(ExitError::failed(format!("{UNCHANGED} Only a person in a terminal can answer this:\n{question}")));
+        return Err(ExitError::failed(format!(
+            "{UNCHANGED} Only a person in a terminal can answer this:\n{question}"
+        )));
     }
     prompt::require(question, false, UNCHANGED).await
 }
@@ -180,10 +201,20 @@ fn erase_data(config: &Config, keys: &[(PublicKeyHash, PathBuf)]) -> Result<(), 
         DataDir::erase(&config.data_dir)?;
     }
     let notes = NOTES.split(' ').map(|name| config.data_dir.join(name));
-    for path in keys.iter().map(|(_, path)| path.clone()).chain(notes).chain(config.rollback_guard_file.clone()) {
+    for path in keys
+        .iter()
+        .map(|(_, path)| path.clone())
+        .chain(notes)
+        .chain(config.rollback_guard_file.clone())
+    {
         disk::remove(&path).map_err(ExitError::io)?;
     }
-    for dir in config.keystores.iter().filter_map(KeystoreConfig::dir).filter(|dir| dir.exists()) {
+    for dir in config
+        .keystores
+        .iter()
+        .filter_map(KeystoreConfig::dir)
+        .filter(|dir| dir.exists())
+    {
         disk::sync_dir(dir).map_err(ExitError::io)?;
         // A directory with other files stays.
         fs::remove_dir(dir).ok();
@@ -192,30 +223,46 @@ fn erase_data(config: &Config, keys: &[(PublicKeyHash, PathBuf)]) -> Result<(), 
 }
 
 /// Deletes what `setup` or `join` has written, and names what a person has.
-fn erase_settings(machine: &Machine, config: &Config, keys: &[(PublicKeyHash, PathBuf)]) -> Result<(), ExitError> {
+fn erase_settings(
+    machine: &Machine,
+    config: &Config,
+    keys: &[(PublicKeyHash, PathBuf)],
+) -> Result<(), ExitError> {
     let is_ours = settings::is_ours(machine);
     for keystore in &config.keystores {
         // A password may be the only way to the keys on a volume that is not mounted.
-        let is_gone = |dir: &Path| !dir.exists() && keys.iter().any(|(_, file)| file.starts_with(dir));
+        let is_gone =
+            |dir: &Path| !dir.exists() && keys.iter().any(|(_, file)| file.starts_with(dir));
         match keystore.secret() {
             Some(PasswordSource::File(path))
-                if is_ours && keystore.dir().is_none_or(is_gone) && path.parent() == machine.file.parent() =>
+                if is_ours
+                    && keystore.dir().is_none_or(is_gone)
+                    && path.parent() == machine.file.parent() =>
             {
                 disk::remove(path).map_err(ExitError::io)?;
-                line(&format!("Deleted: the password or PIN in {}.", path.display()));
+                line(&format!(
+                    "Deleted: the password or PIN in {}.",
+                    path.display()
+                ));
             }
             Some(secret) => line(&format!("Kept: the password or PIN in {secret}.")),
             None => {}
         }
         if let Some(device) = keystore.device() {
-            line(&format!("Kept: the keys of the signer at {}. Stop it, and unplug its device.", device.address));
+            line(&format!(
+                "Kept: the keys of the signer at {}. Stop it, and unplug its device.",
+                device.address
+            ));
         } else if !matches!(keystore, KeystoreConfig::File { .. }) {
             line("Kept: the keys in your HSM or TPM. Only its own tools delete them.");
         }
     }
     match is_ours {
         true => disk::remove(&machine.file).map_err(ExitError::io)?,
-        false => line(&format!("Kept: {}, which you have written.", machine.file.display())),
+        false => line(&format!(
+            "Kept: {}, which you have written.",
+            machine.file.display()
+        )),
     }
     Ok(())
 }

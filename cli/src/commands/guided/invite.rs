@@ -65,19 +65,32 @@ impl Invite {
             show_health(machine).await?;
         }
         let addresses = done.guests.iter().map(|guest| &guest.member.address);
-        let new = and(addresses.filter(|new| before.iter().all(|old| old.address != **new)).map(|new| new.short()));
+        let new = and(addresses
+            .filter(|new| before.iter().all(|old| old.address != **new))
+            .map(|new| new.short()));
         if !new.is_empty() {
             show_update(machine, &new)?;
         }
-        failures.is_empty().then_some(()).ok_or_else(|| ExitError::failed(failures.join("\n")))
+        failures
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| ExitError::failed(failures.join("\n")))
     }
 
     /// Returns the invitation when its guests are members. With `--yes`, it does not wait for guests, and returns none.
-    pub(super) async fn invite(&self, machine: &Machine, command: &str) -> Result<Option<Invitation>, ExitError> {
+    pub(super) async fn invite(
+        &self,
+        machine: &Machine,
+        command: &str,
+    ) -> Result<Option<Invitation>, ExitError> {
         let (node, status) = (machine.node()?, machine.status().await?);
         let invitation = self.open(machine, &status).await?;
         if !invitation.is_used() {
-            let line = format!("quorate join {} {}", machine.config()?.peers_address.short(), invitation.code);
+            let line = format!(
+                "quorate join {} {}",
+                machine.config()?.peers_address.short(),
+                invitation.code
+            );
             note(&introduction(&status, &invitation.replaces));
             if self.yes {
                 output::line(&line);
@@ -87,7 +100,9 @@ impl Invite {
             note(&format!("    {line}\n"));
             note(&match invitation.replaces.len() {
                 1 => "Waiting for it.\n".to_owned(),
-                _ => format!("Waiting for them. You may press Ctrl-C: `quorate {command}` continues here.\n"),
+                _ => format!(
+                    "Waiting for them. You may press Ctrl-C: `quorate {command}` continues here.\n"
+                ),
             });
             let all_here = wait_for_guests(&node, &invitation.code).await?;
             // What was typed meanwhile is no answer.
@@ -108,7 +123,10 @@ impl Invite {
         let node = machine.node()?;
         let seen = node.invitation().await?;
         let open = seen.clone().filter(|seen| seen.finished.is_none());
-        if let Some(used) = open.as_ref().filter(|open| open.is_used() && self.nodes.is_empty()) {
+        if let Some(used) = open
+            .as_ref()
+            .filter(|open| open.is_used() && self.nodes.is_empty())
+        {
             return Ok(used.clone());
         }
         let replaces = self.replaces(status, open.as_ref())?;
@@ -117,7 +135,9 @@ impl Invite {
         }
         confirm_stranding(status, &replaces, self.yes)?;
         let confirmed = Some(keys::enabled(machine).await?.0).filter(|_| self.yes);
-        if let Some(same) = open.filter(|open| open.replaces == replaces && open.confirmed == confirmed) {
+        if let Some(same) =
+            open.filter(|open| open.replaces == replaces && open.confirmed == confirmed)
+        {
             return Ok(same);
         }
         let valid_s = if self.yes { VALID_CONFIRMED_S } else { VALID_S };
@@ -133,7 +153,11 @@ impl Invite {
         Ok(new)
     }
 
-    fn replaces(&self, status: &Status, open: Option<&Invitation>) -> Result<BTreeSet<u64>, ExitError> {
+    fn replaces(
+        &self,
+        status: &Status,
+        open: Option<&Invitation>,
+    ) -> Result<BTreeSet<u64>, ExitError> {
         let members = || status.nodes.iter().filter(|node| node.status.stays());
         let is_member = |id: &u64| members().any(|node| node.id == *id);
         let mut ids: BTreeSet<_> = self
@@ -146,13 +170,21 @@ impl Invite {
             ids.extend(members().filter(|node| !node.answers()).map(|node| node.id));
         }
         if ids.is_empty() {
-            ids.extend(open.iter().flat_map(|open| open.replaces.clone()).filter(is_member));
+            ids.extend(
+                open.iter()
+                    .flat_map(|open| open.replaces.clone())
+                    .filter(is_member),
+            );
         }
         let what = match status.me {
             None => "this node is in no cluster yet. On the first machine, run: quorate setup",
             Some(_) if status.may_fail.is_none() => return Err(no_quorum(status)),
-            Some(me) if ids.contains(&me) => "a node cannot invite its own replacement. Run this on another one.",
-            Some(_) if !ids.iter().all(is_member) => "this is no node of the cluster; see `quorate cluster status`",
+            Some(me) if ids.contains(&me) => {
+                "a node cannot invite its own replacement. Run this on another one."
+            }
+            Some(_) if !ids.iter().all(is_member) => {
+                "this is no node of the cluster; see `quorate cluster status`"
+            }
             Some(_) if ids.is_empty() && members().count() > 1 => {
                 "all nodes answer. To replace one anyway, run: quorate invite NAME"
             }
@@ -163,7 +195,11 @@ impl Invite {
 }
 
 fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
-    let old: Vec<_> = status.nodes.iter().filter(|node| replaces.contains(&node.id)).collect();
+    let old: Vec<_> = status
+        .nodes
+        .iter()
+        .filter(|node| replaces.contains(&node.id))
+        .collect();
     let names = and(old.iter().map(|node| node.describe()));
     match old.as_slice() {
         [] => "\nTwo more machines keep you baking if this one fails. Install Quorate on both,\nand run this there:\n"
@@ -194,8 +230,14 @@ async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, 
     let (start, mut is_slow) = (Instant::now(), false);
     while start.elapsed() < ADDING {
         let now = current(&node, code).await?;
-        if start.elapsed() > SLOW && now.finished.is_none() && !std::mem::replace(&mut is_slow, true) {
-            let rules = now.guests.iter().map(|it| format!("\n    {}", allow_peer(&it.member.address)));
+        if start.elapsed() > SLOW
+            && now.finished.is_none()
+            && !std::mem::replace(&mut is_slow, true)
+        {
+            let rules = now
+                .guests
+                .iter()
+                .map(|it| format!("\n    {}", allow_peer(&it.member.address)));
             note(&format!(
                 "This takes long. If your nodes have firewalls, run on each:\n{}\n",
                 rules.collect::<String>()
@@ -214,15 +256,24 @@ async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, 
 }
 
 async fn current(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {
-    let invitation = node.invitation().await?.filter(|invitation| invitation.code == *code);
-    invitation.ok_or_else(|| ExitError::failed("this line is not valid any more. Run the same command again."))
+    let invitation = node
+        .invitation()
+        .await?
+        .filter(|invitation| invitation.code == *code);
+    invitation.ok_or_else(|| {
+        ExitError::failed("this line is not valid any more. Run the same command again.")
+    })
 }
 
 async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {
     let mut shown = Vec::new();
     loop {
         let invitation = current(node, code).await?;
-        for guest in invitation.guests.iter().filter(|guest| !shown.contains(*guest)) {
+        for guest in invitation
+            .guests
+            .iter()
+            .filter(|guest| !shown.contains(*guest))
+        {
             prompt::remark(&format!("{} is here", guest.describe()));
         }
         if invitation.missing() == 0 {
@@ -233,18 +284,37 @@ async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, 
     }
 }
 
-async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: &str) -> Result<(), ExitError> {
+async fn confirm(
+    machine: &Machine,
+    status: &Status,
+    seen: Invitation,
+    command: &str,
+) -> Result<(), ExitError> {
     let (keys, _) = keys::enabled(machine).await?;
     // Keys that are not enrolled yet may be sent after this yes.
-    let has_others =
-        machine.node()?.keys().await?.keys.iter().any(|key| key.loaded && !status.is_in_device(&key.public_key_hash));
-    let secret = match keys.iter().filter(|key| !status.shared_keys.contains(key) && !status.is_in_device(key)).count()
+    let has_others = machine
+        .node()?
+        .keys()
+        .await?
+        .keys
+        .iter()
+        .any(|key| key.loaded && !status.is_in_device(&key.public_key_hash));
+    let secret = match keys
+        .iter()
+        .filter(|key| !status.shared_keys.contains(key) && !status.is_in_device(key))
+        .count()
     {
-        0 if status.nodes.iter().any(|node| !node.device_keys.is_empty()) && !has_others => "a vote",
+        0 if status.nodes.iter().any(|node| !node.device_keys.is_empty()) && !has_others => {
+            "a vote"
+        }
         0 if !keys.is_empty() => "a vote but no share",
         count => number(count.max(1), "your secret key", "your secret keys"),
     };
-    let old = and(status.nodes.iter().filter(|node| seen.replaces.contains(&node.id)).map(|node| &node.name));
+    let old = and(status
+        .nodes
+        .iter()
+        .filter(|node| seen.replaces.contains(&node.id))
+        .map(|node| &node.name));
     let question = match seen.replaces.len() {
         0 => format!("\nAre both machines yours? They get {secret}."),
         1 => format!("\nIt gets {secret}, and replaces {old} for good. Is it yours?"),
@@ -257,8 +327,14 @@ async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: 
         )));
     }
     check_responding(&machine.status().await?, &seen.replaces)?;
-    let confirmed = Invitation { confirmed: Some(keys), ..seen.clone() };
-    machine.node()?.replace_invitation(Some(&seen), Some(&confirmed)).await
+    let confirmed = Invitation {
+        confirmed: Some(keys),
+        ..seen.clone()
+    };
+    machine
+        .node()?
+        .replace_invitation(Some(&seen), Some(&confirmed))
+        .await
 }
 
 /// Says how the load balancer learns new addresses.

@@ -45,12 +45,17 @@ impl Add {
         require_cluster(machine).await?;
         let chain = self.chain(machine).await?;
         let baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
-        let Some(mut enrollment) = PendingEnrollment::prepare(machine, self, chain, baker).await? else {
+        let Some(mut enrollment) = PendingEnrollment::prepare(machine, self, chain, baker).await?
+        else {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
             return send_and_report(machine, self.yes).await;
         };
 
-        let key_options: String = enrollment.keys().iter().map(|key| format!(" --key {}", key.hash)).collect();
+        let key_options: String = enrollment
+            .keys()
+            .iter()
+            .map(|key| format!(" --key {}", key.hash))
+            .collect();
         if !enrollment.ask_if_old_signer_is_off().await? {
             enrollment.wait_for_old_signer("").await?;
         }
@@ -69,16 +74,23 @@ impl Add {
 pub(super) async fn require_cluster(machine: &Machine) -> Result<(), ExitError> {
     let status = machine.node()?.status().await?;
     if status.me.is_none() {
-        return Err(ExitError::failed("this node is in no cluster. `quorate check` says what to do."));
+        return Err(ExitError::failed(
+            "this node is in no cluster. `quorate check` says what to do.",
+        ));
     }
     if status.keys.is_empty() && !recovery_files::pending(machine).is_empty() {
-        return Err(ExitError::failed("a recovery is not complete. To continue it, run: quorate recover"));
+        return Err(ExitError::failed(
+            "a recovery is not complete. To continue it, run: quorate recover",
+        ));
     }
     Ok(())
 }
 
 /// Returns the octez-node of the option or of `node.toml`, or finds one, or asks.
-pub(super) async fn octez_node(machine: &Machine, given: Option<&str>) -> Result<OctezNode, ExitError> {
+pub(super) async fn octez_node(
+    machine: &Machine,
+    given: Option<&str>,
+) -> Result<OctezNode, ExitError> {
     match (given, machine.config()?.octez_node) {
         (None, Some(node)) => Ok(node),
         (given, _) => baker::chain(baker::find_chain(given).await?).await,
@@ -86,15 +98,36 @@ pub(super) async fn octez_node(machine: &Machine, given: Option<&str>) -> Result
 }
 
 /// Returns the enabled keys, and their roles.
-pub(super) async fn enabled(machine: &Machine) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>), ExitError> {
-    let keys = machine.node()?.watermarks().await?.keys.into_iter().filter(|key| key.enrolled.enabled);
-    Ok(keys.map(|key| (key.public_key_hash, key.enrolled.policy.role)).unzip())
+pub(super) async fn enabled(
+    machine: &Machine,
+) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>), ExitError> {
+    let keys = machine
+        .node()?
+        .watermarks()
+        .await?
+        .keys
+        .into_iter()
+        .filter(|key| key.enrolled.enabled);
+    Ok(keys
+        .map(|key| (key.public_key_hash, key.enrolled.policy.role))
+        .unzip())
 }
 
 /// Returns the first level of these keys and the minutes until then, unless the chain is there.
-pub(super) async fn first_level(machine: &Machine, chain: &OctezNode, keys: &[PublicKeyHash]) -> Option<(u32, u32)> {
-    let ((id, head), reports) = (chain.head().await.ok()?, machine.node().ok()?.keys().await.ok()?);
-    let first = keys.iter().filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(id)).max()?.get();
+pub(super) async fn first_level(
+    machine: &Machine,
+    chain: &OctezNode,
+    keys: &[PublicKeyHash],
+) -> Option<(u32, u32)> {
+    let ((id, head), reports) = (
+        chain.head().await.ok()?,
+        machine.node().ok()?.keys().await.ok()?,
+    );
+    let first = keys
+        .iter()
+        .filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(id))
+        .max()?
+        .get();
     Some((first, first.checked_sub(head.get())?.saturating_add(5) / 10))
 }
 
@@ -105,44 +138,65 @@ pub(super) async fn show_first_level(
     keys: &[PublicKeyHash],
 ) -> Result<(), ExitError> {
     if let Some((first, minutes)) = first_level(machine, chain, keys).await {
-        note(&format!("This machine signs from level {first}, in about {minutes} minutes."));
+        note(&format!(
+            "This machine signs from level {first}, in about {minutes} minutes."
+        ));
     }
     machine.back_up();
     machine.status().await.map(drop)
 }
 
 /// Runs `quorate key send`.
-pub(in crate::commands) async fn send_and_report(machine: &Machine, yes: bool) -> Result<(), ExitError> {
+pub(in crate::commands) async fn send_and_report(
+    machine: &Machine,
+    yes: bool,
+) -> Result<(), ExitError> {
     send(machine, &[], yes).await?;
     show_health(machine).await
 }
 
 /// Gives the other nodes the enabled keys that they lack. Asks first, unless the operator has `confirmed` these nodes.
-pub(super) async fn send(machine: &Machine, confirmed: &[Fingerprint], yes: bool) -> Result<(), ExitError> {
-    let (node, status, (keys, _)) = (machine.node()?, machine.status().await?, enabled(machine).await?);
-    let (shared, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| status.shared_keys.contains(key));
+pub(super) async fn send(
+    machine: &Machine,
+    confirmed: &[Fingerprint],
+    yes: bool,
+) -> Result<(), ExitError> {
+    let (node, status, (keys, _)) = (
+        machine.node()?,
+        machine.status().await?,
+        enabled(machine).await?,
+    );
+    let (shared, keys): (Vec<_>, Vec<_>) = keys
+        .into_iter()
+        .partition(|key| status.shared_keys.contains(key));
     let mut failures = Vec::new();
     if !print_missing(&node, &shared).await {
         failures.push("no share is ever sent. Import each one on its own node.".to_owned());
     }
-    let (in_devices, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| status.is_in_device(key));
+    let (in_devices, keys): (Vec<_>, Vec<_>) =
+        keys.into_iter().partition(|key| status.is_in_device(key));
     if !print_missing(&node, &in_devices).await {
         failures.push("the key is enrolled, but each node above needs a working device, or must only vote.\nQuorate stores nothing of such a key, so it cannot send it.".to_owned());
     }
     let (mut lacking, mut wanted) = (Vec::new(), BTreeSet::new());
     for report in node.key_status(&keys).await? {
-        let Some(other) = status.nodes.iter().find(|node| node.id == report.node && !node.votes_only) else {
+        let Some(other) = status
+            .nodes
+            .iter()
+            .find(|node| node.id == report.node && !node.votes_only)
+        else {
             continue;
         };
         let missing = report.keys.iter().filter(|key| key.error.is_some());
         wanted.extend(missing.clone().map(|key| key.key));
         match missing.count() > 0 {
-            _ if report.error.is_some() => {
-                failures.push(format!("{} does not answer. When it does, run `quorate key send`.", other.name))
-            }
-            true if status.me == Some(other.id) => {
-                failures.push("this node lacks a key. Run `quorate key send` on one that has it.".to_owned())
-            }
+            _ if report.error.is_some() => failures.push(format!(
+                "{} does not answer. When it does, run `quorate key send`.",
+                other.name
+            )),
+            true if status.me == Some(other.id) => failures.push(
+                "this node lacks a key. Run `quorate key send` on one that has it.".to_owned(),
+            ),
             true => lacking.push(other),
             false => {}
         }
@@ -150,16 +204,31 @@ pub(super) async fn send(machine: &Machine, confirmed: &[Fingerprint], yes: bool
     let keys = Vec::from_iter(wanted);
     let nodes: Vec<_> = lacking.iter().map(|node| node.fingerprint).collect();
     if !nodes.is_empty() && machine.config()?.keystores.is_empty() {
-        return Err(ExitError::failed("this node only votes. Run `quorate key send` on one that has the keys."));
+        return Err(ExitError::failed(
+            "this node only votes. Run `quorate key send` on one that has the keys.",
+        ));
     }
     if !nodes.iter().all(|node| confirmed.contains(node)) {
-        let names = and(lacking.iter().map(|node| format!("{} at {}", node.name, node.address.short())));
-        let question =
-            format!("\nSend the secret {} of {}\nto {names}?", number(keys.len(), "key", "keys"), and(&keys));
-        prompt::require(&question, yes, "nothing was sent. `quorate key send` asks again.").await?;
+        let names = and(lacking
+            .iter()
+            .map(|node| format!("{} at {}", node.name, node.address.short())));
+        let question = format!(
+            "\nSend the secret {} of {}\nto {names}?",
+            number(keys.len(), "key", "keys"),
+            and(&keys)
+        );
+        prompt::require(
+            &question,
+            yes,
+            "nothing was sent. `quorate key send` asks again.",
+        )
+        .await?;
     }
     if !nodes.is_empty() {
         failures.extend(node.send_keys(&nodes, &keys).await?);
     }
-    failures.is_empty().then_some(()).ok_or_else(|| ExitError::failed(failures.join("\n")))
+    failures
+        .is_empty()
+        .then_some(())
+        .ok_or_else(|| ExitError::failed(failures.join("\n")))
 }

@@ -21,12 +21,20 @@ pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), Exi
         Some(chain) => keys::first_level(machine, &chain, &keys).await,
         None => None,
     };
-    let from = first.map(|(level, _)| format!(", and sign from level {level}")).unwrap_or_default();
+    let from = first
+        .map(|(level, _)| format!(", and sign from level {level}"))
+        .unwrap_or_default();
 
     // These are the problems that suspend the monitoring pings, either now or after a while.
     let status = settled_status(machine).await?;
-    if status.problems().iter().any(|problem| problem.cost <= Cost::Soon) {
-        note(&format!("\nAll {count} machines have joined{from}, but the cluster needs your attention."));
+    if status
+        .problems()
+        .iter()
+        .any(|problem| problem.cost <= Cost::Soon)
+    {
+        note(&format!(
+            "\nAll {count} machines have joined{from}, but the cluster needs your attention."
+        ));
     } else {
         note(&format!("\nAll {count} machines are ready{from}."));
     }
@@ -59,7 +67,10 @@ pub(super) async fn show_urgent_problems(machine: &Machine) -> Result<(), ExitEr
 /// Returns the error for a node without a quorum, with the node's own diagnosis of the cause.
 pub(super) fn no_quorum(status: &Status) -> ExitError {
     let problems = numbered(&status.problems());
-    ExitError::failed(format!("this node has no quorum, so it is not signing.\n\n{}", problems.trim_end()))
+    ExitError::failed(format!(
+        "this node has no quorum, so it is not signing.\n\n{}",
+        problems.trim_end()
+    ))
 }
 
 fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<(), ExitError> {
@@ -69,19 +80,26 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<(), ExitErro
     note(&format!("\n{}\n", numbered(problems).trim_end()));
 
     // The list is sorted by cost, so these problems come first.
-    let urgent = match problems.iter().filter(|problem| problem.stops_baking()).count() {
+    let urgent = match problems
+        .iter()
+        .filter(|problem| problem.stops_baking())
+        .count()
+    {
         0 => return Ok(()),
         1 => "problem 1".to_owned(),
         count => format!("the first {count} problems"),
     };
     if machine.config()?.heartbeat_url.is_some() {
-        note(&format!("Monitoring pings are off until you fix {urgent}, so a new outage would raise no new alert."));
+        note(&format!(
+            "Monitoring pings are off until you fix {urgent}, so a new outage would raise no new alert."
+        ));
     }
     Ok(())
 }
 
 async fn settled_status(machine: &Machine) -> Result<Status, ExitError> {
-    let is_fully_redundant = |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
+    let is_fully_redundant =
+        |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
     machine.status_when(SETTLING, is_fully_redundant).await
 }
 
@@ -89,7 +107,9 @@ async fn settled_status(machine: &Machine) -> Result<Status, ExitError> {
 pub(super) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result<(), ExitError> {
     let config = machine.config()?;
     note(&match config.signer.tls {
-        Some(_) => format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."),
+        Some(_) => {
+            format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says.")
+        }
         None => format!(
             "\n{when} connect your baker. On its machine, as root:\n\n    {}{options}",
             config.connect_command()
@@ -100,5 +120,8 @@ pub(super) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result
 
 /// Says where the data of this machine's previous node has been moved.
 pub(super) fn show_put_aside(dir: &std::path::Path) {
-    note(&format!("The old node of this machine can never return. Its data is now in\n{}.", dir.display()));
+    note(&format!(
+        "The old node of this machine can never return. Its data is now in\n{}.",
+        dir.display()
+    ));
 }

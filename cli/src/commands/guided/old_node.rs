@@ -14,9 +14,14 @@ use crate::local::machine::{Machine, NEVER_RETURNS, run};
 use crate::local::prompt;
 
 /// Asks before a node is given up that may still be of use. It is an error if its cluster needs it.
-pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, yes: bool) -> Result<(), ExitError> {
+pub(super) async fn give_up(
+    machine: &Machine,
+    welcome: &Welcome,
+    yes: bool,
+) -> Result<(), ExitError> {
     if machine.has_node() && !is_useless(machine, welcome).await? {
-        let question = "This machine has a node of another cluster. It can never return there. Put it aside?";
+        let question =
+            "This machine has a node of another cluster. It can never return there. Put it aside?";
         prompt::require(question, yes, "the old node stays as it is.").await?;
     }
     if let Ok(status) = machine.status().await
@@ -38,16 +43,29 @@ pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, yes: bool) -> 
 }
 
 /// Returns whether the running node is in one cluster with `host`. It is an error if another cluster needs it.
-pub(super) async fn is_member_with(machine: &Machine, status: &Status, host: &str) -> Result<bool, ExitError> {
+pub(super) async fn is_member_with(
+    machine: &Machine,
+    status: &Status,
+    host: &str,
+) -> Result<bool, ExitError> {
     let key = key_at(host).await;
-    if status.nodes.iter().any(|node| key.map_or(*node.address == *host, |key| key == node.fingerprint)) {
+    if status
+        .nodes
+        .iter()
+        .any(|node| key.map_or(*node.address == *host, |key| key == node.fingerprint))
+    {
         return Ok(true);
     }
     if status.may_fail.is_none() || status.has_given_way() {
         return Ok(false);
     }
     let (name, (keys, _)) = (status.own_name(), keys::enabled(machine).await?);
-    let others: Vec<_> = status.nodes.iter().filter(|node| status.me != Some(node.id)).map(|node| &node.name).collect();
+    let others: Vec<_> = status
+        .nodes
+        .iter()
+        .filter(|node| status.me != Some(node.id))
+        .map(|node| &node.name)
+        .collect();
     let next = match (others.as_slice(), keys.first()) {
         ([first, .., last], _) => {
             format!("on {first} first: quorate cluster remove {name} {last}")
@@ -71,14 +89,21 @@ async fn is_useless(machine: &Machine, welcome: &Welcome) -> Result<bool, ExitEr
             Ok(json) => serde_json::from_str(&json).map_err(ExitError::failed)?,
             Err(error) => {
                 return Ok(NEVER_RETURNS.contains(&error.exit)
-                    || !matches!(DataDir::cluster_at(&dir), None | Some(ClusterState::Bound(_))));
+                    || !matches!(
+                        DataDir::cluster_at(&dir),
+                        None | Some(ClusterState::Bound(_))
+                    ));
             }
         },
     };
-    let stays = |voter: &Member| welcome.members.iter().any(|member| member.fingerprint == voter.fingerprint);
+    let stays = |voter: &Member| {
+        welcome
+            .members
+            .iter()
+            .any(|member| member.fingerprint == voter.fingerprint)
+    };
     if old.voters.get(&old.node).is_some_and(stays) {
-        let what =
-            "this line is for another machine: the cluster still needs this one.\nTo start it, run: quorate setup";
+        let what = "this line is for another machine: the cluster still needs this one.\nTo start it, run: quorate setup";
         return Err(ExitError::failed(what));
     }
     Ok(old.voters.values().any(stays) || old.voters.len() == 1 && old.keys.is_empty())

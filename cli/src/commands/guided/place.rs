@@ -30,7 +30,9 @@ impl Place {
         let host = system.nodename().to_string_lossy();
         let host: Option<NodeName> = host.split('.').next().unwrap_or_default().parse().ok();
         let says_nothing = ["debian", "localhost", "raspberrypi", "ubuntu"];
-        self.name.clone().or_else(|| host.filter(|host| !says_nothing.contains(&&**host)))
+        self.name
+            .clone()
+            .or_else(|| host.filter(|host| !says_nothing.contains(&&**host)))
     }
 
     /// Returns the address, if there is no doubt: the only private one, or the one on the way to the octez-node.
@@ -38,20 +40,34 @@ impl Place {
         let all = private_addresses();
         let on_the_way = || {
             let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
-            let to = url.socket_addrs(|| None).ok()?.into_iter().find(|to| is_private(to.ip()))?;
+            let to = url
+                .socket_addrs(|| None)
+                .ok()?
+                .into_iter()
+                .find(|to| is_private(to.ip()))?;
             address_towards(to).filter(|address| all.contains(address))
         };
-        self.address.or_else(|| all.first().copied().filter(|_| all.len() == 1)).or_else(on_the_way)
+        self.address
+            .or_else(|| all.first().copied().filter(|_| all.len() == 1))
+            .or_else(on_the_way)
     }
 
-    pub(super) async fn address(&self, octez_node: Option<&OctezNode>) -> Result<IpAddr, ExitError> {
+    pub(super) async fn address(
+        &self,
+        octez_node: Option<&OctezNode>,
+    ) -> Result<IpAddr, ExitError> {
         match (self.found(octez_node), private_addresses()) {
             (Some(address), _) => Ok(address),
             (None, all) if all.is_empty() => Err(public()),
             (None, all) => {
-                let question =
-                    format!("This machine has {}. Which one can the others reach?\nAddress", status::words::and(all));
-                prompt::ask(&question, None, "--address IP", async |text| own_address(text)).await
+                let question = format!(
+                    "This machine has {}. Which one can the others reach?\nAddress",
+                    status::words::and(all)
+                );
+                prompt::ask(&question, None, "--address IP", async |text| {
+                    own_address(text)
+                })
+                .await
             }
         }
     }
@@ -60,10 +76,16 @@ impl Place {
 fn own_address(text: &str) -> Result<IpAddr, ExitError> {
     let address = Address::typed(text, PEERS_PORT).map_err(ExitError::failed)?;
     if !PORTS.contains(&address.port()) {
-        return Err(ExitError::failed("leave out the port; other ports than the usual ones need by-hand.md"));
+        return Err(ExitError::failed(
+            "leave out the port; other ports than the usual ones need by-hand.md",
+        ));
     }
-    let own = address.ip().filter(|ip| is_own(*ip) && address.is_specific());
-    own.ok_or_else(|| ExitError::failed("this is no IP address of this machine; `hostname -I` lists them"))
+    let own = address
+        .ip()
+        .filter(|ip| is_own(*ip) && address.is_specific());
+    own.ok_or_else(|| {
+        ExitError::failed("this is no IP address of this machine; `hostname -I` lists them")
+    })
 }
 
 pub(super) fn public() -> ExitError {
@@ -90,8 +112,18 @@ pub(super) fn check_address(address: IpAddr) -> Result<(), ExitError> {
 mod tests {
     #[test]
     fn plain_http_is_never_opened_to_the_internet() {
-        for address in ["8.8.8.8", "172.32.0.1", "100.128.0.1", "2a01:4f8::1", "0.0.0.0", "::"] {
-            assert_eq!(super::check_address(address.parse().unwrap()), Err(super::public()));
+        for address in [
+            "8.8.8.8",
+            "172.32.0.1",
+            "100.128.0.1",
+            "2a01:4f8::1",
+            "0.0.0.0",
+            "::",
+        ] {
+            assert_eq!(
+                super::check_address(address.parse().unwrap()),
+                Err(super::public())
+            );
         }
         for address in ["10.0.0.1", "192.168.1.2", "100.101.1.1", "fd00::1"] {
             assert!(super::is_private(address.parse().unwrap()));

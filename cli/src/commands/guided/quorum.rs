@@ -47,10 +47,14 @@ pub(super) async fn rule_out_other_causes(
         return Err(no_quorum(&status));
     }
 
-    Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?.check_before_reconnect().await?;
+    Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?
+        .check_before_reconnect()
+        .await?;
     let answers = ask_for_addresses(machine, &status).await;
     if machine.was_removed() {
-        return Err(ExitError::failed("this node was removed from its cluster. To delete it, run: quorate erase"));
+        return Err(ExitError::failed(
+            "this node was removed from its cluster. To delete it, run: quorate erase",
+        ));
     }
     let has_new_address = answers?;
     let status = machine.status().await?;
@@ -78,7 +82,11 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, E
     let mut has_new_address = false;
     for peer in &status.nodes {
         // A peer that we have just found may know where the remaining ones are.
-        let is_connected = |now: &Status| now.nodes.iter().any(|node| node.id == peer.id && node.answers());
+        let is_connected = |now: &Status| {
+            now.nodes
+                .iter()
+                .any(|node| node.id == peer.id && node.answers())
+        };
         if is_connected(&machine.status().await?) {
             continue;
         }
@@ -89,10 +97,17 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, E
         let (address, is_running) = prompt::ask(&question, Some(current), "--yes", probe).await?;
 
         if address != peer.address {
-            node.set_address(&AddressRequest { node: peer.id, address }).await?;
+            node.set_address(&AddressRequest {
+                node: peer.id,
+                address,
+            })
+            .await?;
             has_new_address = true;
             if !is_running {
-                prompt::remark(&format!("{} is not responding there yet. This node will keep trying.", peer.name));
+                prompt::remark(&format!(
+                    "{} is not responding there yet. This node will keep trying.",
+                    peer.name
+                ));
             }
         }
 
@@ -105,7 +120,11 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, E
 }
 
 /// Parses a typed address, and returns it along with whether the peer is responding there.
-async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Address, bool), ExitError> {
+async fn probe(
+    typed: &str,
+    peer: &NodeReport,
+    status: &Status,
+) -> Result<(Address, bool), ExitError> {
     let address = Address::typed(typed, peer.address.port()).map_err(ExitError::failed)?;
     if !address.is_specific() {
         return Err(ExitError::failed("This is not the address of a machine."));
@@ -118,7 +137,13 @@ async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Addre
         return Ok((address, is_running));
     }
 
-    let occupant = status.nodes.iter().find(|node| Some(node.fingerprint) == found);
+    let occupant = status
+        .nodes
+        .iter()
+        .find(|node| Some(node.fingerprint) == found);
     let occupant = occupant.map_or("an unknown node", |node| &node.name);
-    Err(ExitError::failed(format!("That is the address of {occupant}, not of {}.", peer.name)))
+    Err(ExitError::failed(format!(
+        "That is the address of {occupant}, not of {}.",
+        peer.name
+    )))
 }

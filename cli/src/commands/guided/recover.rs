@@ -53,10 +53,15 @@ pub(super) async fn from_survivor(
     }
 
     let octez_node = working_octez_node(machine, options).await?;
-    note("\nChecking whether the old nodes or another signer are still running. This takes about 20 seconds...");
+    note(
+        "\nChecking whether the old nodes or another signer are still running. This takes about 20 seconds...",
+    );
     let mut exports = read_each(backups)?;
     // Count this node as a surviving disk already: with an export of a second one, there is nothing to recover.
-    exports.push(WatermarkExport { from_disk: true, ..machine.node()?.watermarks().await? });
+    exports.push(WatermarkExport {
+        from_disk: true,
+        ..machine.node()?.watermarks().await?
+    });
     let old = OldCluster::new(exports)?;
     let keys = old.enabled();
 
@@ -64,7 +69,12 @@ pub(super) async fn from_survivor(
     let mut preflight = prepare(machine, &old, &octez_node, options.yes).await?;
     check_peers_unreachable(machine).await?;
     let confirm = async || {
-        prompt::require("\nAre the others lost for good? This machine can then sign alone.", false, UNCHANGED).await?;
+        prompt::require(
+            "\nAre the others lost for good? This machine can then sign alone.",
+            false,
+            UNCHANGED,
+        )
+        .await?;
         confirm_old_nodes_off("them", false).await?;
         check_peers_unreachable(machine).await
     };
@@ -101,17 +111,30 @@ pub(super) async fn from_backups(
     let mut preflight = prepare(machine, old, octez_node, options.yes).await?;
 
     // If the backup predates a key rotation, a cluster that is still running has only the baker's current key.
-    baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
-    preflight.check_other_clusters(&[keys.clone(), baker.hashes()].concat()).await?;
-    options.secrets.store(machine, &mut baker, &old.enabled(), options.yes).await?;
+    baker
+        .keys
+        .retain(|key| reports.enrolled(key.hash).is_none());
+    preflight
+        .check_other_clusters(&[keys.clone(), baker.hashes()].concat())
+        .await?;
+    options
+        .secrets
+        .store(machine, &mut baker, &old.enabled(), options.yes)
+        .await?;
 
-    note(&format!("\nRecovering {}:\n{}.", and(old.enabled()), describe_age(old)));
+    note(&format!(
+        "\nRecovering {}:\n{}.",
+        and(old.enabled()),
+        describe_age(old)
+    ));
     let confirm = async || confirm_old_nodes_off("the old nodes", options.yes).await;
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
     finish(machine, old, octez_node, &clearance, options.yes).await?;
 
     for key in baker.hashes().iter().filter(|key| !keys.contains(key)) {
-        note(&format!("The backup lacks {key}. Run `quorate key add` now."));
+        note(&format!(
+            "The backup lacks {key}. Run `quorate key add` now."
+        ));
     }
     Ok(())
 }
@@ -120,7 +143,9 @@ pub(super) async fn from_backups(
 pub(super) fn check_backups(backups: &[PathBuf]) -> Result<(), ExitError> {
     let old = read(backups)?;
     if old.keys.is_empty() {
-        return Err(ExitError::failed("this backup has no keys, so nothing was changed. Use a later one."));
+        return Err(ExitError::failed(
+            "this backup has no keys, so nothing was changed. Use a later one.",
+        ));
     }
     check_no_threshold_key(&old)
 }
@@ -137,23 +162,34 @@ pub(super) fn needs_backup() -> ExitError {
 
 /// Returns an octez-node that responds. The configured one may have been lost in the same disaster as the nodes, in
 /// which case this asks for another.
-pub(super) async fn working_octez_node(machine: &Machine, options: &Add) -> Result<OctezNode, ExitError> {
+pub(super) async fn working_octez_node(
+    machine: &Machine,
+    options: &Add,
+) -> Result<OctezNode, ExitError> {
     let configured = options.chain(machine).await?;
     let Err(error) = configured.head().await else {
         return Ok(configured);
     };
     if !prompt::is_attended(options.yes) {
-        return Err(ExitError::failed(format!("{error}.\nTo use another octez-node, add --octez-node ADDRESS.")));
+        return Err(ExitError::failed(format!(
+            "{error}.\nTo use another octez-node, add --octez-node ADDRESS."
+        )));
     }
 
-    note(&format!("\nQuorate needs the current level of the chain, but {}.", error.what));
+    note(&format!(
+        "\nQuorate needs the current level of the chain, but {}.",
+        error.what
+    ));
     let replacement = baker::ask_replacement(&configured).await?;
 
     // The chain monitor needs it too, and the nodes that join copy the setting from this one.
     if replacement != configured {
         changes::check_spare(&machine.status().await?, false).await?;
         settings::set(machine, "octez_node", &replacement.setting(), true).await?;
-        prompt::remark(&format!("Saved as `octez_node` in {}. Restarting this node...", machine.file.display()));
+        prompt::remark(&format!(
+            "Saved as `octez_node` in {}. Restarting this node...",
+            machine.file.display()
+        ));
         machine.restart().await?;
         machine.status().await?;
     }
@@ -176,7 +212,9 @@ async fn prepare(
     }
 
     let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?;
-    Ok(preflight.with_octez_nodes(slice::from_ref(octez_node)).recovering(old))
+    Ok(preflight
+        .with_octez_nodes(slice::from_ref(octez_node))
+        .recovering(old))
 }
 
 /// Creates the new cluster and enrolls the recovered keys in it.
@@ -190,13 +228,24 @@ async fn finish(
     let config = machine.config()?;
     let node = machine.node()?;
     machine.found_cluster().await?;
-    restore(&config, &node, old, first_levels(octez_node).await?, clearance).await?;
+    restore(
+        &config,
+        &node,
+        old,
+        first_levels(octez_node).await?,
+        clearance,
+    )
+    .await?;
 
     // The surviving node was put aside on this machine, so we know that it can't return.
     let old_nodes = node.status().await?.facts.old_nodes;
-    let is_listed = old_nodes.iter().any(|old_node| old_node.address == config.peers_address);
+    let is_listed = old_nodes
+        .iter()
+        .any(|old_node| old_node.address == config.peers_address);
     if is_listed && recovery_files::has_disk_export(machine) {
-        run(machine.quorate("cluster forget --yes").arg(&*config.peers_address))?;
+        run(machine
+            .quorate("cluster forget --yes")
+            .arg(&*config.peers_address))?;
     }
     recovery_files::archive(machine)?;
 
@@ -211,7 +260,11 @@ async fn finish(
 }
 
 async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels, ExitError> {
-    Ok(FirstLevels { heads: [octez_node.head().await?].into(), given: Vec::new(), margin: MARGIN })
+    Ok(FirstLevels {
+        heads: [octez_node.head().await?].into(),
+        given: Vec::new(),
+        margin: MARGIN,
+    })
 }
 
 /// A single machine could only sign with the full key, and would then send it to the machines that join.
@@ -229,10 +282,16 @@ fn check_no_threshold_key(old: &OldCluster) -> Result<(), ExitError> {
 /// Checks that this node is really the last one. A peer that is running may only need its connection repaired.
 async fn check_peers_unreachable(machine: &Machine) -> Result<(), ExitError> {
     let status = machine.node()?.status().await?;
-    for peer in status.nodes.iter().filter(|node| status.me != Some(node.id)) {
+    for peer in status
+        .nodes
+        .iter()
+        .filter(|node| status.me != Some(node.id))
+    {
         if peer.answers() || key_at(&peer.address).await == Some(peer.fingerprint) {
             let peer = peer.describe();
-            return Err(ExitError::failed(format!("{peer} runs, so {UNCHANGED} See `quorate check` there.")));
+            return Err(ExitError::failed(format!(
+                "{peer} runs, so {UNCHANGED} See `quorate check` there."
+            )));
         }
     }
     Ok(())

@@ -28,8 +28,19 @@ pub(in crate::commands) struct Recover {
 
 impl Recover {
     pub(in crate::commands) async fn run(self, machine: &Machine) -> Result<(), ExitError> {
-        let Self { backup, add, place, heartbeat_url } = self;
-        let setup = Setup { add, place, heartbeat_url, no_key: false, backup };
+        let Self {
+            backup,
+            add,
+            place,
+            heartbeat_url,
+        } = self;
+        let setup = Setup {
+            add,
+            place,
+            heartbeat_url,
+            no_key: false,
+            backup,
+        };
 
         // Fail before a new machine is asked any questions or given a configuration.
         if !machine.file.exists() && !setup.has_watermarks(machine) {

@@ -19,8 +19,17 @@ const BACKUP_PREFIX: &str = "given-";
 
 /// Returns the files of an unfinished recovery.
 pub(super) fn pending(machine: &Machine) -> Vec<PathBuf> {
-    let files = fs::read_dir(machine.beside(DIR)).into_iter().flatten().flatten().map(|file| file.path());
-    files.filter(|file| file.extension().is_some_and(|extension| extension == "json")).collect()
+    let files = fs::read_dir(machine.beside(DIR))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|file| file.path());
+    files
+        .filter(|file| {
+            file.extension()
+                .is_some_and(|extension| extension == "json")
+        })
+        .collect()
 }
 
 /// Returns whether the unfinished recovery began with a surviving node on this machine.
@@ -34,7 +43,11 @@ pub(super) fn export_disk(machine: &Machine) -> Result<(), ExitError> {
     disk::create_dir(&dir).map_err(ExitError::io)?;
 
     let data_dir = machine.config()?.data_dir;
-    run(machine.quorate("watermarks export --out").arg(dir).arg("--data-dir").arg(data_dir))?;
+    run(machine
+        .quorate("watermarks export --out")
+        .arg(dir)
+        .arg("--data-dir")
+        .arg(data_dir))?;
     Ok(())
 }
 
@@ -46,7 +59,10 @@ pub(super) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
 
     if backups.is_empty() {
         if !earlier.is_empty() {
-            note(&format!("This continues the recovery from the backups in {}.", dir.display()));
+            note(&format!(
+                "This continues the recovery from the backups in {}.",
+                dir.display()
+            ));
         }
         return Ok(());
     }
@@ -58,7 +74,8 @@ pub(super) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
     }
     for (number, backup) in backups.iter().enumerate() {
         let json = serde_json::to_vec(backup).map_err(ExitError::io)?;
-        disk::write_atomically(&dir.join(format!("{BACKUP_PREFIX}{number}.json")), &[&json]).map_err(ExitError::io)?;
+        disk::write_atomically(&dir.join(format!("{BACKUP_PREFIX}{number}.json")), &[&json])
+            .map_err(ExitError::io)?;
     }
     Ok(())
 }
@@ -73,5 +90,6 @@ pub(super) fn archive(machine: &Machine) -> Result<(), ExitError> {
 }
 
 fn is_backup(file: &Path) -> bool {
-    file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
+    file.file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
 }

@@ -30,18 +30,41 @@ pub(super) async fn authorized(
     let may_ask = prompt::is_attended(yes);
     let reports = machine.node()?.keys().await?;
     let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
-    if let Some(shared) = baker.keys.iter().find(|key| given.is_empty() && reports.is_shared(key.hash)) {
+    if let Some(shared) = baker
+        .keys
+        .iter()
+        .find(|key| given.is_empty() && reports.is_shared(key.hash))
+    {
         keys = reports.bakers_of(shared.hash).to_vec();
     } else if given.is_empty() {
         let has_key = |wallet: &&Wallet| {
-            baker.keys.iter().any(|key| wallet.aliases().iter().flatten().any(|it| it.key == key.hash))
+            baker.keys.iter().any(|key| {
+                wallet
+                    .aliases()
+                    .iter()
+                    .flatten()
+                    .any(|it| it.key == key.hash)
+            })
         };
-        keys.extend(Wallet::here().iter().filter(has_key).filter_map(of_wallet).flatten());
-        let mut policies = reports.keys.into_iter().filter_map(|key| key.enrolled).peekable();
+        keys.extend(
+            Wallet::here()
+                .iter()
+                .filter(has_key)
+                .filter_map(of_wallet)
+                .flatten(),
+        );
+        let mut policies = reports
+            .keys
+            .into_iter()
+            .filter_map(|key| key.enrolled)
+            .peekable();
         if may_ask && keys.is_empty() && policies.peek().is_none() {
             keys.extend(ask(baker).await?);
         }
-        match predecessors.iter().find(|policy| !policy.authorized_keys.is_empty()) {
+        match predecessors
+            .iter()
+            .find(|policy| !policy.authorized_keys.is_empty())
+        {
             // The cluster's other keys may belong to other bakers.
             Some(predecessor) => keys.extend_from_slice(&predecessor.authorized_keys),
             None => keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys)),
@@ -51,8 +74,13 @@ pub(super) async fn authorized(
     }
     note(&match keys.is_empty() {
         true if may_ask || !given.is_empty() => EVERYBODY.to_owned(),
-        true => format!("WARNING: {EVERYBODY}\nSee \"Request authentication\" in funds.md, and `--authorized-key`."),
-        false => format!("Only {} may ask for signatures.", and(keys.iter().map(PublicKey::hash))),
+        true => format!(
+            "WARNING: {EVERYBODY}\nSee \"Request authentication\" in funds.md, and `--authorized-key`."
+        ),
+        false => format!(
+            "Only {} may ask for signatures.",
+            and(keys.iter().map(PublicKey::hash))
+        ),
     });
     Ok(keys)
 }
@@ -69,7 +97,13 @@ async fn ask(baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
         key.iter().try_for_each(|key| check(key, baker))?;
         Ok(key)
     };
-    prompt::ask("Its public key (edpk...)", None, "--authorized-key PUBLIC_KEY", read).await
+    prompt::ask(
+        "Its public key (edpk...)",
+        None,
+        "--authorized-key PUBLIC_KEY",
+        read,
+    )
+    .await
 }
 
 fn check(key: &PublicKey, baker: &Baker) -> Result<(), ExitError> {

@@ -49,18 +49,37 @@ impl Secrets {
         yes: bool,
     ) -> Result<(), ExitError> {
         let texts = self.secret_key_file.iter().map(|path| {
-            let path = if path.is_dir() { &path.join("secret_keys") } else { path };
+            let path = if path.is_dir() {
+                &path.join("secret_keys")
+            } else {
+                path
+            };
             input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
         });
         let texts: Vec<_> = texts.collect::<Result<_, _>>()?;
-        let others = Vec::from_iter(backup.iter().filter(|key| !baker.hashes().contains(key)).map(|key| {
-            let without = format!("No node can sign with {key} until you run `quorate key import`.");
-            (*key, Some((format!("The backup also has {key}. Add its secret key now?"), without)))
-        }));
+        let others = Vec::from_iter(
+            backup
+                .iter()
+                .filter(|key| !baker.hashes().contains(key))
+                .map(|key| {
+                    let without =
+                        format!("No node can sign with {key} until you run `quorate key import`.");
+                    (
+                        *key,
+                        Some((
+                            format!("The backup also has {key}. Add its secret key now?"),
+                            without,
+                        )),
+                    )
+                }),
+        );
         let is_only = baker.hashes() == [baker.address] && others.is_empty();
         let own = Vec::from_iter(baker.keys.iter().map(|BakerKey { hash, pending, .. }| {
             let without = format!("Before {hash} is active, run `quorate key add`.");
-            (*hash, pending.map(|_| (format!("{hash} is not active yet. Add it now?"), without)))
+            (
+                *hash,
+                pending.map(|_| (format!("{hash} is not active yet. Add it now?"), without)),
+            )
         }));
         let all = Vec::from_iter(own.iter().chain(&others).map(|(hash, _)| *hash));
         match &self.signer {
@@ -77,7 +96,10 @@ impl Secrets {
                 continue;
             }
             let rest = all.get(done..).unwrap_or_default();
-            let found = texts.iter().map(|text| self.find(text, None, hash)).reduce(Result::or);
+            let found = texts
+                .iter()
+                .map(|text| self.find(text, None, hash))
+                .reduce(Result::or);
             match found {
                 Some(Ok(secret)) => import(machine, &secret)?,
                 _ if let Some((question, without)) = &optional
@@ -87,22 +109,35 @@ impl Secrets {
                     baker.keys.retain(|other| other.hash != hash);
                 }
                 Some(Err(error)) if optional.is_none() => {
-                    return Err(ExitError::new(error.exit, format!("--secret-key-file: {error}")));
+                    return Err(ExitError::new(
+                        error.exit,
+                        format!("--secret-key-file: {error}"),
+                    ));
                 }
                 None if prompt::is_script() && self.signer.is_some() => {
                     return Err(ExitError::failed(format!(
                         "that signer does not have {hash}. Unlock it there, and try again."
                     )));
                 }
-                None if prompt::is_script() => return Err(prompt::missing("--secret-key-file FILE")),
+                None if prompt::is_script() => {
+                    return Err(prompt::missing("--secret-key-file FILE"));
+                }
                 _ if is_only => self.ask(machine, hash, rest, "Its secret key").await?,
-                _ => self.ask(machine, hash, rest, &format!("The secret key of {hash}")).await?,
+                _ => {
+                    self.ask(machine, hash, rest, &format!("The secret key of {hash}"))
+                        .await?
+                }
             }
         }
         Ok(())
     }
 
-    fn find(&self, text: &str, name: Option<&str>, key: PublicKeyHash) -> Result<SecretKey, ExitError> {
+    fn find(
+        &self,
+        text: &str,
+        name: Option<&str>,
+        key: PublicKeyHash,
+    ) -> Result<SecretKey, ExitError> {
         SecretInput::find(text, name, key, self.password_file.as_deref(), "")
     }
 
@@ -116,7 +151,11 @@ impl Secrets {
     ) -> Result<(), ExitError> {
         for wallet in Wallet::here() {
             if let (Some(name), Some(text)) = (wallet.secret_of(key), wallet.text("secret_keys"))
-                && prompt::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
+                && prompt::agrees(
+                    &format!("{what} is in {}. Use it?", wallet.0.display()),
+                    false,
+                )
+                .await?
             {
                 match self.find(&text, Some(&name), key) {
                     Ok(secret) => return import(machine, &secret),
@@ -124,8 +163,11 @@ impl Secrets {
                 }
             }
         }
-        let is_in_device =
-            async || Ok::<_, ExitError>(device::ask(machine, IN_DEVICE, left).await? && is_loaded(machine, key).await?);
+        let is_in_device = async || {
+            Ok::<_, ExitError>(
+                device::ask(machine, IN_DEVICE, left).await? && is_loaded(machine, key).await?,
+            )
+        };
         if device::find(machine, key)?.is_some() && is_in_device().await? {
             return Ok(());
         }
@@ -150,8 +192,7 @@ impl Secrets {
                 );
                 continue;
             }
-            let next =
-                " Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command.";
+            let next = " Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command.";
             match SecretInput::find(&text, None, key, self.password_file.as_deref(), next) {
                 Ok(secret) => return import(machine, &secret),
                 Err(error) => remark(&error.what),
@@ -164,7 +205,12 @@ async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool, ExitEr
     let loaded = machine.node()?.reload(false).await?;
     let is_loaded = loaded.keys.iter().any(|loaded| loaded.hash() == key);
     // Nobody should paste the secret key because its device is unplugged.
-    match !is_loaded && machine.config()?.devices().any(|device| device.keys.contains(&key)) {
+    match !is_loaded
+        && machine
+            .config()?
+            .devices()
+            .any(|device| device.keys.contains(&key))
+    {
         true => Err(ExitError::failed(loaded.errors.join("\n"))),
         false => Ok(is_loaded),
     }
@@ -190,10 +236,15 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
             return Ok(false);
         }
         if input::check_not_secret(&module).is_err() {
-            remark("That is a secret key, and your screen shows it now. Clear that, and its history, afterwards.");
+            remark(
+                "That is a secret key, and your screen shows it now. Clear that, and its history, afterwards.",
+            );
             return Ok(false);
         }
-        let Some(module) = input::argument(&module).ok().filter(|path| path.is_absolute() && path.is_file()) else {
+        let Some(module) = input::argument(&module)
+            .ok()
+            .filter(|path| path.is_absolute() && path.is_file())
+        else {
             remark("There is no such file. Type its whole path.");
             continue;
         };

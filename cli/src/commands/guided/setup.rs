@@ -47,7 +47,11 @@ type Answers = (OctezNode, Baker);
 
 impl Setup {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let goal = if self.backup.is_empty() { Goal::Setup } else { Goal::Recovery };
+        let goal = if self.backup.is_empty() {
+            Goal::Setup
+        } else {
+            Goal::Recovery
+        };
         self.run_for(goal, machine).await
     }
 
@@ -62,7 +66,8 @@ impl Setup {
             true => (None, self.reconfigure(machine).await?),
         };
         // Only now, because `node.toml` says where the data is.
-        self.start(machine, goal, was_ours || machine.has_node()).await?;
+        self.start(machine, goal, was_ours || machine.has_node())
+            .await?;
         invite::finish_adding_nodes(machine).await?;
 
         let mut status = machine.status().await?;
@@ -105,11 +110,15 @@ impl Setup {
         }
 
         match &self.add.secrets.signer {
-            Some(choice @ Choice::VotesOnly) if status.nodes.len() > 1 && status.may_fail.is_some() => {
+            Some(choice @ Choice::VotesOnly)
+                if status.nodes.len() > 1 && status.may_fail.is_some() =>
+            {
                 choice.apply(machine, &[], self.add.yes).await?;
                 return show_health(machine).await;
             }
-            Some(choice) if !status.keys.is_empty() => choice.apply_later(machine, self.add.yes).await?,
+            Some(choice) if !status.keys.is_empty() => {
+                choice.apply_later(machine, self.add.yes).await?
+            }
             Some(_) | None => {}
         }
 
@@ -125,7 +134,9 @@ impl Setup {
 
     /// Asks the first questions, and writes `node.toml`.
     async fn configure(&self, machine: &Machine) -> Result<Option<Answers>, ExitError> {
-        let Self { add, place, no_key, .. } = self;
+        let Self {
+            add, place, no_key, ..
+        } = self;
         let found = baker::find_chain(add.octez_node.as_deref()).await?;
         let options = [
             (place.found(found.as_ref()).is_some(), "--address IP"),
@@ -137,7 +148,11 @@ impl Setup {
             ),
             (add.yes, "--yes"),
         ];
-        let missing: Vec<_> = options.iter().filter(|(given, _)| !given).map(|(_, option)| *option).collect();
+        let missing: Vec<_> = options
+            .iter()
+            .filter(|(given, _)| !given)
+            .map(|(_, option)| *option)
+            .collect();
         if prompt::is_script() && !missing.is_empty() {
             return Err(prompt::missing(&missing.join(" ")));
         }
@@ -145,7 +160,10 @@ impl Setup {
             "This is the first of three machines that sign for your baker. On the other two,\n\
              run the line that appears here at the end, not this command.\n",
         );
-        let name = place.wish().map_or_else(|| "n1".parse(), Ok).map_err(ExitError::failed)?;
+        let name = place
+            .wish()
+            .map_or_else(|| "n1".parse(), Ok)
+            .map_err(ExitError::failed)?;
         let address = place.address(found.as_ref()).await?;
         place::check_address(address)?;
         note(&format!("This machine is {name} at {address}."));
@@ -183,7 +201,11 @@ impl Setup {
         let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
         let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
         for (field, new, old) in [
-            ("name", self.place.name.as_deref().map(str::to_owned), config.name.as_deref().map(str::to_owned)),
+            (
+                "name",
+                self.place.name.as_deref().map(str::to_owned),
+                config.name.as_deref().map(str::to_owned),
+            ),
             ("octez_node", setting(chain), setting(config.octez_node)),
             ("heartbeat_url", secret(url), secret(config.heartbeat_url)),
             ("baker", text(add.baker), text(config.baker)),
@@ -242,8 +264,14 @@ impl Setup {
                 prompt::require(question, self.add.yes, "the node stays off.").await?;
             }
 
-            let entry_point = if goal == Goal::Recovery { EntryPoint::Guided } else { EntryPoint::Restart };
-            Preflight::new(&machine.config()?, entry_point, self.add.yes)?.check_before_start().await?;
+            let entry_point = if goal == Goal::Recovery {
+                EntryPoint::Guided
+            } else {
+                EntryPoint::Restart
+            };
+            Preflight::new(&machine.config()?, entry_point, self.add.yes)?
+                .check_before_start()
+                .await?;
             if goal == Goal::Recovery {
                 note("This node is stopped. Starting it to see whether it can reach a quorum...");
             }
@@ -258,10 +286,12 @@ impl Setup {
             started => started,
         };
         match status {
-            Ok(status) if status.joining => why_not("This machine has run `quorate join`, and waits to be added."),
-            Err(error) if NEVER_RETURNS.contains(&error.exit) => {
-                why_not(&format!("The old node of this machine cannot start: {error}"))
+            Ok(status) if status.joining => {
+                why_not("This machine has run `quorate join`, and waits to be added.")
             }
+            Err(error) if NEVER_RETURNS.contains(&error.exit) => why_not(&format!(
+                "The old node of this machine cannot start: {error}"
+            )),
             other => other.map(|_| None),
         }
     }
@@ -277,12 +307,19 @@ impl Setup {
         let add = &self.add;
         let reports = machine.node()?.keys().await?;
         let files = [&recovery_files::pending(machine), backups].concat();
-        let old = (!files.is_empty()).then(|| read_backups(&files)).transpose()?;
+        let old = (!files.is_empty())
+            .then(|| read_backups(&files))
+            .transpose()?;
         let mut policies = reports.keys.iter().filter_map(|key| key.enrolled.as_ref());
-        let lacks = |key| policies.clone().any(|policy| !policy.policy.authorized_keys.contains(key));
+        let lacks = |key| {
+            policies
+                .clone()
+                .any(|policy| !policy.policy.authorized_keys.contains(key))
+        };
         if let Some(key) = add.authorized_key.iter().flatten().find(|key| lacks(key)) {
-            let what =
-                format!("your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}");
+            let what = format!(
+                "your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}"
+            );
             return Err(ExitError::failed(what));
         }
         let is_done = policies.any(|policy| policy.policy.role != KeyRole::Companion);
@@ -311,7 +348,8 @@ impl Setup {
             return Ok(None);
         }
 
-        let Some(mut enrollment) = PendingEnrollment::prepare(machine, add, chain, baker).await? else {
+        let Some(mut enrollment) = PendingEnrollment::prepare(machine, add, chain, baker).await?
+        else {
             return Ok(None);
         };
         if !enrollment.ask_if_old_signer_is_off().await? {
@@ -322,7 +360,11 @@ impl Setup {
     }
 
     /// Adds two machines to a single one, and gives them the keys.
-    async fn grow(&self, machine: &Machine, waiting: Option<PendingEnrollment<'_>>) -> Result<(), ExitError> {
+    async fn grow(
+        &self,
+        machine: &Machine,
+        waiting: Option<PendingEnrollment<'_>>,
+    ) -> Result<(), ExitError> {
         let yes = self.add.yes;
         let mut used = None;
         if machine.status().await?.nodes.len() == 1 {
@@ -333,7 +375,10 @@ impl Setup {
                 Some(key) => format!("--authorized-key {key}"),
                 None => "--authorized-key none".to_owned(),
             }));
-            let invite = Invite { yes, ..Invite::default() };
+            let invite = Invite {
+                yes,
+                ..Invite::default()
+            };
             used = invite.invite(machine, &command.join(" ")).await?;
             if used.is_none() {
                 show_health(machine).await?;
@@ -341,20 +386,29 @@ impl Setup {
             }
         }
         let status = machine.status().await?;
-        let others: Vec<_> = status.nodes.iter().filter(|node| status.me != Some(node.id)).collect();
+        let others: Vec<_> = status
+            .nodes
+            .iter()
+            .filter(|node| status.me != Some(node.id))
+            .collect();
         if let Some(silent) = others.iter().find(|node| !node.answers()) {
             return Err(ExitError::failed(format!(
                 "{} does not answer. Start it, or replace it with: quorate invite",
                 silent.describe()
             )));
         }
-        let (guests, failures) = used.map(|used| (used.guests, used.finished.unwrap_or_default())).unwrap_or_default();
+        let (guests, failures) = used
+            .map(|used| (used.guests, used.finished.unwrap_or_default()))
+            .unwrap_or_default();
         if others.is_empty() {
             return Err(ExitError::failed(failures.join("\n")));
         }
         // A yes in this run is also for the keys that wait for the old signer.
-        let confirmed: Vec<_> =
-            guests.iter().map(|guest| guest.member.fingerprint).filter(|_| waiting.is_some()).collect();
+        let confirmed: Vec<_> = guests
+            .iter()
+            .map(|guest| guest.member.fingerprint)
+            .filter(|_| waiting.is_some())
+            .collect();
         if let Some(mut enrollment) = waiting {
             let ready = format!("{} are ready. ", and(others.iter().map(|node| &node.name)));
             enrollment.wait_for_old_signer(&ready).await?;

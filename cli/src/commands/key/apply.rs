@@ -31,16 +31,26 @@ impl Args {
         let file = self.file.display();
         let invalid = |what: String| ExitError::new(Exit::Config, what);
         let text = input::file(&self.file, WRITTEN_BYTES_MAX).map_err(invalid)?;
-        let wanted = keys_file::parse(&text).map_err(|errors| invalid(format!("{file}: {errors}")))?;
+        let wanted =
+            keys_file::parse(&text).map_err(|errors| invalid(format!("{file}: {errors}")))?;
         with_node(config, |node| apply(config, node, wanted, self.yes))
     }
 }
 
-async fn apply(config: &Path, node: AdminClient, mut wanted: Vec<DeclaredKey>, yes: bool) -> Result<(), ExitError> {
+async fn apply(
+    config: &Path,
+    node: AdminClient,
+    mut wanted: Vec<DeclaredKey>,
+    yes: bool,
+) -> Result<(), ExitError> {
     let now = node.keys().await?;
     let notes = keep_silent((config, &node), &now, &mut wanted).await?;
     notes.iter().for_each(|note| output::note(note));
-    let declared = |key: &PublicKey| wanted.iter().any(|declared| declared.enrollment.public_key == *key);
+    let declared = |key: &PublicKey| {
+        wanted
+            .iter()
+            .any(|declared| declared.enrollment.public_key == *key)
+    };
     for report in now.keys.iter().filter(|report| report.enrolled.is_some()) {
         if !declared(&report.public_key) {
             let key = report.public_key_hash;
@@ -62,7 +72,10 @@ async fn apply(config: &Path, node: AdminClient, mut wanted: Vec<DeclaredKey>, y
         let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
         output::confirm_despite(&warnings, "Apply these changes?", yes)
     };
-    let activated: Vec<_> = steps.iter().filter_map(|step| activated_key(&step.command)).collect();
+    let activated: Vec<_> = steps
+        .iter()
+        .filter_map(|step| activated_key(&step.command))
+        .collect();
     let mut preflight = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, yes)?;
     let clearance = preflight.clear_with_prompt(&activated, confirm).await?;
 
@@ -77,8 +90,10 @@ async fn apply(config: &Path, node: AdminClient, mut wanted: Vec<DeclaredKey>, y
             output::line(&format!("done: {title}"));
         }
     }
-    let enabled =
-        wanted.iter().filter(|declared| declared.enabled).map(|declared| declared.enrollment.public_key.hash());
+    let enabled = wanted
+        .iter()
+        .filter(|declared| declared.enabled)
+        .map(|declared| declared.enrollment.public_key.hash());
     check::print_missing(&node, &enabled.collect::<Vec<_>>()).await;
     Ok(())
 }
@@ -112,14 +127,21 @@ async fn keep_silent(
 }
 
 /// Refuses a plan that the cluster would refuse in the middle.
-pub(super) async fn check_plan(node: &AdminClient, now: &KeyReports, steps: &[Step]) -> Result<(), ExitError> {
+pub(super) async fn check_plan(
+    node: &AdminClient,
+    now: &KeyReports,
+    steps: &[Step],
+) -> Result<(), ExitError> {
     let refused = |what: String| ExitError::failed(format!("{what}\nnothing was changed"));
     plan::check(now, steps).map_err(refused)?;
-    let keys = steps.iter().filter_map(|step| key_set_to_deterministic(&step.command));
+    let keys = steps
+        .iter()
+        .filter_map(|step| key_set_to_deterministic(&step.command));
     let keys: Vec<_> = keys.collect();
     if keys.is_empty() {
         return Ok(());
     }
     let statuses = node.key_status(&keys).await?;
-    keys.into_iter().try_for_each(|key| check_no_token_has(key, &statuses).map_err(refused))
+    keys.into_iter()
+        .try_for_each(|key| check_no_token_has(key, &statuses).map_err(refused))
 }

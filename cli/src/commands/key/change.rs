@@ -87,7 +87,11 @@ impl Edit {
                 output::note(&line);
             }
             warn_of_losses(enrolled, &edit);
-            OperatorCommand::Edit { key, generation, edit: Box::new(edit) }
+            OperatorCommand::Edit {
+                key,
+                generation,
+                edit: Box::new(edit),
+            }
         })
     }
 }
@@ -107,15 +111,25 @@ pub(super) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
 fn lost(enrolled: &KeyPolicyReport, edit: &KeyEdit) -> Vec<String> {
     let mut chains = Vec::new();
     if let (Chains::Listed(old), Some(new)) = (&enrolled.policy.chains, &edit.chains) {
-        let lost = old.iter().filter(|(chain, _)| new.first_level(**chain).is_none());
+        let lost = old
+            .iter()
+            .filter(|(chain, _)| new.first_level(**chain).is_none());
         chains.extend(lost.map(|(chain, level)| format!("--chain {chain}={level}")));
     }
     [
         chains,
         removed("kind", &enrolled.policy.kinds, edit.kinds.as_ref()),
-        removed("operation", &enrolled.policy.operations, edit.operations.as_ref()),
+        removed(
+            "operation",
+            &enrolled.policy.operations,
+            edit.operations.as_ref(),
+        ),
         removed("ballot", &enrolled.policy.ballots, edit.ballots.as_ref()),
-        removed("authorized-key", &enrolled.policy.authorized_keys, edit.authorized_keys.as_ref()),
+        removed(
+            "authorized-key",
+            &enrolled.policy.authorized_keys,
+            edit.authorized_keys.as_ref(),
+        ),
     ]
     .concat()
 }
@@ -136,15 +150,24 @@ fn removed<T: Display + PartialEq>(
 
 impl Raise {
     pub(in crate::commands) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let Self { args, chain, level, kind } = self;
-        let key = args.key;
-        let question = format!("Never sign with {key} on {chain} at or below level {level}? This cannot be undone.");
-        args.run(file, &question, |_, generation| OperatorCommand::RaiseWatermark {
-            key,
-            generation,
+        let Self {
+            args,
             chain,
-            kind,
             level,
+            kind,
+        } = self;
+        let key = args.key;
+        let question = format!(
+            "Never sign with {key} on {chain} at or below level {level}? This cannot be undone."
+        );
+        args.run(file, &question, |_, generation| {
+            OperatorCommand::RaiseWatermark {
+                key,
+                generation,
+                chain,
+                kind,
+                level,
+            }
         })
     }
 }
@@ -160,7 +183,9 @@ impl Enable {
 
             let enable = OperatorCommand::Enable { key, generation };
             let question = format!("Sign with {key} again? No other signer may use this key.");
-            let confirm = async || output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes);
+            let confirm = async || {
+                output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)
+            };
             let clearance = Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, args.yes)?
                 .with_octez_nodes(head.as_slice())
                 .clear_with_prompt(&[key], confirm)
@@ -172,8 +197,16 @@ impl Enable {
                 let mut chains = enrolled.policy.chains.clone();
                 let text = silence.begin(key, enrolled, &mut chains)?;
                 if chains != enrolled.policy.chains {
-                    let edit = Box::new(KeyEdit { chains: Some(chains), ..KeyEdit::default() });
-                    node.propose(OperatorCommand::Edit { key, generation, edit }).await?;
+                    let edit = Box::new(KeyEdit {
+                        chains: Some(chains),
+                        ..KeyEdit::default()
+                    });
+                    node.propose(OperatorCommand::Edit {
+                        key,
+                        generation,
+                        edit,
+                    })
+                    .await?;
                     generation = generation.saturating_add(1);
                 }
                 output::note(&text);
@@ -181,7 +214,10 @@ impl Enable {
             let enable = OperatorCommand::Enable { key, generation };
             let committed = clearance.propose(&node, enable).await?;
             if args.json {
-                return output::json(&ChangeOutput { committed, outstanding: None });
+                return output::json(&ChangeOutput {
+                    committed,
+                    outstanding: None,
+                });
             }
             output::line("done");
             check::print_missing(&node, &[key]).await;
@@ -194,13 +230,17 @@ impl KeyArgs {
     pub(super) fn disable(self, file: &Path) -> Result<(), ExitError> {
         let key = self.key;
         let question = format!("Stop signing with {key} on all nodes?");
-        self.run(file, &question, |_, generation| OperatorCommand::Disable { key, generation })
+        self.run(file, &question, |_, generation| OperatorCommand::Disable {
+            key,
+            generation,
+        })
     }
 
     /// Returns the policy of the key.
     fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport, ExitError> {
         let key = self.key;
-        let missing = || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
+        let missing =
+            || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
         reports.enrolled(key).ok_or_else(missing)
     }
 
@@ -219,23 +259,38 @@ impl KeyArgs {
             let mut warnings = warnings::of(&reports, [&command]);
             // A node of version 0.6.0 does not say.
             let roster = node.roster().await.ok();
-            let baking = roster.iter().flat_map(|it| &it.keys).find(|it| it.key == self.key && it.is_baking());
+            let baking = roster
+                .iter()
+                .flat_map(|it| &it.keys)
+                .find(|it| it.key == self.key && it.is_baking());
             if matches!(command, OperatorCommand::Disable { .. }) && !self.yes && baking.is_some() {
                 warnings.push(format!("{} has attested in the last minute", self.key));
             }
             if let OperatorCommand::Edit { edit, .. } = &command {
                 let clients = edit.clone().applied_to(enrolled.policy.clone()).clients();
                 warnings.extend(baking.and_then(|key| locked_out(key, &clients)));
-                if clients.len() > enrolled.policy.clients().len().max(1) && !reports.is_shared(self.key) {
-                    output::note(&match roster.is_some_and(|it| it.log_format >= BAKERS_FORMAT) {
-                        true => format!("If the new authorized key is for a second baker:\n{TWO_BAKERS}"),
-                        false => "WARNING: start no second baker until all nodes run this version".to_owned(),
-                    });
+                if clients.len() > enrolled.policy.clients().len().max(1)
+                    && !reports.is_shared(self.key)
+                {
+                    output::note(
+                        &match roster.is_some_and(|it| it.log_format >= BAKERS_FORMAT) {
+                            true => format!(
+                                "If the new authorized key is for a second baker:\n{TWO_BAKERS}"
+                            ),
+                            false => {
+                                "WARNING: start no second baker until all nodes run this version"
+                                    .to_owned()
+                            }
+                        },
+                    );
                 }
             }
             output::confirm_despite(&warnings, question, self.yes)?;
             // Earlier grants must not be signed after these commands.
-            let waits = matches!(command, OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. });
+            let waits = matches!(
+                command,
+                OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. }
+            );
             let committed = node.propose(command).await?;
             let outstanding = match waits {
                 true => Some(node.outstanding(committed.entry).await?),
@@ -243,7 +298,10 @@ impl KeyArgs {
             };
             match &outstanding {
                 _ if self.json => {
-                    return output::json(&ChangeOutput { committed, outstanding });
+                    return output::json(&ChangeOutput {
+                        committed,
+                        outstanding,
+                    });
                 }
                 Some(outstanding) => report(outstanding),
                 None => output::line("done"),
@@ -255,9 +313,16 @@ impl KeyArgs {
 
 /// Names a baker that bakes now, and is not among the new authorized keys.
 fn locked_out(key: &RosterKey, clients: &BTreeSet<PublicKeyHash>) -> Option<String> {
-    let (baker, _) = key.bakers.iter().find(|(baker, level)| key.is_current(**level) && !clients.contains(baker))?;
-    (!clients.is_empty())
-        .then(|| format!("{} has attested in the last minute, and the request key {baker} will be refused", key.key))
+    let (baker, _) = key
+        .bakers
+        .iter()
+        .find(|(baker, level)| key.is_current(**level) && !clients.contains(baker))?;
+    (!clients.is_empty()).then(|| {
+        format!(
+            "{} has attested in the last minute, and the request key {baker} will be refused",
+            key.key
+        )
+    })
 }
 
 /// The result of a command, as JSON.

@@ -55,7 +55,9 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     if !problems.is_empty() {
         output::note(&format!("\n{}", numbered(&problems).trim_end()));
     }
-    match rows.iter().all(Row::is_complete) && problems.iter().all(|problem| problem.cost >= Cost::Little) {
+    match rows.iter().all(Row::is_complete)
+        && problems.iter().all(|problem| problem.cost >= Cost::Little)
+    {
         true => Ok(()),
         false if rows.iter().all(Row::can_sign) => Err(ExitError::failed(
             "every node can sign, but the shares are not as they should be; fix the errors above, then run \
@@ -75,7 +77,12 @@ async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>, ExitError> {
     }
     sleep(Duration::from_millis(1_500)).await;
     let mut problems = node.status().await?.problems();
-    problems.retain(|it| matches!(it.code, Code::WholeKey | Code::RequestKey | Code::RetiredShare));
+    problems.retain(|it| {
+        matches!(
+            it.code,
+            Code::WholeKey | Code::RequestKey | Code::RetiredShare
+        )
+    });
     Ok(problems)
 }
 
@@ -105,7 +112,9 @@ pub(in crate::commands) async fn print_missing(node: &AdminClient, keys: &[Publi
 }
 
 /// Returns the keys that may sign, after this node has applied everything that was committed.
-pub(in crate::commands) async fn enabled_keys(node: &AdminClient) -> Result<Vec<PublicKeyHash>, ExitError> {
+pub(in crate::commands) async fn enabled_keys(
+    node: &AdminClient,
+) -> Result<Vec<PublicKeyHash>, ExitError> {
     let state = node.watermarks().await?;
     if !state.confirmed {
         return Err(ExitError::failed(
@@ -118,7 +127,11 @@ pub(in crate::commands) async fn enabled_keys(node: &AdminClient) -> Result<Vec<
 }
 
 /// Asks each node about these keys. With `delete_old`, the nodes first delete the shares that none of them needs.
-async fn rows(node: &AdminClient, keys: &[PublicKeyHash], delete_old: bool) -> Result<Vec<Row>, ExitError> {
+async fn rows(
+    node: &AdminClient,
+    keys: &[PublicKeyHash],
+    delete_old: bool,
+) -> Result<Vec<Row>, ExitError> {
     // A node that has just started does not reach the others yet.
     let status = settled(node).await?;
     let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
@@ -133,16 +146,30 @@ async fn rows(node: &AdminClient, keys: &[PublicKeyHash], delete_old: bool) -> R
     let mut keys = keys.to_vec();
     if !with_old.is_empty() {
         // Old shares are a danger also while their key is disabled.
-        let more: Vec<_> = with_old.into_iter().filter(|key| !keys.contains(key)).collect();
+        let more: Vec<_> = with_old
+            .into_iter()
+            .filter(|key| !keys.contains(key))
+            .collect();
         keys.extend(more);
         shares = node.shares(true).await?;
         statuses = node.key_status(&keys).await;
     }
     let statuses = statuses?;
-    let shares = shares.into_iter().filter_map(|(id, node)| Some((id, node.ok()?)));
+    let shares = shares
+        .into_iter()
+        .filter_map(|(id, node)| Some((id, node.ok()?)));
     let shares: BTreeMap<u64, NodeShares> = shares.collect();
-    let members = status.nodes.iter().filter(|node| node.status.stays()).map(|node| node.id).collect();
-    let rows = keys.iter().map(|key| Row::new(*key, &statuses).with_shares(&shares, &members).with_devices(&status));
+    let members = status
+        .nodes
+        .iter()
+        .filter(|node| node.status.stays())
+        .map(|node| node.id)
+        .collect();
+    let rows = keys.iter().map(|key| {
+        Row::new(*key, &statuses)
+            .with_shares(&shares, &members)
+            .with_devices(&status)
+    });
     Ok(rows.collect())
 }
 
@@ -159,7 +186,13 @@ impl Row {
             nodes.insert(status.node, responds.then_some(error.is_none()));
             errors.extend(error.map(|error| (status.node, with_command(error))));
         }
-        Self { key, nodes, errors, deleted_old_shares: BTreeSet::new(), votes_only: BTreeSet::new() }
+        Self {
+            key,
+            nodes,
+            errors,
+            deleted_old_shares: BTreeSet::new(),
+            votes_only: BTreeSet::new(),
+        }
     }
 
     /// Adds what only the comparison of all nodes shows, if the key is shared.
@@ -185,28 +218,49 @@ impl Row {
             }
             // An error in the configuration of a node with a share comes first.
             let has_own_error = self.errors.contains_key(id) && shared.has_own_share(*id);
-            self.errors.extend(shared.problem(*id).filter(|_| !has_own_error).map(|what| (*id, what)));
+            self.errors.extend(
+                shared
+                    .problem(*id)
+                    .filter(|_| !has_own_error)
+                    .map(|what| (*id, what)),
+            );
         }
         self
     }
 
     /// Excuses the nodes that only vote, unless all do. No command imports the key of a device.
     fn with_devices(mut self, facts: &Facts) -> Self {
-        for node in facts.nodes.iter().filter(|node| self.nodes.get(&node.id) == Some(&Some(false))) {
+        for node in facts
+            .nodes
+            .iter()
+            .filter(|node| self.nodes.get(&node.id) == Some(&Some(false)))
+        {
             if node.votes_only && !facts.nodes.iter().all(|node| node.votes_only) {
                 self.votes_only.insert(node.id);
                 self.errors.remove(&node.id);
             } else if facts.is_in_device(&self.key) {
                 // The signers of all nodes may have the same address.
-                let error = self.errors.remove(&node.id).filter(|_| node.device_keys.contains(&self.key));
-                self.errors.insert(node.id, format!("on {}, {}", node.name, error.as_deref().unwrap_or(NEEDS_DEVICE)));
+                let error = self
+                    .errors
+                    .remove(&node.id)
+                    .filter(|_| node.device_keys.contains(&self.key));
+                self.errors.insert(
+                    node.id,
+                    format!(
+                        "on {}, {}",
+                        node.name,
+                        error.as_deref().unwrap_or(NEEDS_DEVICE)
+                    ),
+                );
             }
         }
         self
     }
 
     fn can_sign(&self) -> bool {
-        self.nodes.iter().all(|(id, can_sign)| *can_sign == Some(true) || self.votes_only.contains(id))
+        self.nodes
+            .iter()
+            .all(|(id, can_sign)| *can_sign == Some(true) || self.votes_only.contains(id))
     }
 
     fn is_complete(&self) -> bool {
@@ -219,7 +273,11 @@ impl Row {
             output::line(&format!("  node {node}: {error}"));
         }
         if !self.deleted_old_shares.is_empty() {
-            let nodes: Vec<_> = self.deleted_old_shares.iter().map(|id| format!("node {id}")).collect();
+            let nodes: Vec<_> = self
+                .deleted_old_shares
+                .iter()
+                .map(|id| format!("node {id}"))
+                .collect();
             output::line(&format!("  deleted the old shares on {}", nodes.join(", ")));
         }
     }
@@ -262,14 +320,29 @@ mod tests {
         let key = secret.public_key().hash();
         let status = |node, error: Option<&str>| NodeKeyStatus {
             node,
-            keys: vec![KeyStatus { key, deterministic: None, error: error.map(str::to_owned) }],
+            keys: vec![KeyStatus {
+                key,
+                deterministic: None,
+                error: error.map(str::to_owned),
+            }],
             error: None,
         };
-        let offline = NodeKeyStatus { node: 4, keys: Vec::new(), error: Some("connection refused".to_owned()) };
-        let statuses = [status(1, None), status(2, Some("the PIN is wrong")), status(3, Some(NO_SECRET_KEY)), offline];
+        let offline = NodeKeyStatus {
+            node: 4,
+            keys: Vec::new(),
+            error: Some("connection refused".to_owned()),
+        };
+        let statuses = [
+            status(1, None),
+            status(2, Some("the PIN is wrong")),
+            status(3, Some(NO_SECRET_KEY)),
+            offline,
+        ];
         let row = Row::new(key, &statuses);
         assert!(!row.is_complete());
-        let shown = format!("{key}  node 1 can sign, node 2 cannot sign, node 3 cannot sign, node 4 does not respond");
+        let shown = format!(
+            "{key}  node 1 can sign, node 2 cannot sign, node 3 cannot sign, node 4 does not respond"
+        );
         assert_eq!(row.to_string(), shown);
         let errors: Vec<&str> = row.errors.values().map(String::as_str).collect();
         assert_eq!(

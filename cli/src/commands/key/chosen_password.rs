@@ -23,10 +23,14 @@ pub(super) fn read(passwords: &Passwords) -> Result<Password, ExitError> {
     };
 
     if lines.next().is_some() {
-        output::note("warning: the password file contains several lines; the first nonempty line is the password");
+        output::note(
+            "warning: the password file contains several lines; the first nonempty line is the password",
+        );
     }
     if let Some(oddity) = password.unseen() {
-        output::note(&format!("warning: the password has {oddity}, which you must reproduce exactly to open the key"));
+        output::note(&format!(
+            "warning: the password has {oddity}, which you must reproduce exactly to open the key"
+        ));
     }
     if is_weak(password.as_bytes()) {
         output::note(&format!(
@@ -38,7 +42,8 @@ pub(super) fn read(passwords: &Passwords) -> Result<Password, ExitError> {
 }
 
 fn is_weak(password: &[u8]) -> bool {
-    password.len() < RECOMMENDED_LENGTH || BTreeSet::from_iter(password).len() < RECOMMENDED_DISTINCT_CHARACTERS
+    password.len() < RECOMMENDED_LENGTH
+        || BTreeSet::from_iter(password).len() < RECOMMENDED_DISTINCT_CHARACTERS
 }
 
 fn prompt() -> Result<Password, ExitError> {
@@ -53,13 +58,19 @@ fn prompt() -> Result<Password, ExitError> {
     // If both answers are typed ahead, the first prompt receives them together.
     let typed = output::password("new password of the whole key: ")?;
     let password = Password::first_line(typed.as_bytes(), "the password")?;
-    let confirmation = match Password::all_lines(typed.as_bytes(), "the password")?.into_iter().nth(1) {
+    let confirmation = match Password::all_lines(typed.as_bytes(), "the password")?
+        .into_iter()
+        .nth(1)
+    {
         Some(confirmation) => confirmation,
         None => output::password("the same again: ")?,
     };
 
     if confirmation.as_bytes() != password.as_bytes() {
-        return Err(ExitError::new(Exit::Password, "the passwords differ; nothing was written"));
+        return Err(ExitError::new(
+            Exit::Password,
+            "the passwords differ; nothing was written",
+        ));
     }
     Ok(password)
 }

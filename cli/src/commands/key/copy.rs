@@ -137,7 +137,9 @@ impl Receive {
             false => name,
         };
         let source = self.keystore.token(config)?;
-        let key = with_token(config, source, async |token| Ok(token.receive(wrapped, &name).await?))?;
+        let key = with_token(config, source, async |token| {
+            Ok(token.receive(wrapped, &name).await?)
+        })?;
         let next = format!(
             "when all nodes have it, run `quorate key copy lock {} --keystore {}` on the first one",
             self.key, self.keystore.keystore

@@ -34,7 +34,11 @@ impl Delete {
             }
             Ok(())
         })?;
-        let paths: Vec<_> = self.keys.iter().flat_map(|key| files(&config, *key)).collect();
+        let paths: Vec<_> = self
+            .keys
+            .iter()
+            .flat_map(|key| files(&config, *key))
+            .collect();
         if !paths.is_empty() {
             let question = format!(
                 "This may be the only copy of {}. Without another one, its funds are lost, and it can never be split \
@@ -44,7 +48,8 @@ impl Delete {
             output::confirm(&question, self.yes)?;
         }
         for path in &paths {
-            let removed = disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
+            let removed =
+                disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
             removed.map_err(ExitError::io)?;
         }
         with_node(file, async |node| {
@@ -59,19 +64,30 @@ impl Delete {
                 ))
             })
         })?;
-        output::line(&format!("done: this node has no whole key of {}", and(&self.keys)));
-        output::note("SSDs and backups keep deleted files, so treat it as a key that has been online");
+        output::line(&format!(
+            "done: this node has no whole key of {}",
+            and(&self.keys)
+        ));
+        output::note(
+            "SSDs and backups keep deleted files, so treat it as a key that has been online",
+        );
         Ok(())
     }
 }
 
 /// Returns the files with a whole key, also those of an interrupted import.
 pub(super) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
-    whole_key_files(&config.keystores).filter(|(other, _)| *other == key).map(|(_, path)| path).collect()
+    whole_key_files(&config.keystores)
+        .filter(|(other, _)| *other == key)
+        .map(|(_, path)| path)
+        .collect()
 }
 
 fn has_whole(reports: &KeyReports, key: PublicKeyHash) -> bool {
-    let report = reports.keys.iter().find(|report| report.public_key_hash == key);
+    let report = reports
+        .keys
+        .iter()
+        .find(|report| report.public_key_hash == key);
     report.is_some_and(|it| it.loaded && it.shared.as_ref().is_none_or(|it| it.has_whole_key))
 }
 
@@ -102,5 +118,7 @@ async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Resul
         }
         _ => return Ok(()),
     };
-    Err(ExitError::failed(format!("{key} {what}. Nothing was deleted")))
+    Err(ExitError::failed(format!(
+        "{key} {what}. Nothing was deleted"
+    )))
 }

@@ -54,7 +54,11 @@ pub(in crate::commands) struct Args {
     /// `dynamodb:PATH`, each a file or a directory, or `quorate:FILE`, a backup. By hand: `CHAIN=LEVEL` for a whole level, `CHAIN=LEVEL/ROUND`, or
     /// `KIND:CHAIN=LEVEL`. The highest watermark counts. Without `--chain`, the key may sign on the
     /// chains of these watermarks
-    #[arg(long = "watermarks", alias = "import", value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]")]
+    #[arg(
+        long = "watermarks",
+        alias = "import",
+        value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]"
+    )]
     watermarks: Vec<WatermarkSource>,
     /// Address of the old signer, http://... or tcp://..., to check that it is off. The usual ports of this
     /// machine are always checked
@@ -79,7 +83,10 @@ impl Args {
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let mut enrollments = self.enrollments(&reports).await?;
-            let keys: Vec<_> = enrollments.iter().map(|one| one.public_key.hash()).collect();
+            let keys: Vec<_> = enrollments
+                .iter()
+                .map(|one| one.public_key.hash())
+                .collect();
             // Importing the same watermarks again is not an error (R42).
             enrollments.retain(|wanted| {
                 let enrolled = reports.enrolled(wanted.public_key.hash());
@@ -110,7 +117,10 @@ impl Args {
             }
             if check::print_missing(&node, &keys).await {
                 let keys = if keys.len() == 1 { "it" } else { "them" };
-                let has_voter = node.status().await.is_ok_and(|it| it.nodes.iter().any(|node| node.votes_only));
+                let has_voter = node
+                    .status()
+                    .await
+                    .is_ok_and(|it| it.nodes.iter().any(|node| node.votes_only));
                 output::line(&format!(
                     "every node {}can sign with {keys}",
                     if has_voter { "with a keystore " } else { "" }
@@ -123,7 +133,9 @@ impl Args {
     /// Returns the keys of the arguments, the companion key last.
     fn public_keys(&self, reports: &KeyReports) -> Result<Vec<PublicKey>, ExitError> {
         let keys = self.keys.iter().chain(&self.companion);
-        let keys: Vec<_> = keys.map(|key| key.find(reports)).collect::<Result<_, _>>()?;
+        let keys: Vec<_> = keys
+            .map(|key| key.find(reports))
+            .collect::<Result<_, _>>()?;
         let different: BTreeSet<_> = keys.iter().map(PublicKey::hash).collect();
         let tz4 = keys.iter().filter(|key| key.curve() == Curve::Bls12_381);
         let what = if different.len() < keys.len() {
@@ -144,9 +156,13 @@ impl Args {
         let keys: Vec<_> = public_keys.iter().map(PublicKey::hash).collect();
         let mut policy = self.policy.clone();
         if let Some(head) = &self.head {
-            let (chain, first) = first_level(head).await.map_err(|error| error.with_option("--chain"))?;
+            let (chain, first) = first_level(head)
+                .await
+                .map_err(|error| error.with_option("--chain"))?;
             let head = first.get().saturating_sub(MARGIN);
-            output::note(&format!("{chain} is at level {head}; the key may sign from {MARGIN} levels above it"));
+            output::note(&format!(
+                "{chain} is at level {head}; the key may sign from {MARGIN} levels above it"
+            ));
             policy.chains.push((chain, first));
         }
         let mut policy = policy.edit();
@@ -156,7 +172,11 @@ impl Args {
         check_found(&gathered.not_found, companion)?;
         gathered.lines.iter().for_each(|line| output::note(line));
         if policy.authorized_keys.is_none() {
-            for file in self.watermarks.iter().filter_map(WatermarkSource::authorized_keys) {
+            for file in self
+                .watermarks
+                .iter()
+                .filter_map(WatermarkSource::authorized_keys)
+            {
                 output::note(&format!(
                     "WARNING: the old signer has authorized keys, but here everybody who reaches a node could ask for \
                      signatures; add `--authorized-keys-file {}`",
@@ -202,7 +222,10 @@ impl Args {
             check_plan(node, now, &steps).await?;
         }
 
-        let keys: Vec<_> = steps.iter().filter_map(|step| activated_key(&step.command)).collect();
+        let keys: Vec<_> = steps
+            .iter()
+            .filter_map(|step| activated_key(&step.command))
+            .collect();
         let clearance = Preflight::new(config, EntryPoint::KeyCommand, self.yes)?
             .with_octez_nodes(self.head.as_slice())
             .with_old_signers(&self.old_signer)
@@ -238,7 +261,10 @@ impl Args {
 
 /// Checks that the files have watermarks of every key. Those of another key say nothing about it, except that a
 /// companion key signs only after its consensus key.
-fn check_found(not_found: &[PublicKeyHash], companion: Option<&PublicKeyHash>) -> Result<(), ExitError> {
+fn check_found(
+    not_found: &[PublicKeyHash],
+    companion: Option<&PublicKeyHash>,
+) -> Result<(), ExitError> {
     match not_found.iter().find(|key| Some(*key) != companion) {
         None => Ok(()),
         Some(key) => Err(ExitError::failed(format!(
@@ -266,7 +292,9 @@ fn chains(given: Option<Chains>, imports: &[ImportedWatermark]) -> Result<Chains
 fn is_unchanged(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
     let is_covered = |import: &ImportedWatermark| {
         let imported = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
-        let mut kinds = Kind::ALL.iter().filter(|kind| import.kind.is_none_or(|one| one == **kind));
+        let mut kinds = Kind::ALL
+            .iter()
+            .filter(|kind| import.kind.is_none_or(|one| one == **kind));
         kinds.all(|kind| {
             enrolled.watermarks.iter().any(|watermark| {
                 (watermark.chain, watermark.kind) == (import.chain, *kind)

@@ -36,16 +36,16 @@ impl KeystoreArg {
     pub(super) fn token<'a>(&self, config: &'a Config) -> Result<&'a TokenSource, ExitError> {
         match self.find(config)? {
             KeystoreConfig::Pkcs11(token) => Ok(token),
-            KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => {
-                Err(ExitError::new(
-                    Exit::Config,
-                    format!(
-                        "[[keystore]] number {} is not an HSM (backend = \"pkcs11\"); choose another one \
+            KeystoreConfig::File { .. }
+            | KeystoreConfig::Sealed { .. }
+            | KeystoreConfig::Signer(_) => Err(ExitError::new(
+                Exit::Config,
+                format!(
+                    "[[keystore]] number {} is not an HSM (backend = \"pkcs11\"); choose another one \
                      with `--keystore`",
-                        self.keystore
-                    ),
-                ))
-            }
+                    self.keystore
+                ),
+            )),
         }
     }
 }
@@ -106,7 +106,9 @@ pub(super) fn reload(config: &Config) -> Result<(), ExitError> {
                 output::note(&format!("warning of the running node: {problem}"));
             }
         }
-        Err(error) => output::note(&format!("the files are changed, but the running node did not load them: {error}")),
+        Err(error) => output::note(&format!(
+            "the files are changed, but the running node did not load them: {error}"
+        )),
     }
     Ok(())
 }

@@ -17,8 +17,15 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     if json {
         return output::json(&reports);
     }
-    let mut rivals = with_node(file, async |node| node.status().await)?.facts.rivals;
-    rivals.retain(|rival| reports.keys.iter().any(|key| key.public_key_hash == rival.key));
+    let mut rivals = with_node(file, async |node| node.status().await)?
+        .facts
+        .rivals;
+    rivals.retain(|rival| {
+        reports
+            .keys
+            .iter()
+            .any(|key| key.public_key_hash == rival.key)
+    });
     for rival in &rivals {
         output::note(&format!("WARNING: {rival}"));
     }
@@ -26,7 +33,10 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
         output::line("no keys; create one with `quorate key generate`, or import one");
     }
     for key in &reports.keys {
-        print(key, rivals.iter().any(|rival| rival.key == key.public_key_hash));
+        print(
+            key,
+            rivals.iter().any(|rival| rival.key == key.public_key_hash),
+        );
     }
     if reports.keys.iter().any(|key| key.shared.is_some()) {
         output::note(EXPERIMENTAL);
@@ -44,7 +54,11 @@ fn print(report: &KeyReport, has_rival: bool) {
         (None, false) => "no secret key on this node".to_owned(),
     };
     let Some(enrolled) = &report.enrolled else {
-        let next = if has_rival { "" } else { "; run `quorate key enroll`" };
+        let next = if has_rival {
+            ""
+        } else {
+            "; run `quorate key enroll`"
+        };
         output::line(&format!("  not enrolled, {secret}{next}"));
         return;
     };
@@ -55,7 +69,9 @@ fn print(report: &KeyReport, has_rival: bool) {
     let generation = enrolled.generation;
     output::line(&format!("  {state}, {secret}, generation {generation}"));
     if !enrolled.enabled && !has_rival {
-        output::line(&format!("  next: `quorate key enable {hash}` signs with it again, if no other signer has it"));
+        output::line(&format!(
+            "  next: `quorate key enable {hash}` signs with it again, if no other signer has it"
+        ));
     }
     for line in describe::policy(&enrolled.policy) {
         output::line(&line);
@@ -78,7 +94,13 @@ fn describe_shares(holding: &Holding) -> String {
 }
 
 fn format_watermark(watermark: &WatermarkReport) -> String {
-    let WatermarkReport { chain, kind, level, round, .. } = watermark;
+    let WatermarkReport {
+        chain,
+        kind,
+        level,
+        round,
+        ..
+    } = watermark;
     let state = match (watermark.closed, &watermark.signature) {
         (true, _) => "closed",
         (false, Some(_)) => "signed",

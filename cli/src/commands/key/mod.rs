@@ -96,7 +96,9 @@ pub(super) enum Command {
 impl Command {
     /// Opens the files that only the user who typed the command may be able to read.
     pub(super) fn open_files(&mut self) -> Result<(), ExitError> {
-        if let Self::Import(secret::Import { secret, .. }) | Self::Seal(seal::Seal { secret, .. }) = self {
+        if let Self::Import(secret::Import { secret, .. }) | Self::Seal(seal::Seal { secret, .. }) =
+            self
+        {
             secret.open()?;
             secret.file().into_iter().for_each(whole_key::warn_if_near);
         }
@@ -109,7 +111,9 @@ impl Command {
         match self {
             Self::Add(args) => Machine::with(file, async |machine| args.run(machine).await),
             Self::Rotate(args) => Machine::with(file, async |machine| args.run(machine).await),
-            Self::Send { yes } => Machine::with(file, async |machine| keys::send_and_report(machine, yes).await),
+            Self::Send { yes } => Machine::with(file, async |machine| {
+                keys::send_and_report(machine, yes).await
+            }),
             Self::Generate(args) => args.run(file),
             Self::Split(args) => args.run(),
             Self::Import(args) => args.run(file),
@@ -146,8 +150,9 @@ fn report_reload(loaded: &ReloadResponse) -> Result<(), ExitError> {
     }
     match loaded.errors.as_slice() {
         [] => Ok(()),
-        errors => {
-            Err(ExitError::failed(format!("{}\nfix this, then run `quorate key reload` again", errors.join("\n"))))
-        }
+        errors => Err(ExitError::failed(format!(
+            "{}\nfix this, then run `quorate key reload` again",
+            errors.join("\n")
+        ))),
     }
 }

@@ -48,25 +48,36 @@ pub(super) enum Locked {
 impl Locked {
     /// Returns the password for the cipher. That of a whole key opens nothing in octez, or in `quorate key import`.
     pub(super) fn with(self, password: &[u8]) -> Password {
-        let start = if self == Self::WholeKey { "whole key:" } else { "" };
+        let start = if self == Self::WholeKey {
+            "whole key:"
+        } else {
+            ""
+        };
         Password::new(&Zeroizing::new([start.as_bytes(), password].concat()))
     }
 }
 
 impl Passwords {
     pub(super) fn of(password_file: Option<PathBuf>) -> Self {
-        Self { password_file, ..Self::default() }
+        Self {
+            password_file,
+            ..Self::default()
+        }
     }
 
     pub(super) fn open(&self) -> Result<(), ExitError> {
-        self.file.replace(self.password_file.as_deref().map(user::open).transpose()?);
+        self.file
+            .replace(self.password_file.as_deref().map(user::open).transpose()?);
         Ok(())
     }
 
     /// Returns the passwords in the file.
     pub(super) fn read(&self) -> Result<Vec<Password>, ExitError> {
         let file = self.password_file.as_ref().zip(self.file.take());
-        file.map_or_else(|| Ok(Vec::new()), |(path, file)| read_passwords(path, &file))
+        file.map_or_else(
+            || Ok(Vec::new()),
+            |(path, file)| read_passwords(path, &file),
+        )
     }
 
     /// Adds passwords to try before prompting for one.
@@ -74,7 +85,9 @@ impl Passwords {
         if self.password_file.is_some() {
             return;
         }
-        self.known.borrow_mut().extend(candidates.map(|candidate| Password::new(candidate.as_bytes())));
+        self.known
+            .borrow_mut()
+            .extend(candidates.map(|candidate| Password::new(candidate.as_bytes())));
     }
 
     /// Decrypts a secret. `own` is the password of the keystore, if it has one.
@@ -84,7 +97,11 @@ impl Passwords {
         own: Option<&PasswordSource>,
         locked: Locked,
     ) -> Result<SecretKey, ExitError> {
-        let name = if locked == Locked::Share { "this share" } else { "the key" };
+        let name = if locked == Locked::Share {
+            "this share"
+        } else {
+            "the key"
+        };
         let mut known = self.known.borrow_mut();
         known.extend(self.read()?);
         let own = match own.filter(|_| !self.ask_password).map(PasswordSource::read) {
@@ -98,11 +115,16 @@ impl Passwords {
                 return Ok(secret);
             }
         }
-        let wrong = |password: &Password| format!("wrong password for {name}{}", why(password, locked));
+        let wrong =
+            |password: &Password| format!("wrong password for {name}{}", why(password, locked));
         let what = match (&self.password_file, known.first()) {
             (Some(path), Some(first)) => {
                 let odd = known.iter().find(|it| it.unseen().is_some());
-                format!("{}; correct it in {}, and save it as UTF-8", wrong(odd.unwrap_or(first)), path.display())
+                format!(
+                    "{}; correct it in {}, and save it as UTF-8",
+                    wrong(odd.unwrap_or(first)),
+                    path.display()
+                )
             }
             _ if self.ask_password || io::stdin().is_terminal() => {
                 for _ in 0..TRIES {
@@ -117,7 +139,9 @@ impl Passwords {
             }
             _ => match own.as_ref().and_then(Password::unseen) {
                 Some(what) => {
-                    format!("the password of the keystore does not open {name}, and has {what}; use `--password-file`")
+                    format!(
+                        "the password of the keystore does not open {name}, and has {what}; use `--password-file`"
+                    )
                 }
                 None => format!(
                     "{name} is encrypted, and needs its own password; use `--password-file` or `--ask-password`"
@@ -130,13 +154,26 @@ impl Passwords {
 
 /// Reads a generated password. It is copied by hand, so its label, case and dashes do not matter.
 fn code(password: &Password) -> Result<Code, CodeError> {
-    str::from_utf8(password.as_bytes()).unwrap_or_default().rsplit(':').next().unwrap_or_default().parse()
+    str::from_utf8(password.as_bytes())
+        .unwrap_or_default()
+        .rsplit(':')
+        .next()
+        .unwrap_or_default()
+        .parse()
 }
 
 /// Returns `None` if the password is wrong.
-fn open(encrypted: &EncryptedSecretKey, typed: &Password, locked: Locked) -> Result<Option<SecretKey>, ExitError> {
-    let generated = code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
-    let opened = match generated.ok().and_then(|password| password.open(encrypted).ok()) {
+fn open(
+    encrypted: &EncryptedSecretKey,
+    typed: &Password,
+    locked: Locked,
+) -> Result<Option<SecretKey>, ExitError> {
+    let generated =
+        code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
+    let opened = match generated
+        .ok()
+        .and_then(|password| password.open(encrypted).ok())
+    {
         // A share's secret looks like any other key, so only its generated password gives it away.
         Some(_) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
             return Err(ExitError::failed(format!(
@@ -149,16 +186,29 @@ fn open(encrypted: &EncryptedSecretKey, typed: &Password, locked: Locked) -> Res
     };
     match opened {
         Err(DecryptError::Password(_)) => Ok(None),
-        opened => opened.map(Some).map_err(|error| ExitError::new(Exit::Password, error)),
+        opened => opened
+            .map(Some)
+            .map_err(|error| ExitError::new(Exit::Password, error)),
     }
 }
 
 /// Says what is wrong with a password, as far as it shows that.
 fn why(password: &Password, locked: Locked) -> String {
-    let dashes = password.as_bytes().iter().filter(|byte| **byte == b'-').count();
+    let dashes = password
+        .as_bytes()
+        .iter()
+        .filter(|byte| **byte == b'-')
+        .count();
     match code(password) {
-        Ok(_) if locked != Locked::Key => ": it has no typing error, so it is that of another node or split".to_owned(),
-        Err(error) if locked == Locked::Share || locked == Locked::WholeKey && dashes >= 2 => format!(": it {error}"),
-        Ok(_) | Err(_) => password.unseen().map(|what| format!(": it has {what}")).unwrap_or_default(),
+        Ok(_) if locked != Locked::Key => {
+            ": it has no typing error, so it is that of another node or split".to_owned()
+        }
+        Err(error) if locked == Locked::Share || locked == Locked::WholeKey && dashes >= 2 => {
+            format!(": it {error}")
+        }
+        Ok(_) | Err(_) => password
+            .unseen()
+            .map(|what| format!(": it has {what}"))
+            .unwrap_or_default(),
     }
 }

@@ -42,23 +42,35 @@ impl Seal {
                 keystores.find(|keystore| matches!(keystore, KeystoreConfig::Sealed { .. }))
             }
         };
-        let Some(KeystoreConfig::Sealed { dir, token: source, sealing_key }) = keystore else {
-            let what = "the configuration has no such [[keystore]] with backend = \"sealed\"; add one";
+        let Some(KeystoreConfig::Sealed {
+            dir,
+            token: source,
+            sealing_key,
+        }) = keystore
+        else {
+            let what =
+                "the configuration has no such [[keystore]] with backend = \"sealed\"; add one";
             return Err(ExitError::new(Exit::Config, what));
         };
         check_exists(dir)?;
         let secret = match self.secret.read(None)? {
             Input::Key(secret) => secret,
             Input::Shares(shares) => {
-                return self.shares.store(&config, dir, shares, (None, self.json), |share| {
-                    let secret = self.secret.decrypt_share(share, None)?;
-                    with_token(&config, source, async |token| seal(dir, token, sealing_key, &secret).await)
+                return self
+                    .shares
+                    .store(&config, dir, shares, (None, self.json), |share| {
+                        let secret = self.secret.decrypt_share(share, None)?;
+                        with_token(&config, source, async |token| {
+                            seal(dir, token, sealing_key, &secret).await
+                        })
                         .map(Locked::Sealed)
-                });
+                    });
             }
         };
         self.shares.check_whole(&config, &secret)?;
-        with_token(&config, source, async |token| store(dir, token, sealing_key, &secret).await)?;
+        with_token(&config, source, async |token| {
+            store(dir, token, sealing_key, &secret).await
+        })?;
         let public_key = secret.public_key();
         let path = sealed::path(dir, &public_key.hash());
         let next = format!(
@@ -66,13 +78,19 @@ impl Seal {
              then run `quorate key enroll`",
             path.display()
         );
-        StoredKey::new(public_key, Some(path), &KeyName::default()).report(&config, &next, self.json)
+        StoredKey::new(public_key, Some(path), &KeyName::default())
+            .report(&config, &next, self.json)
     }
 }
 
 /// Writes the sealed file only after the HSM has opened it. It replaces an older file of the same
 /// key only if that opens too.
-async fn store(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &SecretKey) -> Result<(), ExitError> {
+async fn store(
+    dir: &Path,
+    token: &mut Ceremony,
+    sealing_key: &str,
+    secret: &SecretKey,
+) -> Result<(), ExitError> {
     let path = sealed::path(dir, &secret.public_key().hash());
     if path.exists() {
         let old = Sealed::read(&path)?;
@@ -88,8 +106,11 @@ async fn store(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &Sec
         })?;
     }
     let sealed = seal(dir, token, sealing_key, secret).await?;
-    let write_error = |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
-    sealed.write(dir).map_err(|error| write_error(error.to_string()))?;
+    let write_error =
+        |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
+    sealed
+        .write(dir)
+        .map_err(|error| write_error(error.to_string()))?;
     match Sealed::read(&path)? == sealed {
         true => Ok(()),
         false => Err(write_error("the file has other content".to_owned())),
@@ -97,13 +118,19 @@ async fn store(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &Sec
 }
 
 /// Seals a secret, and checks that the HSM can open it again.
-async fn seal(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &SecretKey) -> Result<Sealed, ExitError> {
+async fn seal(
+    dir: &Path,
+    token: &mut Ceremony,
+    sealing_key: &str,
+    secret: &SecretKey,
+) -> Result<Sealed, ExitError> {
     prepare_sealing_key(dir, token, sealing_key).await?;
     let sealed = Sealed::seal(token, sealing_key, secret).await?;
     let opened = sealed.unseal(token).await;
     opened.map_err(|error| {
         let ExitError { exit, what } = error.into();
-        let what = format!("the HSM did not open what it has just sealed ({what}); nothing was written");
+        let what =
+            format!("the HSM did not open what it has just sealed ({what}); nothing was written");
         ExitError::new(exit, what)
     })?;
     Ok(sealed)
@@ -111,12 +138,18 @@ async fn seal(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &Secr
 
 /// Creates the sealing key at its first use. If files exist that it has sealed, this is not the
 /// first use: the HSM is the wrong one, or was wiped.
-async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> Result<(), ExitError> {
+async fn prepare_sealing_key(
+    dir: &Path,
+    token: &mut Ceremony,
+    label: &str,
+) -> Result<(), ExitError> {
     let name = token.token().label.clone();
     if token.sealing_mechanism(label).await?.is_some() {
         return Ok(());
     }
-    let keys = sealed::list(dir)?.into_iter().filter_map(|path| Some((Sealed::read(&path).ok()?, path)));
+    let keys = sealed::list(dir)?
+        .into_iter()
+        .filter_map(|path| Some((Sealed::read(&path).ok()?, path)));
     let shares = share_file::read_all(dir)?.into_iter();
     let shares = shares.filter_map(|(path, share)| match share.secret {
         Locked::Sealed(sealed) => Some((sealed, path)),

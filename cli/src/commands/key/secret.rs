@@ -73,10 +73,14 @@ impl Import {
         let config = Config::load(file)?;
         let keystore = self.keystore.find(&config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
-            let Input::Key(secret) = self.secret.read(None)? else { return Err(ExitError::failed(SHARE)) };
+            let Input::Key(secret) = self.secret.read(None)? else {
+                return Err(ExitError::failed(SHARE));
+            };
             self.shares.check_whole(&config, &secret)?;
             let name = self.name.key_name();
-            let key = with_token(&config, source, async |token| Ok(token.import(&secret, &name).await?))?;
+            let key = with_token(&config, source, async |token| {
+                Ok(token.import(&secret, &name).await?)
+            })?;
             let next = "import it on the other nodes too, then destroy the file";
             return token::report(&config, source, &key, next, self.json);
         }
@@ -88,10 +92,19 @@ impl Import {
             }
             Input::Shares(shares) => {
                 check_exists(dir)?;
-                self.shares.store(&config, dir, shares, (self.secret.file(), self.json), |share| {
-                    let secret = self.secret.decrypt_share(share, Some(password))?;
-                    secret.encrypt(password.read()?.as_bytes()).map(Locked::Encrypted).map_err(ExitError::io)
-                })
+                self.shares.store(
+                    &config,
+                    dir,
+                    shares,
+                    (self.secret.file(), self.json),
+                    |share| {
+                        let secret = self.secret.decrypt_share(share, Some(password))?;
+                        secret
+                            .encrypt(password.read()?.as_bytes())
+                            .map(Locked::Encrypted)
+                            .map_err(ExitError::io)
+                    },
+                )
             }
         }
     }
@@ -111,7 +124,9 @@ fn key_files<'a>(
         KeystoreConfig::Signer(_) => {
             "this [[keystore]] asks another signer, and stores nothing; use the tools of its device"
         }
-        KeystoreConfig::Sealed { .. } => "this [[keystore]] is for sealed files; run `quorate key seal` on each node",
+        KeystoreConfig::Sealed { .. } => {
+            "this [[keystore]] is for sealed files; run `quorate key seal` on each node"
+        }
         KeystoreConfig::File { .. } | KeystoreConfig::Pkcs11(_) => {
             "--label, --id and --copyable are for HSMs; choose one with `--keystore`"
         }
@@ -131,7 +146,9 @@ fn write(
     check_exists(dir)?;
     let password = password.read()?;
     if let Some(what) = password.unseen() {
-        output::note(&format!("warning: the password of this keystore has {what}; it opens the key only with that"));
+        output::note(&format!(
+            "warning: the password of this keystore has {what}; it opens the key only with that"
+        ));
     }
     let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
     let public_key = secret.public_key();
@@ -145,7 +162,12 @@ fn write(
              password to the other nodes, and run `quorate key import --file FILE --password-file PASSWORD` \
              there. Then run `quorate key enroll {key}`"
         ),
-        false if share_import::facts(config)?.nodes.iter().any(|node| node.can_sign.contains_key(&key)) => {
+        false
+            if share_import::facts(config)?
+                .nodes
+                .iter()
+                .any(|node| node.can_sign.contains_key(&key)) =>
+        {
             format!(
                 "the secret key is in {file}. It is enrolled; `quorate key send` gives it to the nodes that lack it"
             )
@@ -162,6 +184,9 @@ fn write(
 pub(super) fn check_exists(dir: &Path) -> Result<(), ExitError> {
     match dir.is_dir() {
         true => Ok(()),
-        false => Err(ExitError::new(Exit::Identity, format!("{} does not exist; run `quorate init`", dir.display()))),
+        false => Err(ExitError::new(
+            Exit::Identity,
+            format!("{} does not exist; run `quorate init`", dir.display()),
+        )),
     }
 }

@@ -44,8 +44,17 @@ pub(super) enum Input {
 
 impl SecretInput {
     /// Creates it for a command with other options.
-    pub(super) fn of(file: Option<PathBuf>, name: Option<String>, password_file: Option<PathBuf>) -> Self {
-        Self { file, octez_name: name, passwords: Passwords::of(password_file), opened: Vec::new() }
+    pub(super) fn of(
+        file: Option<PathBuf>,
+        name: Option<String>,
+        password_file: Option<PathBuf>,
+    ) -> Self {
+        Self {
+            file,
+            octez_name: name,
+            passwords: Passwords::of(password_file),
+            opened: Vec::new(),
+        }
     }
 
     pub(super) fn file(&self) -> Option<&Path> {
@@ -56,14 +65,25 @@ impl SecretInput {
     pub(super) fn open(&mut self) -> Result<(), ExitError> {
         let mut paths = Vec::from_iter(self.file.clone());
         if let Some(dir) = self.file.as_ref().filter(|path| path.is_dir()) {
-            paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path()).collect();
-            paths.retain(|path| path.extension().is_some_and(|it| it == share_file::EXTENSION));
+            paths = fs::read_dir(dir)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|file| file.path())
+                .collect();
+            paths.retain(|path| {
+                path.extension()
+                    .is_some_and(|it| it == share_file::EXTENSION)
+            });
             paths.sort();
             if paths.is_empty() {
                 paths.push(dir.join("secret_keys"));
             }
         }
-        self.opened = paths.into_iter().map(|path| open(&path).map(|file| (path, file))).collect::<Result<_, _>>()?;
+        self.opened = paths
+            .into_iter()
+            .map(|path| open(&path).map(|file| (path, file)))
+            .collect::<Result<_, _>>()?;
         self.passwords.open()
     }
 
@@ -89,7 +109,8 @@ impl SecretInput {
         own: Option<&PasswordSource>,
     ) -> Result<SecretKey, ExitError> {
         let share_file::Locked::Encrypted(encrypted) = &share.secret else {
-            let what = "this share is sealed by an HSM; use the file that `quorate key split` has written";
+            let what =
+                "this share is sealed by an HSM; use the file that `quorate key split` has written";
             return Err(ExitError::failed(what));
         };
         let secret = self.passwords.decrypt(encrypted, own, Locked::Share)?;
@@ -97,21 +118,39 @@ impl SecretInput {
         Ok(secret)
     }
 
-    pub(super) fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
+    pub(super) fn key_in(
+        &self,
+        text: &str,
+        own: Option<&PasswordSource>,
+    ) -> Result<SecretKey, ExitError> {
         let (mut name, names) = (self.octez_name.clone(), secret_text::names(text));
         if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
-            let answer = typed_ahead(text).find(|answer| self.file.is_none() && names.contains(&(*answer).into()));
+            let answer = typed_ahead(text)
+                .find(|answer| self.file.is_none() && names.contains(&(*answer).into()));
             name = Some(match answer {
                 Some(answer) => answer.to_owned(),
                 None => output::ask(&format!("Which key ({})? ", line(&names.join(", "))))?,
             });
         }
         let secret = secret_text::find(text, name.as_deref());
-        match secret.map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))? {
+        match secret
+            .map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))?
+        {
             Secret::Plain(secret) => Ok(secret),
             Secret::Encrypted(encrypted) => {
-                let is_whole_key = self.file.as_ref().is_some_and(|file| file.ends_with(whole_key::DEFAULT_NAME));
-                self.passwords.decrypt(&encrypted, own, if is_whole_key { Locked::LegacyWholeKey } else { Locked::Key })
+                let is_whole_key = self
+                    .file
+                    .as_ref()
+                    .is_some_and(|file| file.ends_with(whole_key::DEFAULT_NAME));
+                self.passwords.decrypt(
+                    &encrypted,
+                    own,
+                    if is_whole_key {
+                        Locked::LegacyWholeKey
+                    } else {
+                        Locked::Key
+                    },
+                )
             }
         }
     }
@@ -126,7 +165,11 @@ impl SecretInput {
             return Ok(None);
         }
         output::note(&format!("Reading the {name} key."));
-        let input = Self::of(None, Some(name.to_owned()), password_file.map(Path::to_owned));
+        let input = Self::of(
+            None,
+            Some(name.to_owned()),
+            password_file.map(Path::to_owned),
+        );
         input.passwords.open()?;
         input.key_in(text, None).map(Some)
     }
@@ -151,22 +194,29 @@ impl SecretInput {
             };
             match secret.public_key().hash() {
                 found if found == key => Ok(secret),
-                other => {
-                    Err(ExitError::failed(format!("This is the key of {other}.\nYour baker signs with {key}.{next}")))
-                }
+                other => Err(ExitError::failed(format!(
+                    "This is the key of {other}.\nYour baker signs with {key}.{next}"
+                ))),
             }
         };
         let names = secret_text::names(text);
         if name.is_some() || names.len() < 2 {
             return open(secret_text::find(text, name));
         }
-        let mut all: Vec<_> = names.iter().map(|name| (name, secret_text::find(text, Some(name)))).collect();
+        let mut all: Vec<_> = names
+            .iter()
+            .map(|name| (name, secret_text::find(text, Some(name))))
+            .collect();
         all.sort_by_key(|(_, secret)| matches!(secret, Ok(Secret::Encrypted(_))));
-        let mut error = ExitError::failed(format!("It is none of these keys.\nYour baker signs with {key}.{next}"));
+        let mut error = ExitError::failed(format!(
+            "It is none of these keys.\nYour baker signs with {key}.{next}"
+        ));
         for (name, secret) in all {
             match &secret {
                 Ok(Secret::Encrypted(other)) if other.curve() != key.curve() => continue,
-                Ok(Secret::Encrypted(_)) => output::note(&format!("  The key {name:?} is encrypted.")),
+                Ok(Secret::Encrypted(_)) => {
+                    output::note(&format!("  The key {name:?} is encrypted."))
+                }
                 Ok(Secret::Plain(_)) | Err(_) => {}
             }
             match open(secret) {
@@ -192,7 +242,10 @@ impl SecretInput {
                 Ok(vec![text])
             }
             [] => Ok(vec![read(&"standard input", &mut io::stdin())?]),
-            files => files.iter().map(|(path, file)| read(&path.display(), &mut &*file)).collect(),
+            files => files
+                .iter()
+                .map(|(path, file)| read(&path.display(), &mut &*file))
+                .collect(),
         }
     }
 }
@@ -201,9 +254,15 @@ impl SecretInput {
 ///
 /// We read a paste to its end so that none of it reaches the shell, which also consumes answers that were typed ahead.
 fn typed_ahead(pasted: &str) -> impl Iterator<Item = &str> {
-    pasted.lines().rev().filter(|answer| !answer.is_empty()).take(2)
+    pasted
+        .lines()
+        .rev()
+        .filter(|answer| !answer.is_empty())
+        .take(2)
 }
 
 fn damaged_share(what: impl std::fmt::Display) -> ExitError {
-    ExitError::failed(format!("this share is damaged: {what}; copy its file again"))
+    ExitError::failed(format!(
+        "this share is damaged: {what}; copy its file again"
+    ))
 }

@@ -40,9 +40,13 @@ pub(in crate::commands) struct Trust {
 impl Trust {
     pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
         let config = Config::load(file)?;
-        let has_share = |key: &&PublicKeyHash| share_file::stored(&config.keystores).any(|(_, it)| it.key() == **key);
+        let has_share = |key: &&PublicKeyHash| {
+            share_file::stored(&config.keystores).any(|(_, it)| it.key() == **key)
+        };
         if let Some(key) = self.keys.iter().find(|key| !has_share(key)) {
-            return Err(ExitError::failed(format!("this node has no share of {key}; see `quorate key list`")));
+            return Err(ExitError::failed(format!(
+                "this node has no share of {key}; see `quorate key list`"
+            )));
         }
         self.args.trust(&config, &self.keys)?;
         let bakers = status::words::and(self.args.authorized_key.iter().map(PublicKey::hash));
@@ -63,7 +67,11 @@ impl ShareArgs {
         lock: impl Fn(&ShareFile) -> Result<Locked, ExitError>,
     ) -> Result<(), ExitError> {
         let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();
-        if shares.iter().any(|share| shares.first().is_some_and(|first| first.holder != share.holder)) {
+        if shares.iter().any(|share| {
+            shares
+                .first()
+                .is_some_and(|first| first.holder != share.holder)
+        }) {
             return Err(ExitError::failed(
                 "this directory has the shares of several nodes; name the file of this node",
             ));
@@ -72,13 +80,24 @@ impl ShareArgs {
             .and_then(|it| it.canonicalize().ok())
             .is_some_and(|it| it.parent() == dir.canonicalize().ok().as_deref());
         // Before the password is asked for.
-        shares.iter().try_for_each(|share| self.check(config, dir, share, is_stored))?;
-        let locked = shares.into_iter().map(|share| Ok(ShareFile { secret: lock(&share)?, ..share }));
+        shares
+            .iter()
+            .try_for_each(|share| self.check(config, dir, share, is_stored))?;
+        let locked = shares.into_iter().map(|share| {
+            Ok(ShareFile {
+                secret: lock(&share)?,
+                ..share
+            })
+        });
         for share in locked.collect::<Result<Vec<_>, ExitError>>()? {
             let path = share.store(dir, source)?;
             let (holder, report) = (share.holder, ShareReport::new(&share.sharing, share.holder));
-            let what = format!("the share of node {holder} is in {}; {report}", path.display());
-            StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default()).print(&what, json)?;
+            let what = format!(
+                "the share of node {holder} is in {}; {report}",
+                path.display()
+            );
+            StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default())
+                .print(&what, json)?;
         }
         self.trust(config, &keys)?;
         if !json {
@@ -105,16 +124,27 @@ impl ShareArgs {
     fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
         let trust = |records: &mut SharedKeys| {
             for key in keys.iter().filter(|_| !self.authorized_key.is_empty()) {
-                records.0.entry(*key).or_default().trust(self.authorized_key.clone());
+                records
+                    .0
+                    .entry(*key)
+                    .or_default()
+                    .trust(self.authorized_key.clone());
             }
         };
         SharedKeys::update(config, trust).map(drop)
     }
 
     /// Checks that this node may have a share in `dir`.
-    fn check(&self, config: &Config, dir: &Path, share: &ShareFile, is_stored: bool) -> Result<(), ExitError> {
+    fn check(
+        &self,
+        config: &Config,
+        dir: &Path,
+        share: &ShareFile,
+        is_stored: bool,
+    ) -> Result<(), ExitError> {
         let (holder, key, records) = (share.holder, share.key(), SharedKeys::load(config)?);
-        if self.authorized_key.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty() {
+        if self.authorized_key.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty()
+        {
             let what = "a share signs only what your baker has asked for; copy the public key that signs its requests \
                         from the baker's machine, and add `--authorized-key PUBLIC_KEY`";
             return Err(ExitError::new(Exit::Config, what));
@@ -130,18 +160,35 @@ impl ShareArgs {
                 "this is the share of node {holder}, and this is node {me}; delete the file from this machine, and {next}"
             )));
         }
-        let stored: Vec<_> = share_file::stored(&config.keystores).filter(|(_, it)| it.key() == key).collect();
+        let stored: Vec<_> = share_file::stored(&config.keystores)
+            .filter(|(_, it)| it.key() == key)
+            .collect();
         // No id is used twice, and a higher one may be that of the next node.
-        let is_removed =
-            |id: &&u64| nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id);
+        let is_removed = |id: &&u64| {
+            nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id)
+        };
         let is_new = stored.iter().all(|(_, it)| it.sharing != share.sharing);
-        if let Some(removed) = share.sharing.holders().iter().find(is_removed).filter(|_| is_new) {
+        if let Some(removed) = share
+            .sharing
+            .holders()
+            .iter()
+            .find(is_removed)
+            .filter(|_| is_new)
+        {
             return Err(ExitError::failed(format!(
                 "this is an old share: it fits that of node {removed}, which was removed; import the newest one"
             )));
         }
-        if let Some(splits) = records.0.get(&key).map(|it| &it.splits).filter(|it| it.retires(share) && !is_stored) {
-            let next = splits.newest.as_ref().map_or(1, |newest| newest.number.saturating_add(1));
+        if let Some(splits) = records
+            .0
+            .get(&key)
+            .map(|it| &it.splits)
+            .filter(|it| it.retires(share) && !is_stored)
+        {
+            let next = splits
+                .newest
+                .as_ref()
+                .map_or(1, |newest| newest.number.saturating_add(1));
             return Err(ExitError::failed(format!(
                 "this share is of a retired split of {key}; import the newest one. If you have just made it from an older \
                  copy of the whole key, split that again with `--number {next}`"
@@ -157,7 +204,9 @@ impl ShareArgs {
                 ),
                 // Nothing may say which of them is the newer one.
                 false if path.parent() != Some(dir) => {
-                    format!("{shown} is an earlier share of this key; store the new one in the same keystore")
+                    format!(
+                        "{shown} is an earlier share of this key; store the new one in the same keystore"
+                    )
                 }
                 true | false => continue,
             }));
@@ -169,11 +218,18 @@ impl ShareArgs {
 fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<(), ExitError> {
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     let reports = runtime()?.block_on(node.keys()).ok();
-    let signs_more = |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
+    let signs_more =
+        |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
     if !files(config, key).is_empty() {
-        output::note(&format!("WARNING: from now on {key} is shared, and no node will accept its whole key again"));
+        output::note(&format!(
+            "WARNING: from now on {key} is shared, and no node will accept its whole key again"
+        ));
     }
-    if reports.is_some_and(|reports| reports.enrolled(key).is_some_and(|enrolled| signs_more(&enrolled.policy))) {
+    if reports.is_some_and(|reports| {
+        reports
+            .enrolled(key)
+            .is_some_and(|enrolled| signs_more(&enrolled.policy))
+    }) {
         output::note(&format!(
             "WARNING: a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or sign a text"
         ));
@@ -195,11 +251,17 @@ fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<(), ExitError
         return Ok(());
     }
     for (_, ShareFile { sharing, .. }) in share_file::stored(&config.keystores) {
-        if sharing.holders().iter().any(|holder| sharing.public_share(*holder).as_ref() == Some(public_key)) {
+        if sharing
+            .holders()
+            .iter()
+            .any(|holder| sharing.public_share(*holder).as_ref() == Some(public_key))
+        {
             return Err(ExitError::failed(SHARE));
         }
     }
-    match SharedKeys::load(config)?.0.contains_key(&key) || facts(config)?.shared_keys.contains(&key) {
+    match SharedKeys::load(config)?.0.contains_key(&key)
+        || facts(config)?.shared_keys.contains(&key)
+    {
         true => Err(ExitError::failed(format!(
             "{key} is shared, and this is its whole key, which no online machine should have; nothing was stored. Move \
              it to your offline computer, and register a new key if a thief may have read it here"

@@ -8,8 +8,7 @@ use node::keys::share::{Holding, ShareReport, split_again};
 use tezos::PublicKeyHash;
 
 /// What the commands say that create, store and enroll a shared key.
-pub(super) const EXPERIMENTAL: &str =
-    "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
+pub(super) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
 
 /// The shares of one key, on the nodes that have responded.
 pub(super) struct SharedKey<'a> {
@@ -28,7 +27,11 @@ impl<'a> SharedKey<'a> {
         nodes: &'a BTreeMap<u64, NodeShares>,
         members: &'a BTreeSet<u64>,
     ) -> Option<Self> {
-        let holdings = || nodes.values().filter_map(move |node| node.holdings.get(&key));
+        let holdings = || {
+            nodes
+                .values()
+                .filter_map(move |node| node.holdings.get(&key))
+        };
         let lasts = || holdings().filter_map(|holding| holding.shares.last());
         // Each node has sorted its shares by their numbers, or without those by the order of the imports.
         let newest = lasts().min_by_key(|share| {
@@ -36,7 +39,12 @@ impl<'a> SharedKey<'a> {
             let count = lasts().filter(|other| other.id == share.id).count();
             (is_old, share.holders != *members, Reverse(count))
         })?;
-        Some(Self { key, nodes, members, newest })
+        Some(Self {
+            key,
+            nodes,
+            members,
+            newest,
+        })
     }
 
     fn holding(&self, node: u64) -> Option<&Holding> {
@@ -64,31 +72,46 @@ impl<'a> SharedKey<'a> {
 
     /// Returns what is left to do on a node.
     pub(super) fn problem(&self, node: u64) -> Option<String> {
-        let error = self.nodes.get(&node).filter(|_| self.members.contains(&node))?.error.clone();
+        let error = self
+            .nodes
+            .get(&node)
+            .filter(|_| self.members.contains(&node))?
+            .error
+            .clone();
         let holding = self.holding(node).cloned().unwrap_or_default();
         let (key, newest) = (self.key, self.newest);
         let last = holding.shares.last().map(|share| (share.id, share.holder));
         let has_newest = |id: &u64| self.holding(*id).is_some_and(|it| it.has(*id, newest.id));
         let split = || {
             let split = split_again(self.members.iter().copied());
-            format!("on the offline computer, run `{split}`, and import the new shares on all nodes")
+            format!(
+                "on the offline computer, run `{split}`, and import the new shares on all nodes"
+            )
         };
         Some(if !newest.holders.contains(&node) {
             format!("the key is not split for this node; {}", split())
         } else if last != Some((newest.id, node)) {
-            let others = self.nodes.keys().filter(|id| has_newest(id) && **id != node);
+            let others = self
+                .nodes
+                .keys()
+                .filter(|id| has_newest(id) && **id != node);
             let others: Vec<_> = others.map(|id| format!("node {id}")).collect();
             format!(
                 "it lacks the newest share, of the split that {} has; run `quorate key import --file DIR/node-{node}` there",
                 others.first().map_or("another node", String::as_str)
             )
         } else if !newest.holders.is_subset(self.members) {
-            format!("the key is split for a node that is not in the cluster; {}", split())
+            format!(
+                "the key is split for a node that is not in the cluster; {}",
+                split()
+            )
         } else if !newest.holders.iter().all(has_newest) {
             // The error is that of another node.
             return None;
         } else if holding.has_whole_key {
-            format!("it still has the whole key; keep a copy offline, then run `quorate key delete {key}` there")
+            format!(
+                "it still has the whole key; keep a copy offline, then run `quorate key delete {key}` there"
+            )
         } else if holding.old().is_empty() {
             return None;
         } else {

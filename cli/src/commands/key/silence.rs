@@ -28,7 +28,11 @@ pub(super) struct Silence {
 
 impl Silence {
     /// Asks the octez-node of `--head`, or that of the configuration.
-    pub(super) async fn find(file: &Path, node: &AdminClient, head: Option<&OctezNode>) -> Result<Self, ExitError> {
+    pub(super) async fn find(
+        file: &Path,
+        node: &AdminClient,
+        head: Option<&OctezNode>,
+    ) -> Result<Self, ExitError> {
         let ask = async |octez_node| {
             let answer = first_level(octez_node).await;
             answer.map(|(_, first)| first).map_err(|it| it.what)
@@ -64,13 +68,17 @@ impl Silence {
         chains: &mut Chains,
     ) -> Result<String, ExitError> {
         let silent = self.first.clone().and_then(|first| {
-            let level = self.level(now, chains).ok_or("the key is not only for the chain of the octez-node")?;
+            let level = self
+                .level(now, chains)
+                .ok_or("the key is not only for the chain of the octez-node")?;
             *level = first.max(*level);
             Ok(*level)
         });
         let stopped = self.stopped.get(&key);
         if let Some(chain) = stopped.filter(|it| silent.is_err() || self.chain != Some(**it)) {
-            let why = silent.err().unwrap_or_else(|| "the octez-node is on another chain".to_owned());
+            let why = silent
+                .err()
+                .unwrap_or_else(|| "the octez-node is on another chain".to_owned());
             return Err(ExitError::failed(format!(
                 "another signer has used {key}, so it must first stay silent on {chain}, but {why}. Start the \
                  octez-node, or run `quorate key enable {key} --head {chain}=URL` with another one\nnothing was changed"
@@ -78,13 +86,19 @@ impl Silence {
         }
         Ok(match (silent, &self.unwatched) {
             (Ok(first), None) => {
-                format!("{key} stays silent until level {first}. If another signer still uses it, it is disabled again")
+                format!(
+                    "{key} stays silent until level {first}. If another signer still uses it, it is disabled again"
+                )
             }
             (Ok(first), Some(why)) => {
-                format!("warning: {key} stays silent until level {first}, but another signer would not be seen: {why}")
+                format!(
+                    "warning: {key} stays silent until level {first}, but another signer would not be seen: {why}"
+                )
             }
             (Err(why), _) => {
-                format!("warning: {key} signs immediately, without first looking for another signer: {why}")
+                format!(
+                    "warning: {key} signs immediately, without first looking for another signer: {why}"
+                )
             }
         })
     }
@@ -96,7 +110,9 @@ impl Silence {
         let Chains::Listed(levels) = chains else {
             return None;
         };
-        *levels.get_mut(&self.chain?).filter(|level| **level < head)? = head;
+        *levels
+            .get_mut(&self.chain?)
+            .filter(|level| **level < head)? = head;
         Some(format!(
             "{key} gets the first level {head}, because the chain has passed the one in the file. Another signer may \
              already have signed that level, so if one was running in the last minute, put a higher level in the file"
@@ -105,12 +121,19 @@ impl Silence {
 
     /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns
     /// what to tell the operator.
-    pub(super) fn keep(&self, key: PublicKeyHash, now: &KeyPolicyReport, chains: &mut Chains) -> Option<String> {
+    pub(super) fn keep(
+        &self,
+        key: PublicKeyHash,
+        now: &KeyPolicyReport,
+        chains: &mut Chains,
+    ) -> Option<String> {
         let has = now.policy.chains.first_level(self.chain?)?;
         let lowest = self.first.as_ref().map_or(has, |first| has.min(*first));
         let level = self.level(now, chains).filter(|level| **level < lowest)?;
         *level = lowest;
-        Some(format!("{key} gets or keeps the first level {lowest}; `quorate key edit` can lower it further"))
+        Some(format!(
+            "{key} gets or keeps the first level {lowest}; `quorate key edit` can lower it further"
+        ))
     }
 
     /// Returns the first level on the chain of the octez-node.
@@ -130,7 +153,12 @@ impl Silence {
 pub(super) const MARGIN: u32 = 30;
 
 /// Returns a level that the old signer cannot have signed.
-pub(in crate::commands) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
+pub(in crate::commands) async fn first_level(
+    node: &OctezNode,
+) -> Result<(ChainId, Level), OctezError> {
     let (chain, head) = node.head().await?;
-    Ok((chain, Level::new(head.get().saturating_add(MARGIN)).unwrap_or(Level::MAX)))
+    Ok((
+        chain,
+        Level::new(head.get().saturating_add(MARGIN)).unwrap_or(Level::MAX),
+    ))
 }

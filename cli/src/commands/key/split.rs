@@ -13,7 +13,9 @@ use node::peers::invitation::Code;
 use raft_store::disk;
 use serde::Serialize;
 use tezos::printed::shell;
-use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber};
+use tezos::{
+    Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber,
+};
 
 use super::chosen_password;
 use super::secret_input::SecretInput;
@@ -106,21 +108,46 @@ impl Split {
         let (holders, threshold) = self.holders()?;
         check_empty(&self.out)?;
         self.check_place()?;
-        let mut input = SecretInput::of(self.key.clone(), self.name.clone(), self.password_file.clone());
+        let mut input = SecretInput::of(
+            self.key.clone(),
+            self.name.clone(),
+            self.password_file.clone(),
+        );
         input.open()?;
         let (keys, source) = self.keys(&input)?;
 
         // Store the full key first: without it the shares could never be replaced, and no number may be used twice.
-        let Storage { new_file, generated_password: whole_key_password, number, is_flat } =
-            self.store_whole_key(&keys, source, &input)?;
+        let Storage {
+            new_file,
+            generated_password: whole_key_password,
+            number,
+            is_flat,
+        } = self.store_whole_key(&keys, source, &input)?;
 
-        let passwords = holders.iter().map(|node| Ok((*node, password()?))).collect::<Result<_, ExitError>>()?;
-        let made = keys.iter().map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
+        let passwords = holders
+            .iter()
+            .map(|node| Ok((*node, password()?)))
+            .collect::<Result<_, ExitError>>()?;
+        let made = keys
+            .iter()
+            .map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
         // Nobody has seen the password of a new file.
-        let made = made.collect::<Result<Vec<_>, _>>().inspect_err(|_| drop(new_file.as_deref().map(disk::remove)));
+        let made = made
+            .collect::<Result<Vec<_>, _>>()
+            .inspect_err(|_| drop(new_file.as_deref().map(disk::remove)));
         let mut made = made?.into_iter();
-        let (key, companion) = (made.next().ok_or_else(|| invalid(SharingError::Curve))?, made.next());
-        let made = Made { key, companion, threshold, whole_key_file: new_file, whole_key_password, experimental: true };
+        let (key, companion) = (
+            made.next().ok_or_else(|| invalid(SharingError::Curve))?,
+            made.next(),
+        );
+        let made = Made {
+            key,
+            companion,
+            threshold,
+            whole_key_file: new_file,
+            whole_key_password,
+            experimental: true,
+        };
         let commands = self.commands(&made);
         match self.json {
             true => output::json(&made)?,
@@ -130,7 +157,12 @@ impl Split {
             output::note(&format!(
                 "WARNING: keep the whole key apart from the shares, and never delete it. For a separate file with a generated \
                  password, split it again with `--key {} --whole-key NEW_FILE`",
-                made.whole_key_file.iter().chain(&self.key).map(shell).next().unwrap_or_default()
+                made.whole_key_file
+                    .iter()
+                    .chain(&self.key)
+                    .map(shell)
+                    .next()
+                    .unwrap_or_default()
             ));
         }
         output::note(EXPERIMENTAL);
@@ -166,30 +198,53 @@ impl Split {
             source.splits = number;
             source.write_again(path);
             let is_flat = source.chosen_password;
-            return Ok(Storage { new_file: None, generated_password: None, number: Some(number), is_flat });
+            return Ok(Storage {
+                new_file: None,
+                generated_password: None,
+                number: Some(number),
+                is_flat,
+            });
         }
 
         let number = self.number.map(|_| number);
         if let Some(number) = number {
             let next = number.saturating_add(1);
-            output::note(&format!("warning: this key file cannot count its splits; next time, add `--number {next}`"));
+            output::note(&format!(
+                "warning: this key file cannot count its splits; next time, add `--number {next}`"
+            ));
         }
-        Ok(Storage { new_file: None, generated_password: None, number, is_flat: true })
+        Ok(Storage {
+            new_file: None,
+            generated_password: None,
+            number,
+            is_flat: true,
+        })
     }
 
     /// Writes `whole.key` into `--out`, where scripts for version 0.6.0 expect it. That version used Octez's format, but
     /// without a split counter the nodes couldn't tell retired shares from current ones.
-    fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage, ExitError> {
+    fn store_next_to_shares(
+        &self,
+        keys: &[SecretKey],
+        password: &Password,
+    ) -> Result<Storage, ExitError> {
         disk::create_dir(&self.out).map_err(ExitError::io)?;
         let path = self.out.join(whole_key::DEFAULT_NAME);
 
         let number = self.number_after(0);
         WholeKey::new(keys, password.as_bytes(), true, number)?.write(&path)?;
-        Ok(Storage { new_file: Some(path), generated_password: None, number: Some(number), is_flat: true })
+        Ok(Storage {
+            new_file: Some(path),
+            generated_password: None,
+            number: Some(number),
+            is_flat: true,
+        })
     }
 
     fn number_after(&self, previous: u64) -> u64 {
-        previous.saturating_add(1).max(self.number.unwrap_or_default().into())
+        previous
+            .saturating_add(1)
+            .max(self.number.unwrap_or_default().into())
     }
 
     fn holders(&self) -> Result<(BTreeSet<u64>, usize), ExitError> {
@@ -197,7 +252,9 @@ impl Split {
         let threshold = self.threshold.unwrap_or_else(|| holders.len().div_ceil(2));
         let what = match (holders.len(), threshold) {
             (count, _) if count < self.nodes.len() => "a node is named twice; name each one once",
-            _ if holders.contains(&0) => "the ids of nodes start with 1; see `quorate cluster status`",
+            _ if holders.contains(&0) => {
+                "the ids of nodes start with 1; see `quorate cluster status`"
+            }
             (3, 2) | (5, 3 | 4) => return Ok((holders, threshold)),
             (3 | 5, _) => {
                 "the threshold must be a majority that lets one node fail; use 2 of three nodes, or 3 or 4 of five"
@@ -211,8 +268,9 @@ impl Split {
     fn check_place(&self) -> Result<(), ExitError> {
         let real = |path: &Path| {
             let whole = path::absolute(path).unwrap_or_default();
-            let known =
-                whole.ancestors().find_map(|dir| Some(dir.canonicalize().ok()?.join(whole.strip_prefix(dir).ok()?)));
+            let known = whole
+                .ancestors()
+                .find_map(|dir| Some(dir.canonicalize().ok()?.join(whole.strip_prefix(dir).ok()?)));
             known.unwrap_or_default()
         };
         let what = match (&self.whole_key, &self.key, &self.password_file) {
@@ -222,7 +280,9 @@ impl Split {
             (Some(file), ..) if real(file).starts_with(real(&self.out)) => {
                 "the whole key must not travel with the shares; choose a file outside `--out`"
             }
-            (Some(_), None, Some(_)) => "the password of `--whole-key` is generated; leave out `--password-file`",
+            (Some(_), None, Some(_)) => {
+                "the password of `--whole-key` is generated; leave out `--password-file`"
+            }
             _ => return Ok(()),
         };
         Err(ExitError::new(Exit::Config, what))
@@ -239,7 +299,8 @@ impl Split {
             let whole = WholeKey::parse(&text)?;
             return Ok((whole.open(&input.passwords)?, Some(whole)));
         }
-        let key = Some(input.key_in(&text, None)?).filter(|key| key.public_key().curve() == Curve::Bls12_381);
+        let key = Some(input.key_in(&text, None)?)
+            .filter(|key| key.public_key().curve() == Curve::Bls12_381);
         Ok((vec![key.ok_or_else(|| invalid(SharingError::Curve))?], None))
     }
 
@@ -252,64 +313,127 @@ impl Split {
         is_flat: bool,
     ) -> Result<MadeKey, ExitError> {
         let (sharing, secrets) =
-            Sharing::split(key, threshold, &passwords.keys().copied().collect()).map_err(invalid)?;
+            Sharing::split(key, threshold, &passwords.keys().copied().collect())
+                .map_err(invalid)?;
         let (public_key, hash) = (key.public_key().clone(), key.public_key().hash());
-        let possession = key.prove_possession(public_key.as_raw()).ok_or_else(|| invalid(SharingError::Curve))?;
+        let possession = key
+            .prove_possession(public_key.as_raw())
+            .ok_or_else(|| invalid(SharingError::Curve))?;
         let split = number.map(|number| SplitNumber::new(key, sharing.id(), number));
         let mut shares = Vec::new();
         for ((node, password), secret) in passwords.clone().into_iter().zip(secrets.values()) {
-            let file =
-                self.out.join(if is_flat { format!("node-{node}.share") } else { format!("node-{node}/{hash}.share") });
-            file.parent().map_or(Ok(()), disk::create_dir).map_err(ExitError::io)?;
-            let secret = Locked::Encrypted(secret.encrypt(password.as_bytes()).map_err(ExitError::io)?);
+            let file = self.out.join(if is_flat {
+                format!("node-{node}.share")
+            } else {
+                format!("node-{node}/{hash}.share")
+            });
+            file.parent()
+                .map_or(Ok(()), disk::create_dir)
+                .map_err(ExitError::io)?;
+            let secret =
+                Locked::Encrypted(secret.encrypt(password.as_bytes()).map_err(ExitError::io)?);
             let (sharing, possession, split) = (sharing.clone(), possession.clone(), split.clone());
-            ShareFile { sharing, holder: node, possession, split, secret }.write(&file)?;
-            let read = input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
-            read.map_err(ExitError::io)?.decrypt(&file, &Password::new(password.as_bytes()))?;
-            shares.push(MadeShare { node, file, password });
+            ShareFile {
+                sharing,
+                holder: node,
+                possession,
+                split,
+                secret,
+            }
+            .write(&file)?;
+            let read =
+                input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
+            read.map_err(ExitError::io)?
+                .decrypt(&file, &Password::new(password.as_bytes()))?;
+            shares.push(MadeShare {
+                node,
+                file,
+                password,
+            });
         }
         let signers = ShareReport::new(&sharing, 0);
-        Ok(MadeKey { public_key_hash: hash, public_key, proof_of_possession: possession, shares, signers })
+        Ok(MadeKey {
+            public_key_hash: hash,
+            public_key,
+            proof_of_possession: possession,
+            shares,
+            signers,
+        })
     }
 
     /// Returns the commands that put new keys to use, and writes them beside the whole key. On the medium of the
     /// shares, a hacked node could put its own key into them.
     fn commands(&self, made: &Made) -> String {
-        let Some(role) = self.role.as_deref().or_else(|| self.key.is_none().then_some("consensus")) else {
+        let Some(role) = self
+            .role
+            .as_deref()
+            .or_else(|| self.key.is_none().then_some("consensus"))
+        else {
             return "When all nodes have their shares, run `quorate key check`. It deletes old shares.\n".to_owned();
         };
         let (mut imports, mut registers) = (String::new(), String::new());
-        for (role, key) in [(role, &made.key)].into_iter().chain(made.companion.iter().map(|key| ("companion", key))) {
-            let MadeKey { public_key_hash: hash, public_key, proof_of_possession: proof, .. } = key;
+        for (role, key) in [(role, &made.key)]
+            .into_iter()
+            .chain(made.companion.iter().map(|key| ("companion", key)))
+        {
+            let MadeKey {
+                public_key_hash: hash,
+                public_key,
+                proof_of_possession: proof,
+                ..
+            } = key;
             imports += &format!(" --key {hash}");
             // Not a name in the wallet: for a remote key, octez stores whichever public key a node sends.
             registers += &format!(
                 "octez-client --base-dir WALLET --endpoint OCTEZ_NODE set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
             );
         }
-        let more = made
-            .companion
-            .as_ref()
-            .map_or_else(|| format!("--role {role}"), |it| format!("--companion {}", it.public_key_hash));
+        let more = made.companion.as_ref().map_or_else(
+            || format!("--role {role}"),
+            |it| format!("--companion {}", it.public_key_hash),
+        );
         let commands = format!(
             "# On one node, when all have their shares:\nquorate key enroll {} {more} --head OCTEZ_NODE\n\n\
              # On the machine of your baker:\nquorate connect{imports}\n\n# With your manager key:\n{registers}",
             made.key.public_key_hash
         );
-        let file = self.whole_key.as_ref().map(|file| file.with_added_extension("txt"));
-        let file = file.filter(|file| !file.exists() && disk::write_atomically(file, &[commands.as_bytes()]).is_ok());
-        let also = file.map(|file| format!(", which are also in {}", file.display())).unwrap_or_default();
+        let file = self
+            .whole_key
+            .as_ref()
+            .map(|file| file.with_added_extension("txt"));
+        let file = file.filter(|file| {
+            !file.exists() && disk::write_atomically(file, &[commands.as_bytes()]).is_ok()
+        });
+        let also = file
+            .map(|file| format!(", which are also in {}", file.display()))
+            .unwrap_or_default();
         format!("Then these commands{also}:\n\n{commands}")
     }
 
     fn print(&self, made: &Made, is_flat: bool, commands: &str) {
         for key in [&made.key].into_iter().chain(&made.companion) {
-            let MadeKey { public_key_hash: hash, public_key, proof_of_possession: proof, signers, .. } = key;
-            output::line(&format!("{hash}  {public_key}\n{signers}\nproof of possession: {proof}"));
+            let MadeKey {
+                public_key_hash: hash,
+                public_key,
+                proof_of_possession: proof,
+                signers,
+                ..
+            } = key;
+            output::line(&format!(
+                "{hash}  {public_key}\n{signers}\nproof of possession: {proof}"
+            ));
         }
-        let shares =
-            made.key.shares.iter().map(|it| (it.file.parent().filter(|_| !is_flat).unwrap_or(&it.file), &it.password));
-        for (path, password) in shares.chain(made.whole_key_file.as_deref().zip(made.whole_key_password.as_ref())) {
+        let shares = made.key.shares.iter().map(|it| {
+            (
+                it.file.parent().filter(|_| !is_flat).unwrap_or(&it.file),
+                &it.password,
+            )
+        });
+        for (path, password) in shares.chain(
+            made.whole_key_file
+                .as_deref()
+                .zip(made.whole_key_password.as_ref()),
+        ) {
             output::line(&format!("{}  password: {password}", path.display()));
         }
         output::note(&format!(
@@ -337,9 +461,10 @@ fn node_id(text: &str) -> Result<u64, &'static str> {
 fn invalid(error: SharingError) -> ExitError {
     match error {
         SharingError::Randomness(_) => ExitError::io(error),
-        SharingError::Curve | SharingError::Holders | SharingError::Threshold => {
-            ExitError::new(Exit::Config, format!("{error}; leave out `--key` to create one"))
-        }
+        SharingError::Curve | SharingError::Holders | SharingError::Threshold => ExitError::new(
+            Exit::Config,
+            format!("{error}; leave out `--key` to create one"),
+        ),
     }
 }
 
@@ -351,7 +476,10 @@ fn check_empty(dir: &Path) -> Result<(), ExitError> {
         Err(error) => Err(ExitError::io(disk::at(dir, error))),
         Ok(Some(_)) => Err(ExitError::new(
             Exit::Config,
-            format!("{} is not empty; name a new directory with `--out`", dir.display()),
+            format!(
+                "{} is not empty; name a new directory with `--out`",
+                dir.display()
+            ),
         )),
     }
 }

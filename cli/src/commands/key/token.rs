@@ -38,7 +38,10 @@ fn hexadecimal(text: &str) -> Result<Box<[u8]>, String> {
 
 impl Name {
     pub(super) fn key_name(&self) -> KeyName {
-        KeyName { id: self.id.clone().map(Vec::from), label: self.label.clone() }
+        KeyName {
+            id: self.id.clone().map(Vec::from),
+            label: self.label.clone(),
+        }
     }
 }
 
@@ -51,7 +54,10 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Keeps other commands of this node from using an HSM until the lock is dropped.
 fn lock_tokens(config: &Config) -> Result<LoginLock, ExitError> {
     if DataDir::owner(&config.data_dir).is_none() {
-        let what = format!("{}: no node here; run `quorate init` first", config.data_dir.display());
+        let what = format!(
+            "{}: no node here; run `quorate init` first",
+            config.data_dir.display()
+        );
         return Err(ExitError::new(Exit::Identity, what));
     }
     let path = config.data_dir.join(LOCK);

@@ -50,7 +50,12 @@ impl WholeKey {
                 locked: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
             })
         });
-        Ok(Self { whole_key_format: FORMAT, splits, chosen_password, keys: keys.collect::<Result<_, ExitError>>()? })
+        Ok(Self {
+            whole_key_format: FORMAT,
+            splits,
+            chosen_password,
+            keys: keys.collect::<Result<_, ExitError>>()?,
+        })
     }
 
     /// Returns whether a text is such a file, or a piece of one.
@@ -59,13 +64,20 @@ impl WholeKey {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, ExitError> {
-        let file = input::json(text).ok().and_then(|json| serde_json::from_str::<Self>(json).ok());
-        let what = "the file with the whole key is damaged, or of a later version; use another copy";
-        file.filter(|it| it.whole_key_format == FORMAT && !it.keys.is_empty()).ok_or_else(|| ExitError::failed(what))
+        let file = input::json(text)
+            .ok()
+            .and_then(|json| serde_json::from_str::<Self>(json).ok());
+        let what =
+            "the file with the whole key is damaged, or of a later version; use another copy";
+        file.filter(|it| it.whole_key_format == FORMAT && !it.keys.is_empty())
+            .ok_or_else(|| ExitError::failed(what))
     }
 
     pub(super) fn open(&self, passwords: &Passwords) -> Result<Vec<SecretKey>, ExitError> {
-        self.keys.iter().map(|key| passwords.decrypt(&key.locked, None, Locked::WholeKey)).collect()
+        self.keys
+            .iter()
+            .map(|key| passwords.decrypt(&key.locked, None, Locked::WholeKey))
+            .collect()
     }
 
     pub(super) fn write(&self, path: &Path) -> Result<(), ExitError> {
@@ -75,9 +87,16 @@ impl WholeKey {
 
     /// Stores the number of the last split. A pipe or a read-only medium cannot take it.
     pub(super) fn write_again(&self, path: &Path) {
-        if path.canonicalize().ok().filter(|path| path.is_file()).is_none_or(|path| self.write(&path).is_err()) {
+        if path
+            .canonicalize()
+            .ok()
+            .filter(|path| path.is_file())
+            .is_none_or(|path| self.write(&path).is_err())
+        {
             let (path, next) = (path.display(), self.splits.saturating_add(1));
-            output::note(&format!("warning: {path} cannot count this split; next time, add `--number {next}`"));
+            output::note(&format!(
+                "warning: {path} cannot count this split; next time, add `--number {next}`"
+            ));
         }
     }
 }
@@ -85,10 +104,19 @@ impl WholeKey {
 /// Warns of a whole key that has come to this machine.
 pub(super) fn warn_if_near(imported: &Path) {
     let imported = std::path::absolute(imported).unwrap_or_default();
-    let near = imported.ancestors().take(3).flat_map(fs::read_dir).flatten().flatten();
-    let keys = near.filter(|file| file.file_type().is_ok_and(|it| it.is_file())).map(|file| file.path());
+    let near = imported
+        .ancestors()
+        .take(3)
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten();
+    let keys = near
+        .filter(|file| file.file_type().is_ok_and(|it| it.is_file()))
+        .map(|file| file.path());
     for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key")) {
-        if path.ends_with(DEFAULT_NAME) || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text)) {
+        if path.ends_with(DEFAULT_NAME)
+            || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text))
+        {
             output::note(&format!(
                 "WARNING: {} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
                  the only copy",

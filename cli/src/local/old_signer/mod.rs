@@ -66,7 +66,11 @@ pub(crate) struct LocalNode {
 impl LocalNode {
     /// Describes a baker host whose cluster has these keys. It may or may not run a node.
     pub(crate) fn on_baker_host(machine: &Machine, keys: &[PublicKeyHash]) -> Self {
-        Self { listener: None, signers: machine.signers(), keys: keys.to_vec() }
+        Self {
+            listener: None,
+            signers: machine.signers(),
+            keys: keys.to_vec(),
+        }
     }
 
     pub(crate) fn running(config: &Config, reports: &KeyReports) -> Self {
@@ -86,13 +90,19 @@ impl LocalNode {
         keys.extend(config.devices().flat_map(|device| &device.keys));
 
         // Keys in an HSM leave no file. Otherwise, the baker's own key may be a manager key that belongs in another signer.
-        let has_hsm = config.keystores.iter().any(|keystore| matches!(keystore, KeystoreConfig::Pkcs11(_)));
+        let has_hsm = config
+            .keystores
+            .iter()
+            .any(|keystore| matches!(keystore, KeystoreConfig::Pkcs11(_)));
         if has_hsm || keys.is_empty() {
             keys.extend(config.baker);
         }
         Self {
             listener: Some(config.signer.listen),
-            signers: config.devices().map(|device| device.address.clone()).collect(),
+            signers: config
+                .devices()
+                .map(|device| device.address.clone())
+                .collect(),
             keys: keys.into_iter().collect(),
         }
     }
@@ -112,21 +122,35 @@ pub(crate) async fn search<'a>(
     }
 
     let signers = Vec::from_iter(active_signers(programs, &node.signers));
-    let owned = signers.iter().flat_map(|signer| addresses_of(signer).into_iter().map(|address| (address, *signer)));
+    let owned = signers.iter().flat_map(|signer| {
+        addresses_of(signer)
+            .into_iter()
+            .map(|address| (address, *signer))
+    });
     let owned = Vec::from_iter(owned);
 
     let mut candidates = named.to_vec();
-    for address in owned.iter().map(|(address, _)| address.clone()).chain(usual_addresses(node.listener)) {
+    for address in owned
+        .iter()
+        .map(|(address, _)| address.clone())
+        .chain(usual_addresses(node.listener))
+    {
         if !candidates.contains(&address) {
             candidates.push(address);
         }
     }
 
     let is_sighted = |sightings: &[Sighting<'_>], signer: &Program| {
-        sightings.iter().filter_map(Sighting::program).any(|sighted| std::ptr::eq(sighted, signer))
+        sightings
+            .iter()
+            .filter_map(Sighting::program)
+            .any(|sighted| std::ptr::eq(sighted, signer))
     };
     for address in candidates {
-        let owner = owned.iter().find(|(known, _)| known.is_like(&address)).map(|(_, signer)| *signer);
+        let owner = owned
+            .iter()
+            .find(|(known, _)| known.is_like(&address))
+            .map(|(_, signer)| *signer);
         let is_named = named.contains(&address);
         if !is_named && owner.is_some_and(|signer| is_sighted(&sightings, signer)) {
             continue;
@@ -146,7 +170,10 @@ pub(crate) async fn search<'a>(
             continue;
         }
         sightings.extend(match stored_keys(signer) {
-            Some(stored) => stored.into_iter().find(|key| keys.contains(key)).map(|key| Sighting::Stores(signer, key)),
+            Some(stored) => stored
+                .into_iter()
+                .find(|key| keys.contains(key))
+                .map(|key| Sighting::Stores(signer, key)),
             None => Some(Sighting::Opaque(signer)),
         });
     }
@@ -154,9 +181,13 @@ pub(crate) async fn search<'a>(
 }
 
 /// Returns the signers that are running or will start again, apart from the local node's `own`.
-pub(crate) fn active_signers<'a>(programs: &'a [Program], own: &[SignerAddress]) -> impl Iterator<Item = &'a Program> {
+pub(crate) fn active_signers<'a>(
+    programs: &'a [Program],
+    own: &[SignerAddress],
+) -> impl Iterator<Item = &'a Program> {
     programs.iter().filter(move |program| {
-        let is_active = program.pid.is_some() || program.is_enabled || !program.started_by.is_empty();
+        let is_active =
+            program.pid.is_some() || program.is_enabled || !program.started_by.is_empty();
         !program.is_baker && is_active && !program.is_one_of(own)
     })
 }
@@ -164,7 +195,13 @@ pub(crate) fn active_signers<'a>(programs: &'a [Program], own: &[SignerAddress])
 /// Returns the keys that a program's wallet can sign with, if it has a readable wallet.
 pub(crate) fn stored_keys(program: &Program) -> Option<Vec<PublicKeyHash>> {
     let aliases = Wallet(program.wallet.clone()?).aliases()?;
-    Some(aliases.iter().filter(|alias| alias.signs != Signs::Never).map(|alias| alias.key).collect())
+    Some(
+        aliases
+            .iter()
+            .filter(|alias| alias.signs != Signs::Never)
+            .map(|alias| alias.key)
+            .collect(),
+    )
 }
 
 /// Runs the search for a node. Its own signers are allowed, as long as nobody else can reach them.
@@ -175,7 +212,10 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
 
     let mut scan = Scan::of(&search(&Program::all(), named, keys, node).await, named);
     let exposed = node.signers.iter().filter_map(open_to_others);
-    scan.dangers.splice(..0, exposed.map(|(problem, fix)| format!("{problem}. {fix}")));
+    scan.dangers.splice(
+        ..0,
+        exposed.map(|(problem, fix)| format!("{problem}. {fix}")),
+    );
     scan
 }
 
@@ -216,10 +256,14 @@ impl Scan {
 
 /// Returns where a running signer listens. Signatory's address isn't on its command line, so we look at its sockets.
 fn addresses_of(signer: &Program) -> Vec<OldSigner> {
-    let Some(pid) = signer.pid else { return Vec::new() };
+    let Some(pid) = signer.pid else {
+        return Vec::new();
+    };
     match signer.address().and_then(|address| address.parse().ok()) {
         Some(address) => vec![address],
-        None => Listener::of(pid).filter_map(|listener| listener.address.to_string().parse().ok()).collect(),
+        None => Listener::of(pid)
+            .filter_map(|listener| listener.address.to_string().parse().ok())
+            .collect(),
     }
 }
 
@@ -246,13 +290,19 @@ fn usual_addresses(own_listener: Option<SocketAddr>) -> Vec<OldSigner> {
 
     // A signer for a baker on another machine may not listen on loopback at all.
     for Listener { address, .. } in Listener::all() {
-        if ports.contains(&address.port()) && !address.ip().is_loopback() && !address.ip().is_unspecified() {
+        if ports.contains(&address.port())
+            && !address.ip().is_loopback()
+            && !address.ip().is_unspecified()
+        {
             addresses.push(address);
         }
     }
 
     addresses.retain(|address| Some(*address) != own_listener);
-    addresses.iter().filter_map(|address| address.to_string().parse().ok()).collect()
+    addresses
+        .iter()
+        .filter_map(|address| address.to_string().parse().ok())
+        .collect()
 }
 
 #[cfg(test)]
@@ -275,7 +325,11 @@ mod tests {
              [[keystore]]\nbackend = 'file'\npassword_file = 'password'\n{extra_settings}"
         );
         let config = Config::parse(&settings, &dir.path().join("node.toml")).unwrap();
-        LocalNode::stopped(&config).keys.iter().map(ToString::to_string).collect()
+        LocalNode::stopped(&config)
+            .keys
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]

@@ -53,7 +53,8 @@ impl FromStr for OldSigner {
             ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
             _ => None,
         };
-        url.map(Self::Port).ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
+        url.map(Self::Port)
+            .ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
     }
 }
 
@@ -85,7 +86,11 @@ impl OldSigner {
     }
 
     /// Finds out whether this signer has one of the keys. The error says why that is unclear.
-    pub(super) async fn probe(&self, keys: &[PublicKeyHash], enrolled: &[PublicKeyHash]) -> Result<Probe, String> {
+    pub(super) async fn probe(
+        &self,
+        keys: &[PublicKeyHash],
+        enrolled: &[PublicKeyHash],
+    ) -> Result<Probe, String> {
         let silent = |_elapsed| "does not answer".to_owned();
         if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
             return Ok(Probe::Harmless);
@@ -94,11 +99,17 @@ impl OldSigner {
             let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
             // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
             // cluster looks the same.
-            if has.ok_or("does not say which keys it has")? && !(enrolled.contains(key) && self.is_quorate().await) {
+            if has.ok_or("does not say which keys it has")?
+                && !(enrolled.contains(key) && self.is_quorate().await)
+            {
                 return Ok(Probe::HasKey(*key));
             }
         }
-        Ok(if self.is_quorate().await { Probe::Harmless } else { Probe::LacksKeys })
+        Ok(if self.is_quorate().await {
+            Probe::Harmless
+        } else {
+            Probe::LacksKeys
+        })
     }
 
     async fn listens(&self) -> Result<bool, String> {
@@ -129,7 +140,8 @@ impl OldSigner {
                 return ask_socket(UnixStream::connect(path).await.ok()?, key).await;
             }
         };
-        let socket = async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
+        let socket =
+            async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
         tokio::select! {
             Some((status, body)) = ask_http(url, key) => match status.as_u16() {
                 200 => Some(body.contains("public_key")),
@@ -162,12 +174,19 @@ async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, Stri
     let base = url.as_str().trim_end_matches('/');
     let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
     let status = answer.status();
-    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX).collect().await.ok()?.to_bytes();
+    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX)
+        .collect()
+        .await
+        .ok()?
+        .to_bytes();
     Some((status, String::from_utf8_lossy(&body).into_owned()))
 }
 
 /// Asks for a public key in octez's socket protocol.
-async fn ask_socket(signer: impl AsyncRead + AsyncWrite + Unpin, key: PublicKeyHash) -> Option<bool> {
+async fn ask_socket(
+    signer: impl AsyncRead + AsyncWrite + Unpin,
+    key: PublicKeyHash,
+) -> Option<bool> {
     match ask_public_key(signer, key).await {
         Err(WireError::Silent(_)) => None,
         answer => Some(answer.is_ok()),

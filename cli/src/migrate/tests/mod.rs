@@ -42,11 +42,18 @@ fn octez_file(watermarks: &[(&str, i64, i64)]) -> String {
 }
 
 /// Returns the watermarks of octez-signer's three files. Each file has one watermark of this key.
-fn octez_folder(key: &str, block: i64, preattestation: i64, attestation: i64) -> Vec<ForeignWatermark> {
+fn octez_folder(
+    key: &str,
+    block: i64,
+    preattestation: i64,
+    attestation: i64,
+) -> Vec<ForeignWatermark> {
     let levels = [block, preattestation, attestation];
     let files = octez::FILES.iter().zip(levels);
     files
-        .flat_map(|((name, kind), level)| octez::watermarks(name, *kind, &octez_file(&[(key, level, 0)])).unwrap())
+        .flat_map(|((name, kind), level)| {
+            octez::watermarks(name, *kind, &octez_file(&[(key, level, 0)])).unwrap()
+        })
         .collect()
 }
 

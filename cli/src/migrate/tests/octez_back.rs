@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use node::admin::{ExportedKey, WatermarkExport};
 use raft_store::data_dir::PeerRecords;
-use rules::command::{Action, Advance, ApplyOutcome, Enrollment, OperatorCommand, Proposal, Record};
+use rules::command::{
+    Action, Advance, ApplyOutcome, Enrollment, OperatorCommand, Proposal, Record,
+};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode, State};
 use tezos::{Curve, Digest, LevelRound, PublicKey, Signature};
 
@@ -14,7 +16,13 @@ const PUBLIC: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
 const NOW: u64 = 1_700_000_000;
 
 fn apply(state: &mut State, act: Action) -> ApplyOutcome {
-    rules::apply(state, &Proposal { at_s: NOW, action: act })
+    rules::apply(
+        state,
+        &Proposal {
+            at_s: NOW,
+            action: act,
+        },
+    )
 }
 
 fn enroll(imports: Vec<ImportedWatermark>, chains: Chains) -> State {
@@ -35,7 +43,10 @@ fn enroll(imports: Vec<ImportedWatermark>, chains: Chains) -> State {
     };
     let mut state = State::default();
     let act = Action::Command(OperatorCommand::Enroll(Box::new(enrollment)));
-    assert_eq!(apply(&mut state, act), ApplyOutcome::Applied { generation: 1 });
+    assert_eq!(
+        apply(&mut state, act),
+        ApplyOutcome::Applied { generation: 1 }
+    );
     state
 }
 
@@ -59,9 +70,15 @@ fn key() -> ExportedKey {
     let block = advance(Kind::Block, level_round(101, 0));
     apply(&mut state, Action::Advance(block.clone()));
     let signature = Signature::from_raw(Curve::Ed25519, &[9; 64]).unwrap();
-    let record = Record { advance: block, signature };
+    let record = Record {
+        advance: block,
+        signature,
+    };
     apply(&mut state, Action::Record(record));
-    apply(&mut state, Action::Advance(advance(Kind::Preattestation, level_round(102, 1))));
+    apply(
+        &mut state,
+        Action::Advance(advance(Kind::Preattestation, level_round(102, 1))),
+    );
     only_key(&state)
 }
 
@@ -70,7 +87,10 @@ fn only_key(state: &State) -> ExportedKey {
     watermarks.keys.into_iter().next().unwrap()
 }
 
-fn written(key: &ExportedKey, present: &[(&'static str, String)]) -> BTreeMap<&'static str, String> {
+fn written(
+    key: &ExportedKey,
+    present: &[(&'static str, String)],
+) -> BTreeMap<&'static str, String> {
     let present = present.iter().cloned().collect();
     let files = octez::files(std::slice::from_ref(key), &present).unwrap();
     files.into_iter().collect()
@@ -83,8 +103,15 @@ fn mark_in(text: &str, key: &str) -> serde_json::Value {
 
 /// Does the same as octez-signer with a stored watermark (`check_mark` in its `handler.ml`).
 /// Returns `None` if it signs.
-fn octez_signer(watermark: &serde_json::Value, asked: (i64, i64), hash: &str) -> Option<&'static str> {
-    let stored = (watermark["level"].as_i64().unwrap(), watermark["round"].as_i64().unwrap());
+fn octez_signer(
+    watermark: &serde_json::Value,
+    asked: (i64, i64),
+    hash: &str,
+) -> Option<&'static str> {
+    let stored = (
+        watermark["level"].as_i64().unwrap(),
+        watermark["round"].as_i64().unwrap(),
+    );
     // octez-signer cannot read a file if one of its watermarks has no hash.
     assert_eq!(watermark["hash"].as_str().unwrap().len(), 64);
     match (asked.cmp(&stored), watermark.get("signature")) {
@@ -100,8 +127,9 @@ fn an_export_is_imported_with_the_same_watermarks_r42() {
     let key = key();
     let files = written(&key, &[]);
     assert_eq!(files.len(), 5, "the older names too: {files:?}");
-    let entries =
-        files.iter().flat_map(|(name, text)| octez::watermarks(name, octez::kind_of(name).unwrap(), text).unwrap());
+    let entries = files.iter().flat_map(|(name, text)| {
+        octez::watermarks(name, octez::kind_of(name).unwrap(), text).unwrap()
+    });
     let imports = gathered(TZ1, entries.collect()).unwrap();
     assert_eq!(
         imports,
@@ -113,12 +141,21 @@ fn an_export_is_imported_with_the_same_watermarks_r42() {
     );
     let again = enroll(imports.clone(), first_levels(&imports).unwrap());
     let level_rounds = |key: &ExportedKey| {
-        let level_rounds =
-            key.enrolled.watermarks.iter().map(|watermark| (watermark.kind, watermark.level, watermark.round));
+        let level_rounds = key
+            .enrolled
+            .watermarks
+            .iter()
+            .map(|watermark| (watermark.kind, watermark.level, watermark.round));
         level_rounds.collect::<Vec<_>>()
     };
     assert_eq!(level_rounds(&only_key(&again)), level_rounds(&key));
-    assert!(only_key(&again).enrolled.watermarks.iter().all(|watermark| watermark.closed));
+    assert!(
+        only_key(&again)
+            .enrolled
+            .watermarks
+            .iter()
+            .all(|watermark| watermark.closed)
+    );
 }
 
 #[test]
@@ -150,7 +187,10 @@ fn a_first_level_is_exported_as_a_watermark_below_it() {
     let state = enroll(vec![import(Kind::Block, 700, Some(0))], chains);
     let files = written(&only_key(&state), &[]);
     let vote = mark_in(&files["attestation_high_watermarks"], TZ1);
-    assert_eq!(octez_signer(&vote, (499, i64::from(i32::MAX)), ""), Some("refused"));
+    assert_eq!(
+        octez_signer(&vote, (499, i64::from(i32::MAX)), ""),
+        Some("refused")
+    );
     assert_eq!(octez_signer(&vote, (500, 0), ""), None);
     let block = mark_in(&files["block_high_watermarks"], TZ1);
     assert_eq!(block["level"], 700);
@@ -186,7 +226,10 @@ fn an_equal_watermark_is_not_rewritten() {
 fn higher_watermarks_and_invalid_files_are_refused() {
     let higher = octez_file(&[(TZ1, 101, 1)]);
     let broken = "{".to_owned();
-    let present = BTreeMap::from([("block_high_watermarks", higher), ("attestation_high_watermarks", broken)]);
+    let present = BTreeMap::from([
+        ("block_high_watermarks", higher),
+        ("attestation_high_watermarks", broken),
+    ]);
     let errors = octez::files(&[key()], &present).unwrap_err();
     assert_eq!(errors.lines().count(), 2, "{errors}");
     assert!(errors.contains("level 101"), "{errors}");

@@ -4,16 +4,26 @@ use super::*;
 
 #[test]
 fn the_watermarks_of_octez_baker_are_read() {
-    assert_eq!(octez_baker::chain_of("NetXdQprcVkpa_highwatermarks"), Some(ChainId::MAINNET));
+    assert_eq!(
+        octez_baker::chain_of("NetXdQprcVkpa_highwatermarks"),
+        Some(ChainId::MAINNET)
+    );
     let ghostnet = octez_baker::chain_of("NetXnHfVqm9ie_highwatermarks").unwrap();
     assert_eq!(ghostnet.to_string(), GHOSTNET);
-    for other in ["NetXdQprcVkpa_nonces", "_highwatermarks", "block_high_watermarks"] {
+    for other in [
+        "NetXdQprcVkpa_nonces",
+        "_highwatermarks",
+        "block_high_watermarks",
+    ] {
         assert_eq!(octez_baker::chain_of(other), None);
     }
     let entry = |level: u32, round: u32| {
         format!(r#"[{{"delegate":"{TZ4}","highwatermark":{{"round":{round},"level":{level}}}}}]"#)
     };
-    for (preattestations, attestations) in [("preattestations", "attestations"), ("preendorsements", "endorsements")] {
+    for (preattestations, attestations) in [
+        ("preattestations", "attestations"),
+        ("preendorsements", "endorsements"),
+    ] {
         let text = format!(
             r#"{{ "blocks": [], "{preattestations}": {}, "{attestations}": {} }}"#,
             entry(106, 0),
@@ -46,13 +56,20 @@ fn keys_that_move_together_get_the_highest_watermarks() {
 
 #[test]
 fn the_block_of_one_key_does_not_stand_for_another_r42() {
-    let keys = ["tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU"];
+    let keys = [
+        "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
+        "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU",
+    ];
     let mark = |key, level| serde_json::json!({ "delegate": key, "highwatermark": { "level": level, "round": 0 } });
     let votes = keys.map(|key| mark(key, 9));
     let text = serde_json::json!({ "blocks": [mark(keys[0], 3)], "preattestations": votes, "attestations": votes });
     let found = octez_baker::watermarks("a", ChainId::MAINNET, &text.to_string()).unwrap();
     let keys = keys.map(|key| key.parse().unwrap());
-    let imports = gather(&[("a".to_owned(), found)], &keys, &[], None).unwrap().imports;
-    let blocks = imports.iter().filter(|import| import.kind == Some(Kind::Block));
+    let imports = gather(&[("a".to_owned(), found)], &keys, &[], None)
+        .unwrap()
+        .imports;
+    let blocks = imports
+        .iter()
+        .filter(|import| import.kind == Some(Kind::Block));
     assert_eq!(blocks.map(|import| import.level.get()).max(), Some(9));
 }

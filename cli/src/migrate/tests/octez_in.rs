@@ -13,8 +13,14 @@ fn old_and_new_file_names_of_octez_signer_are_read() {
             import(Kind::Attestation, 8_000_002, Some(0)),
         ]
     );
-    assert_eq!(octez::kind_of("preendorsement_high_watermarks"), Some(Kind::Preattestation));
-    assert_eq!(octez::kind_of("endorsement_high_watermarks"), Some(Kind::Attestation));
+    assert_eq!(
+        octez::kind_of("preendorsement_high_watermarks"),
+        Some(Kind::Preattestation)
+    );
+    assert_eq!(
+        octez::kind_of("endorsement_high_watermarks"),
+        Some(Kind::Attestation)
+    );
     assert_eq!(octez::kind_of("secret_keys"), None);
 }
 
@@ -23,7 +29,9 @@ fn old_and_new_file_names_of_octez_signer_are_read() {
 fn r42_of_the_older_and_the_newer_file_the_higher_mark_counts() {
     let mut entries = octez_folder(TZ1, 100, 100, 100);
     let older = octez_file(&[(TZ1, 150, 2)]);
-    entries.extend(octez::watermarks("endorsement_high_watermarks", Kind::Attestation, &older).unwrap());
+    entries.extend(
+        octez::watermarks("endorsement_high_watermarks", Kind::Attestation, &older).unwrap(),
+    );
     let imports = gathered(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 150, Some(2))));
     assert_eq!(imports.len(), 3);
@@ -54,7 +62,11 @@ fn a_mark_without_a_round_is_the_whole_level() {
 fn a_key_that_stands_in_a_file_twice_keeps_its_higher_mark() {
     for levels in [[9, 8], [8, 9]] {
         let watermarks = levels.map(|level| (TZ1, level, 0));
-        let entries = octez::watermarks("block_high_watermarks", Kind::Block, &octez_file(&watermarks));
+        let entries = octez::watermarks(
+            "block_high_watermarks",
+            Kind::Block,
+            &octez_file(&watermarks),
+        );
         let imports = gathered(TZ1, entries.unwrap()).unwrap();
         assert!(imports.contains(&import(Kind::Block, 9, Some(0))));
     }
@@ -65,8 +77,14 @@ fn a_tz4_vote_at_a_level_far_off_the_others_is_refused() {
     let entries = octez_folder(TZ4, 8_012_345, misread(8_012_346), 8_012_346);
     let said = gathered(TZ4, entries).unwrap_err();
     assert!(said.contains("preattestation_high_watermarks"), "{said}");
-    assert!(said.contains("far from the other watermarks, whose highest level is 8012345"), "{said}");
-    assert!(said.contains("--watermarks preattestation:NetXdQprcVkpaWU=LEVEL"), "{said}");
+    assert!(
+        said.contains("far from the other watermarks, whose highest level is 8012345"),
+        "{said}"
+    );
+    assert!(
+        said.contains("--watermarks preattestation:NetXdQprcVkpaWU=LEVEL"),
+        "{said}"
+    );
 }
 
 /// One in 500 levels is misread as a lower one, which would allow a second signature.
@@ -93,7 +111,11 @@ fn a_misread_tz4_level_near_the_others_is_refused() {
     let entries = octez_folder(TZ4, level - 400_000, level, level + 1);
     let said = gathered(TZ4, entries).unwrap_err();
     assert!(said.contains("its lower half is zero"), "{said}");
-    assert_eq!(said.lines().count(), 1, "the other vote is well read: {said}");
+    assert_eq!(
+        said.lines().count(),
+        1,
+        "the other vote is well read: {said}"
+    );
 }
 
 #[test]
@@ -106,10 +128,14 @@ fn a_correct_tz4_level_is_used() {
 #[test]
 fn an_unconfirmed_tz4_level_needs_one_by_hand() {
     let file = octez_file(&[(TZ4, 8_012_346, 0)]);
-    let entries = octez::watermarks("attestation_high_watermarks", Kind::Attestation, &file).unwrap();
+    let entries =
+        octez::watermarks("attestation_high_watermarks", Kind::Attestation, &file).unwrap();
     let said = gathered(TZ4, entries.clone()).unwrap_err();
     assert!(said.contains("no other watermark on this chain"), "{said}");
-    let typed = ImportedWatermark { kind: None, ..import(Kind::Attestation, 8_012_400, None) };
+    let typed = ImportedWatermark {
+        kind: None,
+        ..import(Kind::Attestation, 8_012_400, None)
+    };
     let imports = with_typed(TZ4, entries, std::slice::from_ref(&typed)).unwrap();
     assert!(imports.contains(&typed));
     assert!(imports.contains(&import(Kind::Attestation, 8_012_346, Some(0))));
@@ -121,10 +147,25 @@ fn a_watermark_by_hand_replaces_a_misread_one() {
     let typed = import(Kind::Preattestation, 8_012_400, None);
     let by_hand = std::slice::from_ref(&typed);
     let gathered = gather(&[("f".to_owned(), entries)], &[hash(TZ4)], by_hand, None).unwrap();
-    let of_kind = |kind| gathered.imports.iter().filter(move |one| one.kind == Some(kind));
+    let of_kind = |kind| {
+        gathered
+            .imports
+            .iter()
+            .filter(move |one| one.kind == Some(kind))
+    };
     assert_eq!(of_kind(Kind::Preattestation).collect::<Vec<_>>(), [&typed]);
-    assert!(gathered.lines.iter().any(|line| line.starts_with("ignored ")));
-    assert!(gathered.lines.iter().any(|line| line.starts_with("found attestation_high")));
+    assert!(
+        gathered
+            .lines
+            .iter()
+            .any(|line| line.starts_with("ignored "))
+    );
+    assert!(
+        gathered
+            .lines
+            .iter()
+            .any(|line| line.starts_with("found attestation_high"))
+    );
 }
 
 /// The last block of a small baker may be months old, but its attestations are not.
@@ -155,7 +196,10 @@ fn a_missing_kind_gets_the_highest_level_of_the_others() {
 #[test]
 fn files_of_another_key_are_refused_r42() {
     let said = gathered(TZ1, octez_folder(TZ1_OTHER, 1, 2, 3)).unwrap_err();
-    assert!(said.contains(&format!("no high watermark of {TZ1}")), "{said}");
+    assert!(
+        said.contains(&format!("no high watermark of {TZ1}")),
+        "{said}"
+    );
     assert!(said.contains(&format!("(only of {TZ1_OTHER})")), "{said}");
 }
 
@@ -166,7 +210,11 @@ fn watermarks_of_an_unlisted_chain_are_refused_r42() {
     let chains = first_levels(&[import(Kind::Block, 1, None)]).unwrap();
     let sources = [("f".to_owned(), entries)];
     let said = gather(&sources, &[hash(TZ1)], &[], Some(&chains)).unwrap_err();
-    assert_eq!(said.lines().count(), 1, "told once, not once a kind: {said}");
+    assert_eq!(
+        said.lines().count(),
+        1,
+        "told once, not once a kind: {said}"
+    );
     assert!(said.contains(GHOSTNET), "{said}");
 }
 
@@ -174,7 +222,10 @@ fn watermarks_of_an_unlisted_chain_are_refused_r42() {
 fn all_errors_of_all_sources_are_listed() {
     let mut entries = octez_folder(TZ4, -5, misread(8_012_346), 8_012_346);
     entries[2].chain = "mainnet".to_owned();
-    let sources = [("a".to_owned(), entries), ("b".to_owned(), octez_folder(TZ1, 1, 1, 1))];
+    let sources = [
+        ("a".to_owned(), entries),
+        ("b".to_owned(), octez_folder(TZ1, 1, 1, 1)),
+    ];
     let errors = gather(&sources, &[hash(TZ4)], &[], None).unwrap_err();
     assert_eq!(errors.lines().count(), 4, "{errors}");
 }
@@ -186,17 +237,28 @@ fn an_invalid_file_is_refused_by_name() {
     for text in [cut, "", "[]", r#"{"NetX": {"tz1": {"round": 1}}}"#] {
         let read = octez::watermarks("/b/block_high_watermarks", Kind::Block, text);
         let said = read.unwrap_err();
-        assert!(said.starts_with("/b/block_high_watermarks: not a file"), "{said}");
+        assert!(
+            said.starts_with("/b/block_high_watermarks: not a file"),
+            "{said}"
+        );
         assert!(said.contains("line 1"), "{said}");
     }
 }
 
 #[test]
 fn first_levels_follow_from_the_watermarks() {
-    let first_level = |imports: &[ImportedWatermark]| first_levels(imports).unwrap().first_level(ChainId::MAINNET);
-    let (level_round, level) = (import(Kind::Attestation, 100, Some(2)), import(Kind::Block, 100, None));
+    let first_level = |imports: &[ImportedWatermark]| {
+        first_levels(imports).unwrap().first_level(ChainId::MAINNET)
+    };
+    let (level_round, level) = (
+        import(Kind::Attestation, 100, Some(2)),
+        import(Kind::Block, 100, None),
+    );
     // The next level and round is round 3 of the same level.
-    assert_eq!(first_level(std::slice::from_ref(&level_round)), Level::new(100));
+    assert_eq!(
+        first_level(std::slice::from_ref(&level_round)),
+        Level::new(100)
+    );
     assert_eq!(first_level(std::slice::from_ref(&level)), Level::new(101));
     assert_eq!(first_level(&[level_round, level]), Level::new(100));
     let last = import(Kind::Block, 2_147_483_647, None);

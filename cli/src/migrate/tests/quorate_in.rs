@@ -36,7 +36,10 @@ fn the_backups_of_all_released_versions_are_read_r34() {
             let key = hash(key["public_key_hash"].as_str().unwrap());
             // The nodes were signing.
             let error = quorate::watermarks("b.json", &text, &[key], None).unwrap_err();
-            assert!(error.contains("may have signed more") && error.contains("--head"), "{error}");
+            assert!(
+                error.contains("may have signed more") && error.contains("--head"),
+                "{error}"
+            );
             let first_level = Level::new(1_000_000).unwrap();
             let chains = Chains::Any { first_level };
             let found = quorate::watermarks("b.json", &text, &[key], Some(&chains)).unwrap();
@@ -65,7 +68,12 @@ fn a_backup_that_may_be_old_needs_a_first_level_above_it() {
         let read = |first_level: u32| {
             let first_level = Level::new(first_level).unwrap();
             let chains = Chains::Listed([(ChainId::MAINNET, first_level)].into());
-            quorate::watermarks("b.json", &backup(enabled, confirmed), &[hash(TZ1)], Some(&chains))
+            quorate::watermarks(
+                "b.json",
+                &backup(enabled, confirmed),
+                &[hash(TZ1)],
+                Some(&chains),
+            )
         };
         read(70).unwrap_err();
         read(71).unwrap();
@@ -77,6 +85,9 @@ fn a_file_that_is_no_backup_is_refused() {
     let later = backup(false, true).replace("\"format\": 1", "\"format\": 2");
     for text in ["", "{}", "[]", &later] {
         let error = quorate::watermarks("b.json", text, &[hash(TZ1)], None).unwrap_err();
-        assert!(error.contains("b.json: not a file with high watermarks of Quorate"), "{error}");
+        assert!(
+            error.contains("b.json: not a file with high watermarks of Quorate"),
+            "{error}"
+        );
     }
 }

@@ -48,14 +48,18 @@ fn the_higher_watermark_with_or_without_dal_counts() {
     let imports = gathered(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 8_012_347, Some(0))));
     assert_eq!(imports.len(), 3);
-    let entries = file(r#""attestation": {"level": 9, "round": 4}, "attestation_with_dal": {"level": 9, "round": 3}"#);
+    let entries = file(
+        r#""attestation": {"level": 9, "round": 4}, "attestation_with_dal": {"level": 9, "round": 3}"#,
+    );
     let imports = gathered(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 9, Some(4))));
 }
 
 #[test]
 fn the_older_names_of_the_kinds_are_known() {
-    let entries = file(r#""endorsement": {"level": 9, "round": 1}, "preendorsement": {"level": 8, "round": 2}"#);
+    let entries = file(
+        r#""endorsement": {"level": 9, "round": 1}, "preendorsement": {"level": 8, "round": 2}"#,
+    );
     let imports = gathered(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 9, Some(1))));
     assert!(imports.contains(&import(Kind::Preattestation, 8, Some(2))));
@@ -63,7 +67,11 @@ fn the_older_names_of_the_kinds_are_known() {
 
 #[test]
 fn a_kind_that_is_not_known_is_refused_and_not_passed_over() {
-    let said = gathered(TZ1, file(r#""attestation_with_zk": {"level": 9, "round": 1}"#)).unwrap_err();
+    let said = gathered(
+        TZ1,
+        file(r#""attestation_with_zk": {"level": 9, "round": 1}"#),
+    )
+    .unwrap_err();
     assert!(said.contains("attestation_with_zk"), "{said}");
 }
 
@@ -81,5 +89,8 @@ fn a_file_of_the_first_layout_is_refused_by_its_name() {
     let first = format!(r#"{{ "block": {{ "{TZ1}": 7 }} }}"#);
     let read = signatory_watermarks("/s/NetXdQprcVkpaWU.json", MAINNET, &first);
     let said = read.unwrap_err();
-    assert!(said.starts_with("/s/NetXdQprcVkpaWU.json: not a file"), "{said}");
+    assert!(
+        said.starts_with("/s/NetXdQprcVkpaWU.json: not a file"),
+        "{said}"
+    );
 }

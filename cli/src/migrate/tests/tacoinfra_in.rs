@@ -10,8 +10,15 @@ fn row(kind: &str, level: i64, round: i64) -> String {
 }
 
 fn scan() -> String {
-    let items = [row("Baking", 8_012_300, 2), row("Preendorsement", 8_012_347, 0), row("Endorsement", 8_012_346, 1)];
-    format!(r#"{{"Items": [{}], "Count": 3, "ScannedCount": 3, "ConsumedCapacity": null}}"#, items.join(", "))
+    let items = [
+        row("Baking", 8_012_300, 2),
+        row("Preendorsement", 8_012_347, 0),
+        row("Endorsement", 8_012_346, 1),
+    ];
+    format!(
+        r#"{{"Items": [{}], "Count": 3, "ScannedCount": 3, "ConsumedCapacity": null}}"#,
+        items.join(", ")
+    )
 }
 
 fn expected() -> [ImportedWatermark; 3] {
@@ -30,9 +37,13 @@ fn the_rows_of_a_scan_are_marks() {
 
 #[test]
 fn the_lines_of_an_export_and_bare_values_are_marks_too() {
-    let lines = [row("Baking", 8_012_300, 2), row("Preendorsement", 8_012_347, 0), row("Endorsement", 8_012_346, 1)]
-        .map(|row| format!("{{\"Item\": {row}}}\n"))
-        .concat();
+    let lines = [
+        row("Baking", 8_012_300, 2),
+        row("Preendorsement", 8_012_347, 0),
+        row("Endorsement", 8_012_346, 1),
+    ]
+    .map(|row| format!("{{\"Item\": {row}}}\n"))
+    .concat();
     let imports = gathered(TZ1, rows("watermarks.json", &lines).unwrap());
     assert_eq!(imports.unwrap(), expected());
     let bare = format!(r#"[{{"type": "Baking_{MAINNET}_{TZ1}", "lastblock": 7, "lastround": 1}}]"#);
@@ -61,7 +72,10 @@ fn one_page_of_a_table_is_refused() {
 fn a_row_that_is_no_mark_is_refused_by_its_number() {
     let odd = scan().replace(r#"{"N": "8012347"}"#, r#"{"N": "many"}"#);
     let said = rows("watermarks.json", &odd).unwrap_err();
-    assert!(said.contains("row 2: lastblock is not a whole number"), "{said}");
+    assert!(
+        said.contains("row 2: lastblock is not a whole number"),
+        "{said}"
+    );
     let odd = scan().replace(&format!("Endorsement_{MAINNET}_{TZ1}"), "Endorsement");
     let said = rows("watermarks.json", &odd).unwrap_err();
     assert!(said.contains("row 3: sig_type \"Endorsement\""), "{said}");
@@ -97,8 +111,13 @@ fn keys_json_has_no_marks_and_says_how_to_get_them() {
         format!(r#"["{SECRET}"]"#),
     ] {
         let found = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]).unwrap();
-        let Content::Table { export } = found else { panic!("{found:?}") };
-        assert!(export.contains("--table-name watermarks --region eu-west-1"), "{export}");
+        let Content::Table { export } = found else {
+            panic!("{found:?}")
+        };
+        assert!(
+            export.contains("--table-name watermarks --region eu-west-1"),
+            "{export}"
+        );
     }
 }
 

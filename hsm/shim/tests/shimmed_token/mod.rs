@@ -32,7 +32,12 @@ impl ShimmedToken {
         writeln!(configuration, "directories.tokendir = {}", tokens.display()).unwrap();
         writeln!(configuration, "objectstore.backend = file").unwrap();
         let dir = home.path().join("faults");
-        let token = Self { faults: FaultRules::new(&dir), dir, module, home };
+        let token = Self {
+            faults: FaultRules::new(&dir),
+            dir,
+            module,
+            home,
+        };
         let made = Command::new("softhsm2-util")
             .env("SOFTHSM2_CONF", token.configuration())
             .args(["--init-token", "--free", "--label", "shim"])
@@ -54,7 +59,10 @@ impl ShimmedToken {
     pub(crate) fn run_ready(&self, steps: &[&str]) -> Vec<String> {
         let mut results = self.run(&[&READY, steps].concat());
         let after = results.split_off(READY.len());
-        assert!(results.iter().all(|line| line.ends_with(": ok")), "{results:?}");
+        assert!(
+            results.iter().all(|line| line.ends_with(": ok")),
+            "{results:?}"
+        );
         after
     }
 
@@ -66,7 +74,8 @@ impl ShimmedToken {
     /// Returns whether a call of this function had this result.
     pub(crate) fn has_logged(&self, function: &str, result: &str) -> bool {
         let log = self.faults.log();
-        log.iter().any(|call| call.function == function && call.result == result)
+        log.iter()
+            .any(|call| call.function == function && call.result == result)
     }
 
     /// Returns the log of calls, as it was written.
@@ -117,7 +126,10 @@ impl Drop for Running {
 
 /// Writes a file without [`FaultRules`].
 pub(crate) fn write(path: &Path, text: &str) {
-    File::create(path).unwrap().write_all(text.as_bytes()).unwrap();
+    File::create(path)
+        .unwrap()
+        .write_all(text.as_bytes())
+        .unwrap();
 }
 
 fn results(output: &Output) -> Vec<String> {

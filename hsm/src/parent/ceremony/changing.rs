@@ -33,7 +33,11 @@ impl Ceremony {
         let mut summary = HsmError::unusable("");
         let mut errors = Vec::new();
         for kind in SealingKind::ALL {
-            let request = |id| HsmRequest::CreateSealingKey { label: label.to_owned(), id, kind };
+            let request = |id| HsmRequest::CreateSealingKey {
+                label: label.to_owned(),
+                id,
+                kind,
+            };
             match self.try_change::<()>(request, &[]).await {
                 Ok(()) if errors.is_empty() => return Ok(kind.to_string()),
                 Ok(()) => return Ok(format!("{kind}, after {}", errors.join(", "))),
@@ -118,7 +122,9 @@ impl Ceremony {
 fn advise(mut error: HsmError) -> HsmError {
     let is_login = error.is_pin_error() || error.kind == HsmErrorKind::LoginUnclear;
     if !is_login && !error.is_refusal() && error.kind != HsmErrorKind::Unusable {
-        error.what.push_str("; this may be temporary, so check the HSM and try again");
+        error
+            .what
+            .push_str("; this may be temporary, so check the HSM and try again");
     }
     error
 }

@@ -18,7 +18,10 @@ use super::login::log_in;
 use super::process::Process;
 use super::{LaunchConfig, SharedPinStore, TokenConfig, softhsm};
 use crate::protocol::HsmRequest;
-use crate::{CopyRequest, FoundKey, HsmError, HsmErrorKind, KeyName, NewKey, Pin, SealingMechanism, Token, WrappedKey};
+use crate::{
+    CopyRequest, FoundKey, HsmError, HsmErrorKind, KeyName, NewKey, Pin, SealingMechanism, Token,
+    WrappedKey,
+};
 
 /// How long a token may take for one step. A small one takes many seconds to generate an RSA key.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -47,14 +50,18 @@ pub async fn initialize(
     so_pin: &Pin,
     pin: &Pin,
 ) -> Result<Token, HsmError> {
-    let length = u8::try_from(so_pin.as_bytes().len())
-        .map_err(|_long| HsmError::unusable("the PIN of the security officer has more than 255 bytes"))?;
+    let length = u8::try_from(so_pin.as_bytes().len()).map_err(|_long| {
+        HsmError::unusable("the PIN of the security officer has more than 255 bytes")
+    })?;
     let mut pins = Zeroizing::new(Vec::with_capacity(512));
     pins.push(length);
     pins.extend_from_slice(so_pin.as_bytes());
     pins.extend_from_slice(pin.as_bytes());
     let process = Process::start(launch).await?;
-    let request = HsmRequest::Initialize { module: module.to_owned(), label: label.to_owned() };
+    let request = HsmRequest::Initialize {
+        module: module.to_owned(),
+        label: label.to_owned(),
+    };
     let token = process.call(request, &pins, TIMEOUT).await?;
     process.kill();
     softhsm::sync(launch, &token)?;
@@ -68,7 +75,12 @@ impl Ceremony {
     /// Returns an error if the token is missing or the login fails. A rejected PIN is stored first.
     pub async fn open(config: TokenConfig, pins: SharedPinStore) -> Result<Self, HsmError> {
         let (process, token) = connect(&config, &pins).await?;
-        Ok(Self { config, pins, process, token })
+        Ok(Self {
+            config,
+            pins,
+            process,
+            token,
+        })
     }
 
     /// Returns the token.
@@ -83,8 +95,17 @@ impl Ceremony {
 
     /// Generates a key pair. A name without an id gets a random one. A `copyable` key can be copied
     /// to other tokens until it is locked.
-    pub async fn generate(&mut self, curve: Curve, name: &KeyName, copyable: bool) -> Result<NewKey, HsmError> {
-        let request = |id| HsmRequest::Generate { curve, name: name.or_id(id), copyable };
+    pub async fn generate(
+        &mut self,
+        curve: Curve,
+        name: &KeyName,
+        copyable: bool,
+    ) -> Result<NewKey, HsmError> {
+        let request = |id| HsmRequest::Generate {
+            curve,
+            name: name.or_id(id),
+            copyable,
+        };
         self.create(request, &[]).await
     }
 
@@ -93,26 +114,43 @@ impl Ceremony {
     /// If the token already has it under this name, or an import of it was killed, the result has
     /// the name in the token.
     pub async fn import(&mut self, secret: &SecretKey, name: &KeyName) -> Result<NewKey, HsmError> {
-        let request = |id| HsmRequest::Import { public_key: secret.public_key().clone(), id, name: name.clone() };
+        let request = |id| HsmRequest::Import {
+            public_key: secret.public_key().clone(),
+            id,
+            name: name.clone(),
+        };
         self.create(request, secret.to_raw().as_slice()).await
     }
 
     /// Creates a request for a key of another token.
     pub async fn request(&mut self) -> Result<CopyRequest, HsmError> {
-        let request = self.change(|id| HsmRequest::RequestCopy { id }, &[]).await?;
+        let request = self
+            .change(|id| HsmRequest::RequestCopy { id }, &[])
+            .await?;
         softhsm::sync(&self.config.launch, &self.token)?;
         Ok(request)
     }
 
     /// Wraps a copyable key for the request of another token.
-    pub async fn send(&mut self, request: CopyRequest, name: &KeyName) -> Result<WrappedKey, HsmError> {
+    pub async fn send(
+        &mut self,
+        request: CopyRequest,
+        name: &KeyName,
+    ) -> Result<WrappedKey, HsmError> {
         let name = name.clone();
         self.call(HsmRequest::Wrap { request, name }, &[]).await
     }
 
     /// Unwraps a key for a request of this token. The key cannot leave the token again.
-    pub async fn receive(&mut self, wrapped: WrappedKey, name: &KeyName) -> Result<NewKey, HsmError> {
-        let request = |id| HsmRequest::Unwrap { wrapped: Box::new(wrapped.clone()), name: name.or_id(id) };
+    pub async fn receive(
+        &mut self,
+        wrapped: WrappedKey,
+        name: &KeyName,
+    ) -> Result<NewKey, HsmError> {
+        let request = |id| HsmRequest::Unwrap {
+            wrapped: Box::new(wrapped.clone()),
+            name: name.or_id(id),
+        };
         let new = self.create(request, &[]).await?;
         // The request is deleted last, because each new try needs it.
         let fingerprint = wrapped.request;
@@ -129,11 +167,15 @@ impl Ceremony {
 
     /// Makes it permanently impossible to copy a key.
     pub async fn lock(&mut self, name: &KeyName) -> Result<NewKey, HsmError> {
-        self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[]).await
+        self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[])
+            .await
     }
 
     /// Returns the mechanism of the sealing key with this label, if the token has one.
-    pub async fn sealing_mechanism(&self, label: &str) -> Result<Option<SealingMechanism>, HsmError> {
+    pub async fn sealing_mechanism(
+        &self,
+        label: &str,
+    ) -> Result<Option<SealingMechanism>, HsmError> {
         let label = label.to_owned();
         self.call(HsmRequest::FindSealingKey { label }, &[]).await
     }
@@ -153,7 +195,12 @@ impl Ceremony {
 
     /// Encrypts a secret with a sealing key. Only this token can decrypt it, with the same
     /// `bound_to`.
-    pub async fn seal(&self, label: &str, bound_to: &str, secret: &[u8]) -> Result<Vec<u8>, HsmError> {
+    pub async fn seal(
+        &self,
+        label: &str,
+        bound_to: &str,
+        secret: &[u8],
+    ) -> Result<Vec<u8>, HsmError> {
         let (label, bound_to) = (label.to_owned(), bound_to.to_owned());
         let request = HsmRequest::Seal { label, bound_to };
         let (_, sealed) = self.process.send(request, secret, TIMEOUT, None).await?;
@@ -167,7 +214,12 @@ impl Ceremony {
     /// # Errors
     /// Returns [`HsmErrorKind::Unusable`] if another token sealed it, `bound_to` differs, or it is
     /// damaged.
-    pub async fn unseal(&self, label: &str, bound_to: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, HsmError> {
+    pub async fn unseal(
+        &self,
+        label: &str,
+        bound_to: &str,
+        sealed: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, HsmError> {
         let (label, bound_to) = (label.to_owned(), bound_to.to_owned());
         let request = HsmRequest::Unseal { label, bound_to };
         // It creates nothing, so it takes no longer than connecting.
@@ -176,22 +228,31 @@ impl Ceremony {
         Ok(secret)
     }
 
-    async fn call<T: DeserializeOwned>(&self, request: HsmRequest, secret: &[u8]) -> Result<T, HsmError> {
+    async fn call<T: DeserializeOwned>(
+        &self,
+        request: HsmRequest,
+        secret: &[u8],
+    ) -> Result<T, HsmError> {
         self.process.call(request, secret, TIMEOUT).await
     }
 
     /// Creates or changes a key, and reads it back in a new process: SoftHSM's files count, not the
     /// memory of the process that wrote them.
-    async fn create(&mut self, request: impl Fn(Vec<u8>) -> HsmRequest, secret: &[u8]) -> Result<NewKey, HsmError> {
+    async fn create(
+        &mut self,
+        request: impl Fn(Vec<u8>) -> HsmRequest,
+        secret: &[u8],
+    ) -> Result<NewKey, HsmError> {
         let new: NewKey = self.change(request, secret).await?;
         self.restart().await?;
         let found = self.find(vec![new.name.clone()]).await?;
         match found.into_iter().next().map(|found| found.key) {
             Some(Ok(key)) if key == new.public_key => Ok(new),
             Some(Err(error)) => Err(error.context(format!("reading back the new {}", new.name))),
-            Some(Ok(_)) | None => {
-                Err(HsmError::unusable(format!("the token has a different key as the new {}", new.name)))
-            }
+            Some(Ok(_)) | None => Err(HsmError::unusable(format!(
+                "the token has a different key as the new {}",
+                new.name
+            ))),
         }
     }
 
@@ -211,7 +272,10 @@ impl Ceremony {
 }
 
 /// Starts a process that has found the token and logged in.
-async fn connect(config: &TokenConfig, pins: &SharedPinStore) -> Result<(Process, Token), HsmError> {
+async fn connect(
+    config: &TokenConfig,
+    pins: &SharedPinStore,
+) -> Result<(Process, Token), HsmError> {
     let mut attempts = 1;
     loop {
         match load(config, pins).await {

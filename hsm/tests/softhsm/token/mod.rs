@@ -1,5 +1,9 @@
 //! A SoftHSM token with three keys, behind the shim.
-#![allow(dead_code, unused_imports, reason = "not every test program uses everything")]
+#![allow(
+    dead_code,
+    unused_imports,
+    reason = "not every test program uses everything"
+)]
 
 mod pins;
 mod waiting;
@@ -23,8 +27,11 @@ pub(crate) use pins::TestPins;
 pub(crate) use waiting::{PATIENCE, failed, key, retry, signed, signs_again, until, works};
 
 /// The ids, curves and types of the keys.
-pub(crate) const CURVES: [(u8, Curve, &str); 3] =
-    [(1, Curve::P256, "EC:prime256v1"), (2, Curve::Secp256k1, "EC:secp256k1"), (3, Curve::Ed25519, "EC:edwards25519")];
+pub(crate) const CURVES: [(u8, Curve, &str); 3] = [
+    (1, Curve::P256, "EC:prime256v1"),
+    (2, Curve::Secp256k1, "EC:secp256k1"),
+    (3, Curve::Ed25519, "EC:edwards25519"),
+];
 
 /// The timeout of a signature in tests that wait for it.
 pub(crate) const SIGN: Duration = Duration::from_millis(700);
@@ -60,7 +67,8 @@ impl Token {
         token._home = Some(home);
         let mut init = token.command("softhsm2-util");
         init.args(["--init-token", "--free", "--label", "node"]);
-        init.args(["--so-pin", "5678", "--pin"]).arg(OsStr::from_bytes(pin));
+        init.args(["--so-pin", "5678", "--pin"])
+            .arg(OsStr::from_bytes(pin));
         run(&mut init);
         for (id, _, kind) in CURVES {
             token.generate(id, kind);
@@ -86,7 +94,15 @@ impl Token {
     /// Generates a key pair with the label `k<id>`.
     pub(crate) fn generate(&self, id: u8, kind: &str) {
         let (id, label) = (format!("{id:02}"), format!("k{id}"));
-        self.tool(&["--keypairgen", "--key-type", kind, "--id", &id, "--label", &label]);
+        self.tool(&[
+            "--keypairgen",
+            "--key-type",
+            kind,
+            "--id",
+            &id,
+            "--label",
+            &label,
+        ]);
     }
 
     /// Deletes both halves of a key.
@@ -101,7 +117,8 @@ impl Token {
         let mut tool = self.command("pkcs11-tool");
         tool.arg("--module").arg(shim_faults::softhsm().unwrap());
         tool.args(["--token-label", "node", "--login", "--pin"]);
-        tool.arg(OsString::from(OsStr::from_bytes(&self.pins.pin()))).args(arguments);
+        tool.arg(OsString::from(OsStr::from_bytes(&self.pins.pin())))
+            .args(arguments);
         run(&mut tool)
     }
 
@@ -109,7 +126,11 @@ impl Token {
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         let away = self.path.join("away");
-        let name = if away.exists() { "away.conf" } else { "softhsm2.conf" };
+        let name = if away.exists() {
+            "away.conf"
+        } else {
+            "softhsm2.conf"
+        };
         command.env("SOFTHSM2_CONF", self.path.join(name));
         command
     }
@@ -137,10 +158,16 @@ impl Token {
             .map(|(name, value)| (name.to_owned(), value.into_string().unwrap()))
             .collect();
         let configuration = self.path.join("softhsm2.conf");
-        set.insert("SOFTHSM2_CONF".to_owned(), configuration.display().to_string());
+        set.insert(
+            "SOFTHSM2_CONF".to_owned(),
+            configuration.display().to_string(),
+        );
         TokenConfig {
             module: shim_faults::shim().unwrap(),
-            token: TokenName { label: Some("node".to_owned()), ..TokenName::default() },
+            token: TokenName {
+                label: Some("node".to_owned()),
+                ..TokenName::default()
+            },
             keys: CURVES.iter().map(|(id, ..)| wanted(*id)).collect(),
             sessions: 4,
             launch: LaunchConfig {
@@ -149,7 +176,10 @@ impl Token {
                 set,
                 remove: ["QUORATE_TEST_SECRET".to_owned()].into(),
             },
-            timeouts: Timeouts { sign: SIGN, connect: Duration::from_secs(3) },
+            timeouts: Timeouts {
+                sign: SIGN,
+                connect: Duration::from_secs(3),
+            },
         }
     }
 
@@ -197,7 +227,8 @@ impl Token {
 
     /// Makes one call fail.
     pub(crate) fn once(&self, function: &str, action: FaultAction) {
-        self.faults.add(function, &FaultRule::new(function, action).times(1));
+        self.faults
+            .add(function, &FaultRule::new(function, action).times(1));
     }
 }
 
@@ -208,7 +239,13 @@ async fn ready(module: Module) -> Module {
 
 /// Selects a key by its id only.
 pub(crate) fn wanted(id: u8) -> WantedKey {
-    WantedKey { name: KeyName { id: Some(vec![id]), label: None }, public_key_hash: None }
+    WantedKey {
+        name: KeyName {
+            id: Some(vec![id]),
+            label: None,
+        },
+        public_key_hash: None,
+    }
 }
 
 fn run(command: &mut Command) -> Output {

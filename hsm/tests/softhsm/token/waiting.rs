@@ -27,7 +27,12 @@ pub(crate) async fn signed(module: &Module, key: PublicKeyHash) -> Result<Signat
     let known = match known {
         Some(known) => known,
         // It has reconnected, and signed just before the status changed.
-        None => until(module, "the key that signed", |now| now.keys.contains_key(&key)).await.keys[&key].clone(),
+        None => until(module, "the key that signed", |now| {
+            now.keys.contains_key(&key)
+        })
+        .await
+        .keys[&key]
+            .clone(),
     };
     known.verify(&message, &signature).unwrap();
     Ok(signature)
@@ -35,20 +40,34 @@ pub(crate) async fn signed(module: &Module, key: PublicKeyHash) -> Result<Signat
 
 /// Signs until it succeeds: a request fails too if the module has not noticed the error yet.
 pub(crate) async fn signs_again(module: &Module, key: PublicKeyHash) {
-    let sign = async || signed(module, key).await.map_err(|error| format!("{error:?}"));
+    let sign = async || {
+        signed(module, key)
+            .await
+            .map_err(|error| format!("{error:?}"))
+    };
     // The outer timeout also catches a request that never returns.
     let result = tokio::time::timeout(PATIENCE, wait_for("a signature", PATIENCE, sign)).await;
     let status = module.status().borrow().clone();
-    assert!(matches!(result, Ok(Ok(_))), "no request was signed: {result:?}, {status:?}");
+    assert!(
+        matches!(result, Ok(Ok(_))),
+        "no request was signed: {result:?}, {status:?}"
+    );
 }
 
 /// Waits until the status of a module meets a condition.
-pub(crate) async fn until(module: &Module, what: &str, holds: impl Fn(&ModuleStatus) -> bool) -> ModuleStatus {
+pub(crate) async fn until(
+    module: &Module,
+    what: &str,
+    holds: impl Fn(&ModuleStatus) -> bool,
+) -> ModuleStatus {
     let mut status = module.status();
     let waited = tokio::time::timeout(PATIENCE, status.wait_for(|now| holds(now))).await;
     match waited {
         Ok(held) => held.unwrap().clone(),
-        Err(_elapsed) => panic!("{what} did not happen: {:?}", module.status().borrow().clone()),
+        Err(_elapsed) => panic!(
+            "{what} did not happen: {:?}",
+            module.status().borrow().clone()
+        ),
     }
 }
 
@@ -65,5 +84,10 @@ pub(crate) async fn works(module: &Module) -> ModuleStatus {
 
 /// Waits until a module has an error with this text.
 pub(crate) async fn failed(module: &Module, words: &str) -> ModuleStatus {
-    until(module, words, |now| now.error.as_ref().is_some_and(|error| error.what.contains(words))).await
+    until(module, words, |now| {
+        now.error
+            .as_ref()
+            .is_some_and(|error| error.what.contains(words))
+    })
+    .await
 }

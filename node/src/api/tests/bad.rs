@@ -17,7 +17,10 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
         let answer = served.exchange(&request).await;
         assert_eq!(status(&answer), code, "{request}\n{answer}");
         let series = format!("quorate_http_responses_total{{status=\"{code}\"}} 0\n");
-        assert!(metrics.contains(&series), "{series} before the first answer");
+        assert!(
+            metrics.contains(&series),
+            "{series} before the first answer"
+        );
         assert!(message(&answer).starts_with(text), "{request}\n{answer}");
     }
     assert_eq!(served.signer.signed(), 0);
@@ -39,17 +42,39 @@ fn heads(path: &str, good: &str) -> Vec<Row> {
             400,
             "Failed to parsed an argument in path. After \"keys\", the value \"tz1nonsense\" is not acceptable for type \"pkh\"",
         ),
-        query("version=new", "Failed to parse the query string: version \"new\" is not a number"),
-        query("versoin=3", "Failed to parse the query string: unknown parameter \"versoin\""),
-        query("version=3&version=3", "Failed to parse the query string: parameter \"version\" appears more than once"),
-        query("authentication=", "Failed to parse the query string: parameter \"authentication\" is empty"),
+        query(
+            "version=new",
+            "Failed to parse the query string: version \"new\" is not a number",
+        ),
+        query(
+            "versoin=3",
+            "Failed to parse the query string: unknown parameter \"versoin\"",
+        ),
+        query(
+            "version=3&version=3",
+            "Failed to parse the query string: parameter \"version\" appears more than once",
+        ),
+        query(
+            "authentication=",
+            "Failed to parse the query string: parameter \"authentication\" is empty",
+        ),
         row(path, "Content-Type: text/plain\r\n", 415, not_json),
         row(path, "Content-Type: application/bson\r\n", 415, not_json),
         // A web page can send these without permission.
         row(path, "Origin: https://example.org\r\n", 415, not_json),
         // The default of `curl -d`.
-        row(path, "Content-Type: application/x-www-form-urlencoded\r\n", 415, not_json),
-        row(path, "Accept: text/html\r\n", 406, "this signer answers in JSON only"),
+        row(
+            path,
+            "Content-Type: application/x-www-form-urlencoded\r\n",
+            415,
+            not_json,
+        ),
+        row(
+            path,
+            "Accept: text/html\r\n",
+            406,
+            "this signer answers in JSON only",
+        ),
     ]
 }
 
@@ -58,14 +83,38 @@ fn bodies(path: &str, good: &str) -> Vec<Row> {
     let twice = format!("{good}{good}");
     let unfinished = good.trim_end_matches('"');
     [
-        ("", "Failed to parse the request body: expected one JSON string"),
-        ("\"\"", "Failed to parse the request body: can't sign empty data"),
-        ("\"abc\"", "Failed to parse the request body: 3 hexadecimal digits"),
-        ("\"zz\"", "Failed to parse the request body: no hexadecimal digit at position 0"),
-        ("\"0x11\"", "Failed to parse the request body: write the hexadecimal digits without 0x"),
-        ("{\"data\":1}", "Failed to parse the request body: expected one JSON string"),
-        (&twice, "Failed to parse the request body: expected one JSON string"),
-        (unfinished, "Failed to parse the request body: expected one JSON string"),
+        (
+            "",
+            "Failed to parse the request body: expected one JSON string",
+        ),
+        (
+            "\"\"",
+            "Failed to parse the request body: can't sign empty data",
+        ),
+        (
+            "\"abc\"",
+            "Failed to parse the request body: 3 hexadecimal digits",
+        ),
+        (
+            "\"zz\"",
+            "Failed to parse the request body: no hexadecimal digit at position 0",
+        ),
+        (
+            "\"0x11\"",
+            "Failed to parse the request body: write the hexadecimal digits without 0x",
+        ),
+        (
+            "{\"data\":1}",
+            "Failed to parse the request body: expected one JSON string",
+        ),
+        (
+            &twice,
+            "Failed to parse the request body: expected one JSON string",
+        ),
+        (
+            unfinished,
+            "Failed to parse the request body: expected one JSON string",
+        ),
         // Valid hexadecimal digits, but no message.
         ("\"05\"", "magic byte 0x05 not allowed"),
         ("\"04\"", "magic byte 0x04 not allowed"),
@@ -94,18 +143,25 @@ async fn a_wrong_method_gets_the_allowed_ones() {
         (format!("/bls_prove_possession/{key}"), "GET"),
     ] {
         for method in ["PUT", "DELETE", "PATCH", "OPTIONS", "BREW"] {
-            let request = format!("{method} {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+            let request =
+                format!("{method} {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
             let answer = served.exchange(request).await;
             assert_eq!(status(&answer), 405, "{answer}");
-            assert!(answer.contains(&format!("\r\nallow: {allowed}\r\n")), "{answer}");
+            assert!(
+                answer.contains(&format!("\r\nallow: {allowed}\r\n")),
+                "{answer}"
+            );
             let expected = format!("wrong method; use {}", allowed.replace(", ", " or "));
             assert_eq!(message(&answer), expected);
         }
-        let answer = served.exchange(format!("HEAD {target} HTTP/1.0\r\n\r\n")).await;
+        let answer = served
+            .exchange(format!("HEAD {target} HTTP/1.0\r\n\r\n"))
+            .await;
         assert_eq!(status(&answer), 501, "as octez-signer: {answer}");
         if allowed == "GET" {
-            let request =
-                format!("POST {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\r\n\"11\"");
+            let request = format!(
+                "POST {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\r\n\"11\""
+            );
             assert_eq!(status(&served.exchange(request).await), 405);
         }
     }
@@ -122,9 +178,13 @@ async fn invalid_http_gets_an_error() {
         "GET /authorized_keys HTTP/9.9\r\n\r\n".to_owned(),
         "GET /authorized_keys HTTP/1.1\r\nno colon\r\n\r\n".to_owned(),
         format!("POST /keys/{key} HTTP/1.1\r\nContent-Length: x\r\n\r\n{good}"),
-        format!("POST /keys/{key} HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n{good}"),
+        format!(
+            "POST /keys/{key} HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n{good}"
+        ),
         format!("POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: gzip\r\n\r\n{good}"),
-        format!("POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n{good}\r\n0\r\n\r\n"),
+        format!(
+            "POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n{good}\r\n0\r\n\r\n"
+        ),
     ] {
         let answer = served.exchange(&request).await;
         assert_eq!(status(&answer), 400, "{request}\n{answer}");
@@ -135,8 +195,13 @@ async fn invalid_http_gets_an_error() {
 
 #[tokio::test]
 async fn plain_http_may_require_authorized_keys() {
-    let served = served(|config| config.allow_plain_http = crate::config::PlainHttp::AuthorizedKeysOnly).await;
+    let served =
+        served(|config| config.allow_plain_http = crate::config::PlainHttp::AuthorizedKeysOnly)
+            .await;
     let answer = served.post(&hex_of(&attestation(10, 1))).await;
     assert_eq!(status(&answer), 403);
-    assert!(message(&answer).contains("has no authorized keys"), "{answer}");
+    assert!(
+        message(&answer).contains("has no authorized keys"),
+        "{answer}"
+    );
 }

@@ -38,7 +38,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 fn config(change: impl FnOnce(&mut SignerApi)) -> SignerApi {
     let text = "data_dir = \"unused\"\npeers.address = \"127.0.0.1:7101\"\n";
-    let mut config = Config::parse(text, std::path::Path::new("node.toml")).unwrap().signer;
+    let mut config = Config::parse(text, std::path::Path::new("node.toml"))
+        .unwrap()
+        .signer;
     change(&mut config);
     config
 }
@@ -47,16 +49,31 @@ async fn served(change: impl FnOnce(&mut SignerApi)) -> Served {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let config = config(change);
     let world = World::start_with(1, &config.limits, |_node| vec![signer.shared()]).await;
-    world.enroll(&signer.key(), SignatureMode::Deterministic).await;
+    world
+        .enroll(&signer.key(), SignatureMode::Deterministic)
+        .await;
     let node = &world.nodes[&1];
-    let service = SignerService::new(Arc::clone(&node.path), config.clone(), Arc::clone(&node.metrics));
+    let service = SignerService::new(
+        Arc::clone(&node.path),
+        config.clone(),
+        Arc::clone(&node.metrics),
+    );
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = watch::channel(false);
-    let certificate = config.tls.as_ref().map(|files| Arc::new(Certificate::open(files).unwrap()));
+    let certificate = config
+        .tls
+        .as_ref()
+        .map(|files| Arc::new(Certificate::open(files).unwrap()));
     let acceptor = certificate.map(|certificate| certificate.acceptor().unwrap());
     let server = tokio::spawn(serve(listener, acceptor, config.limits, service, stopped));
-    Served { world, signer, address, stop, server }
+    Served {
+        world,
+        signer,
+        address,
+        stop,
+        server,
+    }
 }
 
 impl Served {
@@ -77,7 +94,8 @@ impl Served {
 
     /// Sends `POST /keys/<pkh>` with this body.
     async fn post(&self, body: &str) -> String {
-        self.exchange(self.posted(body, "Connection: close\r\n")).await
+        self.exchange(self.posted(body, "Connection: close\r\n"))
+            .await
     }
 
     fn posted(&self, body: &str, headers: &str) -> String {
@@ -92,12 +110,20 @@ impl Served {
 
 async fn until_closed(stream: &mut TcpStream) -> String {
     let mut answer = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut answer)).await.expect("the node closes").unwrap();
+    timeout(PATIENCE, stream.read_to_end(&mut answer))
+        .await
+        .expect("the node closes")
+        .unwrap();
     String::from_utf8(answer).unwrap()
 }
 
 fn status(answer: &str) -> u16 {
-    answer.split(' ').nth(1).unwrap_or_else(|| panic!("no answer: {answer:?}")).parse().unwrap()
+    answer
+        .split(' ')
+        .nth(1)
+        .unwrap_or_else(|| panic!("no answer: {answer:?}"))
+        .parse()
+        .unwrap()
 }
 
 fn body(answer: &str) -> &str {
@@ -120,7 +146,10 @@ async fn keys_are_told_and_asked_for_under_any_base_path() {
     for base in ["", "/path/to/service", "//odd"] {
         let answer = served.get(&format!("{base}/keys/{}", key.hash())).await;
         assert_eq!(body(&answer), format!("{{\"public_key\":\"{key}\"}}\n"));
-        assert!(answer.contains("\r\ncontent-type: application/json\r\n"), "{answer}");
+        assert!(
+            answer.contains("\r\ncontent-type: application/json\r\n"),
+            "{answer}"
+        );
         let answer = served.get(&format!("{base}/authorized_keys")).await;
         assert_eq!(body(&answer), "{}\n");
     }
@@ -160,11 +189,22 @@ async fn key_list_and_proofs_of_possession_are_off_by_default() {
     let mut keys = [on.signer.key().hash(), bls.hash()].map(|key| key.to_string());
     keys.sort();
     let answer = on.get("/known_keys").await;
-    assert_eq!(body(&answer), format!("{{\"known_keys\":[\"{}\",\"{}\"]}}\n", keys[0], keys[1]));
-    let answer = on.get(&format!("/bls_prove_possession/{}", on.signer.key().hash())).await;
+    assert_eq!(
+        body(&answer),
+        format!("{{\"known_keys\":[\"{}\",\"{}\"]}}\n", keys[0], keys[1])
+    );
+    let answer = on
+        .get(&format!("/bls_prove_possession/{}", on.signer.key().hash()))
+        .await;
     assert_eq!(status(&answer), 403, "tz1 has none: {answer}");
-    let answer = on.get(&format!("/bls_prove_possession/{}", bls.hash())).await;
-    assert_eq!(status(&answer), 500, "this node has no secret of it: {answer}");
+    let answer = on
+        .get(&format!("/bls_prove_possession/{}", bls.hash()))
+        .await;
+    assert_eq!(
+        status(&answer),
+        500,
+        "this node has no secret of it: {answer}"
+    );
 }
 
 #[tokio::test]
@@ -182,7 +222,10 @@ async fn a_proof_of_possession_needs_an_authorized_signature() {
         let signed = tezos::authentication::possession_authentication_message(&key.hash(), bls_pk);
         client.sign(&signed)
     };
-    let signing = client.sign(&tezos::authentication::authentication_message(&key.hash(), other.as_raw()));
+    let signing = client.sign(&tezos::authentication::authentication_message(
+        &key.hash(),
+        other.as_raw(),
+    ));
     let chosen = format!("bls_pk={other}&");
     let missing = "missing authentication signature field";
     let invalid = "invalid authentication signature";
@@ -213,14 +256,26 @@ fn auth(before: &str, signature: &Signature) -> String {
 #[tokio::test]
 async fn authorized_keys_lists_the_clients_of_all_keys_in_service() {
     let served = served(|_config| {}).await;
-    let client = SecretKey::generate(Curve::P256).unwrap().public_key().clone();
+    let client = SecretKey::generate(Curve::P256)
+        .unwrap()
+        .public_key()
+        .clone();
     let other = TestSigner::deterministic(Curve::Ed25519).key();
     let mut demanding = enrollment(&other, SignatureMode::Deterministic);
     demanding.policy.authorized_keys = vec![client.clone()];
-    served.world.command(OperatorCommand::Enroll(Box::new(demanding))).await;
+    served
+        .world
+        .command(OperatorCommand::Enroll(Box::new(demanding)))
+        .await;
     let answer = served.get("/authorized_keys").await;
-    assert_eq!(body(&answer), format!("{{\"authorized_keys\":[\"{}\"]}}\n", client.hash()));
-    let disable = OperatorCommand::Disable { key: other.hash(), generation: 1 };
+    assert_eq!(
+        body(&answer),
+        format!("{{\"authorized_keys\":[\"{}\"]}}\n", client.hash())
+    );
+    let disable = OperatorCommand::Disable {
+        key: other.hash(),
+        generation: 1,
+    };
     served.world.command(disable).await;
     assert_eq!(body(&served.get("/authorized_keys").await), "{}\n");
 }
@@ -232,15 +287,30 @@ async fn a_conflicting_message_is_refused_in_the_words_of_octez() {
     assert_eq!(status(&answer), 200, "{answer}");
     let signed: serde_json::Value = serde_json::from_str(body(&answer)).unwrap();
     let signature = signed["signature"].as_str().unwrap().parse().unwrap();
-    served.signer.key().verify(&attestation(10, 1), &signature).unwrap();
+    served
+        .signer
+        .key()
+        .verify(&attestation(10, 1), &signature)
+        .unwrap();
 
     let upper = hex_of(&attestation(10, 1)).to_uppercase();
-    assert_eq!(body(&served.post(&upper).await), body(&answer), "digits of either case");
+    assert_eq!(
+        body(&served.post(&upper).await),
+        body(&answer),
+        "digits of either case"
+    );
     let conflict = served.post(&hex_of(&attestation(10, 2))).await;
     assert_eq!(status(&conflict), 409);
     let expected = "attestation level 10 and round 0 already signed with different data";
     assert!(message(&conflict).starts_with(expected), "{conflict}");
     let below = served.post(&hex_of(&attestation(9, 1))).await;
-    assert!(message(&below).starts_with("attestation level 9 below high watermark 10"), "{below}");
-    assert_eq!(served.signer.signed(), 2, "the repeat was signed again to the same bytes");
+    assert!(
+        message(&below).starts_with("attestation level 9 below high watermark 10"),
+        "{below}"
+    );
+    assert_eq!(
+        served.signer.signed(),
+        2,
+        "the repeat was signed again to the same bytes"
+    );
 }

@@ -15,7 +15,11 @@ async fn a_body_that_is_too_large_is_refused_unread() {
     let announced = served.posted(&long, "Expect: 100-continue\r\n");
     let (head, _unsent) = announced.split_at(announced.len() - long.len());
     let answer = served.exchange(head).await;
-    assert_eq!(status(&answer), 413, "without 100 Continue before it: {answer}");
+    assert_eq!(
+        status(&answer),
+        413,
+        "without 100 Continue before it: {answer}"
+    );
 
     let unsent = served.posted(&long, "");
     let (head, _unsent) = unsent.split_at(unsent.len() - long.len());
@@ -50,14 +54,20 @@ async fn a_chunk_that_is_too_large_is_refused_unread_r44() {
     })
     .await;
     let key = served.signer.key().hash();
-    let head = format!("POST /keys/{key} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
+    let head =
+        format!("POST /keys/{key} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
     let text = hex_of(&attestation(10, 1));
     // Its pieces look like sizes.
     let pieces = text.as_bytes().chunks(8).map(String::from_utf8_lossy);
     let pieces = pieces.map(|piece| format!("{:x}\r\n{piece}\r\n", piece.len()));
     let good = format!("{head}{}0\r\n\r\n", pieces.collect::<String>());
     let before = [served.posted(&text, ""), good].concat();
-    for chunks in ["ffffffffffffffff\r\n", "801\r\n\"13", "0FFF;name=value\r\n", "2\r\n\"1\r\n7ff\r\n"] {
+    for chunks in [
+        "ffffffffffffffff\r\n",
+        "801\r\n\"13",
+        "0FFF;name=value\r\n",
+        "2\r\n\"1\r\n7ff\r\n",
+    ] {
         let mut stream = served.connect().await;
         let requests = format!("{before}{head}{chunks}");
         stream.write_all(requests.as_bytes()).await.unwrap();

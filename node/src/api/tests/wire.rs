@@ -6,9 +6,14 @@ use super::*;
 async fn octez_gets_the_expected_bytes() {
     let served = served(|_config| {}).await;
     // The check of HAProxy, then octez, which opens a connection for each request and sends chunks.
-    let probe = served.exchange("GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n").await;
+    let probe = served
+        .exchange("GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n")
+        .await;
     assert!(probe.starts_with("HTTP/1.0 200 OK\r\n"), "{probe}");
-    assert!(probe.contains("content-length: 3\r\n") && probe.ends_with("\r\n\r\n{}\n"), "{probe}");
+    assert!(
+        probe.contains("content-length: 3\r\n") && probe.ends_with("\r\n\r\n{}\n"),
+        "{probe}"
+    );
 
     let accept = "application/json;q=1000,application/bson;q=100,application/octet-stream;q=200";
     let text = hex_of(&attestation(10, 1));
@@ -23,7 +28,10 @@ async fn octez_gets_the_expected_bytes() {
     );
     let answer = served.exchange(&request).await;
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(body(&answer).starts_with("{\"signature\":\"edsig"), "{answer}");
+    assert!(
+        body(&answer).starts_with("{\"signature\":\"edsig"),
+        "{answer}"
+    );
 }
 
 #[tokio::test]
@@ -42,14 +50,19 @@ async fn a_body_may_arrive_in_pieces() {
 #[tokio::test]
 async fn connections_stay_open_only_for_keep_alive() {
     let served = served(|_config| {}).await;
-    let plain = served.exchange("GET /authorized_keys HTTP/1.0\r\n\r\n").await;
+    let plain = served
+        .exchange("GET /authorized_keys HTTP/1.0\r\n\r\n")
+        .await;
     assert_eq!(status(&plain), 200);
     let mut stream = served.connect().await;
     for _request in 0..3 {
         let request = "GET /authorized_keys HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
         stream.write_all(request.as_bytes()).await.unwrap();
         let answer = one_answer(&mut stream).await;
-        assert!(answer.to_lowercase().contains("connection: keep-alive"), "{answer}");
+        assert!(
+            answer.to_lowercase().contains("connection: keep-alive"),
+            "{answer}"
+        );
     }
 }
 
@@ -69,7 +82,10 @@ async fn pipelined_requests_get_responses_in_order() {
         "POST /nothing HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\n\"11\"".to_owned(),
         "GET /nothing HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".to_owned(),
     ];
-    stream.write_all(pipelined.concat().as_bytes()).await.unwrap();
+    stream
+        .write_all(pipelined.concat().as_bytes())
+        .await
+        .unwrap();
     let answers = until_closed(&mut stream).await;
     let statuses: Vec<u16> = answers.split("HTTP/1.1").skip(1).map(status).collect();
     assert_eq!(statuses, [200, 409, 200, 404, 404], "{answers}");
@@ -97,13 +113,19 @@ async fn slow_headers_and_bodies_time_out_r44() {
     })
     .await;
     let mut stream = served.connect().await;
-    stream.write_all(b"POST /keys/tz1 HTTP/1.1\r\nHost: ").await.unwrap();
+    stream
+        .write_all(b"POST /keys/tz1 HTTP/1.1\r\nHost: ")
+        .await
+        .unwrap();
     let cut = until_closed(&mut stream).await;
     assert!(cut.is_empty() || status(&cut) == 408, "{cut}");
 
     let mut stream = served.connect().await;
     let request = served.posted(&hex_of(&attestation(10, 1)), "");
-    stream.write_all(&request.as_bytes()[..request.len() - 10]).await.unwrap();
+    stream
+        .write_all(&request.as_bytes()[..request.len() - 10])
+        .await
+        .unwrap();
     let answer = until_closed(&mut stream).await;
     assert_eq!(status(&answer), 408, "{answer}");
     assert_eq!(
@@ -112,27 +134,45 @@ async fn slow_headers_and_bodies_time_out_r44() {
     );
 
     let mut idle = served.connect().await;
-    assert_eq!(until_closed(&mut idle).await, "", "the server closes an idle connection");
+    assert_eq!(
+        until_closed(&mut idle).await,
+        "",
+        "the server closes an idle connection"
+    );
 }
 
 #[tokio::test]
 async fn headers_have_a_maximum_number_and_size_r44() {
     let served = served(|config| config.limits.header_bytes_max = 8_192).await;
     let many = "x-y: z\r\n".repeat(200);
-    let answer = served.exchange(format!("GET /authorized_keys HTTP/1.1\r\n{many}\r\n")).await;
+    let answer = served
+        .exchange(format!("GET /authorized_keys HTTP/1.1\r\n{many}\r\n"))
+        .await;
     assert_eq!(status(&answer), 431, "{answer}");
-    assert_eq!(message(&answer), "the request has too many or too long headers; send fewer");
+    assert_eq!(
+        message(&answer),
+        "the request has too many or too long headers; send fewer"
+    );
     let long = "z".repeat(20_000);
-    let answer = served.exchange(format!("GET /authorized_keys HTTP/1.1\r\nx-y: {long}\r\n\r\n")).await;
+    let answer = served
+        .exchange(format!(
+            "GET /authorized_keys HTTP/1.1\r\nx-y: {long}\r\n\r\n"
+        ))
+        .await;
     assert_eq!(status(&answer), 431, "{answer}");
-    assert_eq!(message(&answer), "the request has too many or too long headers; send fewer");
+    assert_eq!(
+        message(&answer),
+        "the request has too many or too long headers; send fewer"
+    );
 }
 
 #[tokio::test]
 async fn a_new_connection_replaces_an_idle_one_r43() {
     let served = served(|config| config.limits.connections_max = 1).await;
     let mut idle = served.connect().await;
-    idle.write_all(b"GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    idle.write_all(b"GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await
+        .unwrap();
     assert_eq!(status(&one_answer(&mut idle).await), 200);
     assert_eq!(status(&served.get("/authorized_keys").await), 200);
     assert_eq!(until_closed(&mut idle).await, "");
@@ -159,10 +199,19 @@ async fn a_response_is_sent_in_one_write() {
     let served = served(|_config| {}).await;
     for _answer in 0..20 {
         let mut stream = served.connect().await;
-        stream.write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes()).await.unwrap();
+        stream
+            .write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes())
+            .await
+            .unwrap();
         let mut packet = vec![0; 4_096];
-        let length = timeout(PATIENCE, stream.read(&mut packet)).await.unwrap().unwrap();
-        assert!(packet[..length].ends_with(b"\"}\n"), "the first packet holds the whole answer");
+        let length = timeout(PATIENCE, stream.read(&mut packet))
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(
+            packet[..length].ends_with(b"\"}\n"),
+            "the first packet holds the whole answer"
+        );
     }
 }
 
@@ -171,12 +220,22 @@ async fn a_drain_finishes_requests_in_progress_r33() {
     let served = served(|_config| {}).await;
     served.signer.hang().await;
     let mut stream = served.connect().await;
-    stream.write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes()).await.unwrap();
+    stream
+        .write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes())
+        .await
+        .unwrap();
     let mut in_progress = served.world.nodes[&1].path.admission().in_progress();
-    timeout(PATIENCE, in_progress.wait_for(|count| *count == 1)).await.unwrap().unwrap();
+    timeout(PATIENCE, in_progress.wait_for(|count| *count == 1))
+        .await
+        .unwrap()
+        .unwrap();
     served.stop.send_replace(true);
     served.signer.resume();
-    assert_eq!(status(&until_closed(&mut stream).await), 200, "finished, and then closed");
+    assert_eq!(
+        status(&until_closed(&mut stream).await),
+        200,
+        "finished, and then closed"
+    );
     timeout(PATIENCE, served.server).await.unwrap().unwrap();
     TcpStream::connect(served.address).await.unwrap_err();
 }
@@ -186,22 +245,35 @@ async fn a_request_is_signed_after_its_client_hung_up_r23() {
     let served = served(|_config| {}).await;
     served.signer.hang().await;
     let mut stream = served.connect().await;
-    stream.write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes()).await.unwrap();
+    stream
+        .write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes())
+        .await
+        .unwrap();
     let mut in_progress = served.world.nodes[&1].path.admission().in_progress();
-    timeout(PATIENCE, in_progress.wait_for(|count| *count == 1)).await.unwrap().unwrap();
+    timeout(PATIENCE, in_progress.wait_for(|count| *count == 1))
+        .await
+        .unwrap()
+        .unwrap();
     drop(stream);
     served.signer.resume();
-    timeout(PATIENCE, in_progress.wait_for(|count| *count == 0)).await.unwrap().unwrap();
+    timeout(PATIENCE, in_progress.wait_for(|count| *count == 0))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(served.signer.signed(), 1);
 }
 
 #[tokio::test]
 async fn the_signer_api_works_over_https() {
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (directory.path().join("tls.pem"), directory.path().join("tls.key"));
+    let (certificate, key) = (
+        directory.path().join("tls.pem"),
+        directory.path().join("tls.key"),
+    );
     let issued = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     raft_store::disk::write_atomically(&certificate, &[issued.cert.pem().as_bytes()]).unwrap();
-    raft_store::disk::write_atomically(&key, &[issued.signing_key.serialize_pem().as_bytes()]).unwrap();
+    raft_store::disk::write_atomically(&key, &[issued.signing_key.serialize_pem().as_bytes()])
+        .unwrap();
     let files = crate::config::TlsFiles { certificate, key };
     let served = served(|config| config.tls = Some(files.clone())).await;
 
@@ -215,26 +287,45 @@ async fn the_signer_api_works_over_https() {
         .with_no_client_auth();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(client));
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
-    let mut stream = connector.connect(name, served.connect().await).await.unwrap();
+    let mut stream = connector
+        .connect(name, served.connect().await)
+        .await
+        .unwrap();
     let request = served.posted(&hex_of(&attestation(10, 1)), "Connection: close\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
+    timeout(PATIENCE, stream.read_to_string(&mut answer))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(status(&answer), 200, "{answer}");
 
     let mut plain = served.connect().await;
-    plain.write_all(b"GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    plain
+        .write_all(b"GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n")
+        .await
+        .unwrap();
     let mut answer = Vec::new();
     // The connection may be closed or reset.
-    drop(timeout(PATIENCE, plain.read_to_end(&mut answer)).await.unwrap());
+    drop(
+        timeout(PATIENCE, plain.read_to_end(&mut answer))
+            .await
+            .unwrap(),
+    );
     assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
 }
 
 #[test]
 fn a_certificate_that_cannot_be_used_is_named() {
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (directory.path().join("tls.pem"), directory.path().join("tls.key"));
-    let files = crate::config::TlsFiles { certificate: certificate.clone(), key };
+    let (certificate, key) = (
+        directory.path().join("tls.pem"),
+        directory.path().join("tls.key"),
+    );
+    let files = crate::config::TlsFiles {
+        certificate: certificate.clone(),
+        key,
+    };
     let fault = Certificate::open(&files).err().unwrap().to_string();
     assert!(fault.contains("tls.pem"), "{fault}");
     raft_store::disk::write_atomically(&certificate, &[b"nothing of the kind\n"]).unwrap();
@@ -247,7 +338,10 @@ pub(super) async fn one_answer(stream: &mut TcpStream) -> String {
     let mut answer = Vec::new();
     loop {
         let mut byte = [0];
-        timeout(PATIENCE, stream.read_exact(&mut byte)).await.expect("an answer").unwrap();
+        timeout(PATIENCE, stream.read_exact(&mut byte))
+            .await
+            .expect("an answer")
+            .unwrap();
         answer.extend(byte);
         let text = String::from_utf8_lossy(&answer);
         let Some((head, body)) = text.split_once("\r\n\r\n") else {
@@ -255,7 +349,8 @@ pub(super) async fn one_answer(stream: &mut TcpStream) -> String {
         };
         let length = head.lines().find_map(|line| {
             let (name, value) = line.split_once(": ")?;
-            name.eq_ignore_ascii_case("content-length").then(|| value.parse().unwrap())
+            name.eq_ignore_ascii_case("content-length")
+                .then(|| value.parse().unwrap())
         });
         if body.len() == length.unwrap_or(0) {
             return text.into_owned();

@@ -74,9 +74,13 @@ impl Capabilities {
     /// Sets [`Self::device_keys`] and [`Self::trial_keys`]. A failure counts only for an enabled key.
     pub(crate) fn add_devices(&mut self, keyring: &Keyring) {
         let keys = keyring.device_keys().into_iter();
-        self.device_keys =
-            keys.map(|(key, failure)| (key, failure.filter(|_| self.can_sign.contains_key(&key)))).collect();
-        self.trial_keys = keyring.trial_keys().filter(|key| self.can_sign.contains_key(key)).collect();
+        self.device_keys = keys
+            .map(|(key, failure)| (key, failure.filter(|_| self.can_sign.contains_key(&key))))
+            .collect();
+        self.trial_keys = keyring
+            .trial_keys()
+            .filter(|key| self.can_sign.contains_key(key))
+            .collect();
     }
 
     /// Returns whether the node can sign with a key alone.
@@ -87,16 +91,28 @@ impl Capabilities {
     }
 
     pub(super) fn usable_keys(&self) -> BTreeSet<PublicKeyHash> {
-        self.can_sign.iter().filter(|(_, can_sign)| **can_sign).map(|(key, _)| *key).collect()
+        self.can_sign
+            .iter()
+            .filter(|(_, can_sign)| **can_sign)
+            .map(|(key, _)| *key)
+            .collect()
     }
 
     /// Returns the keys that this node would try to sign with as the leader.
     pub(crate) fn keys_as_leader(&self) -> BTreeSet<PublicKeyHash> {
-        self.usable_keys().union(&self.trial_keys).copied().collect()
+        self.usable_keys()
+            .union(&self.trial_keys)
+            .copied()
+            .collect()
     }
 
     pub(super) fn preferences(&self) -> BTreeSet<Preference> {
-        let mut preferences: BTreeSet<_> = self.reached_by.iter().copied().map(Preference::ReachedBy).collect();
+        let mut preferences: BTreeSet<_> = self
+            .reached_by
+            .iter()
+            .copied()
+            .map(Preference::ReachedBy)
+            .collect();
         if !self.votes_only {
             preferences.insert(Preference::Keystore);
         }
@@ -115,7 +131,13 @@ impl Capabilities {
     /// Returns a sort key that puts the most capable node first. It leaves out measurements, so that all nodes arrive
     /// at the same order in an election.
     pub(super) fn rank(&self, id: u64) -> impl Ord + use<> {
-        (Reverse(self.usable_keys().len()), self.votes_only, self.draining, Reverse(self.preferences().len()), id)
+        (
+            Reverse(self.usable_keys().len()),
+            self.votes_only,
+            self.draining,
+            Reverse(self.preferences().len()),
+            id,
+        )
     }
 
     /// Returns whether this node is of use as a leader: it is not shutting down, and can sign with
@@ -147,17 +169,29 @@ impl Capabilities {
 /// work again. Of several that have failed the same message, it is one that may yet sign it, or else the last. So each
 /// device gets a message once, and one node always keeps its keys.
 pub(super) fn leaves_failed_keys(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> bool {
-    let has_all = |peer: &Capabilities| own.can_sign.keys().all(|key| peer.can_try(key) || !own.can_try(key));
-    let able = peers.values().filter(|peer| peer.can_take_over() && has_all(peer));
+    let has_all = |peer: &Capabilities| {
+        own.can_sign
+            .keys()
+            .all(|key| peer.can_try(key) || !own.can_try(key))
+    };
+    let able = peers
+        .values()
+        .filter(|peer| peer.can_take_over() && has_all(peer));
     // A device that hangs is worth waiting for only if it has the very message.
     let message = own.last_failure().map(|it| it.message);
     let counts = |failure: &Option<Attempt>| {
         failure.is_none_or(|it| it.answer != Answer::Pending || Some(it.message) == message)
     };
-    let failures = able.chain([own]).map(Capabilities::last_failure).filter(counts);
+    let failures = able
+        .chain([own])
+        .map(Capabilities::last_failure)
+        .filter(counts);
     let oldest = failures.clone().min().flatten();
     let next = oldest.and_then(|oldest| {
-        failures.flatten().filter(|it| it.message == oldest.message).max_by_key(|it| (it.answer, it.entry))
+        failures
+            .flatten()
+            .filter(|it| it.message == oldest.message)
+            .max_by_key(|it| (it.answer, it.entry))
     });
     next != own.last_failure()
 }

@@ -18,11 +18,16 @@ fn key(n: u8) -> PublicKeyHash {
 
 fn can_sign(keys: &[(u8, bool)]) -> Capabilities {
     let can_sign = keys.iter().map(|(n, able)| (key(*n), *able)).collect();
-    Capabilities { can_sign, ..Capabilities::default() }
+    Capabilities {
+        can_sign,
+        ..Capabilities::default()
+    }
 }
 
 fn peers(all: &[(u64, &Capabilities)]) -> BTreeMap<u64, Capabilities> {
-    all.iter().map(|(id, peer)| (*id, (*peer).clone())).collect()
+    all.iter()
+        .map(|(id, peer)| (*id, (*peer).clone()))
+        .collect()
 }
 
 /// Returns what node 1 knows after node 2 became silent. Node 3 cannot reach `unreachable`.
@@ -58,7 +63,13 @@ fn a_node_that_can_sign_with_no_key_may_not_lead() {
     assert!(can_sign(&[]).may_lead(), "no key is enrolled yet");
     assert!(can_sign(&[(1, false), (2, true)]).may_lead());
     assert!(!can_sign(&[(1, false), (2, false)]).may_lead());
-    assert!(!Capabilities { draining: true, ..can_sign(&[(1, true)]) }.may_lead());
+    assert!(
+        !Capabilities {
+            draining: true,
+            ..can_sign(&[(1, true)])
+        }
+        .may_lead()
+    );
 }
 
 /// Tries every sequence of five messages, each with every set of three devices that refuse it.
@@ -70,8 +81,17 @@ fn each_device_gets_a_message_once_until_one_signs() {
         for step in 0..5_u8 {
             let (refusing, mut asked) = (story >> (3 * step) & 7, BTreeSet::new());
             let is_signed = loop {
-                let others = |id: &u64| nodes.clone().into_iter().filter(|(other, _)| other != id).collect();
-                let leader = *nodes.keys().find(|id| !leaves_failed_keys(&nodes[id], &others(id))).unwrap();
+                let others = |id: &u64| {
+                    nodes
+                        .clone()
+                        .into_iter()
+                        .filter(|(other, _)| other != id)
+                        .collect()
+                };
+                let leader = *nodes
+                    .keys()
+                    .find(|id| !leaves_failed_keys(&nodes[id], &others(id)))
+                    .unwrap();
                 if !asked.insert(leader) {
                     break false;
                 }
@@ -81,7 +101,11 @@ fn each_device_gets_a_message_once_until_one_signs() {
                     answer: Answer::Failed,
                 };
                 let failure = (refusing >> leader & 1 == 1).then_some(attempt);
-                nodes.get_mut(&leader).unwrap().device_keys.insert(key(1), failure);
+                nodes
+                    .get_mut(&leader)
+                    .unwrap()
+                    .device_keys
+                    .insert(key(1), failure);
                 if failure.is_none() {
                     break true;
                 }
@@ -95,8 +119,15 @@ fn each_device_gets_a_message_once_until_one_signs() {
 fn a_late_answer_counts_only_for_its_message() {
     use Answer::{Failed, Kept, Pending};
     let node = |(entry, message, answer)| {
-        let attempt = Attempt { entry, message: tezos::Digest::of(&[message]), answer };
-        Capabilities { device_keys: [(key(1), Some(attempt))].into(), ..can_sign(&[(1, answer != Pending)]) }
+        let attempt = Attempt {
+            entry,
+            message: tezos::Digest::of(&[message]),
+            answer,
+        };
+        Capabilities {
+            device_keys: [(key(1), Some(attempt))].into(),
+            ..can_sign(&[(1, answer != Pending)])
+        }
     };
     let leaves = |own, peer| leaves_failed_keys(&node(own), &peers(&[(2, &node(peer))]));
     assert!(leaves((2, 1, Failed), (1, 1, Pending)) && leaves((2, 1, Failed), (1, 1, Kept)));

@@ -29,18 +29,29 @@ struct Attempt {
 impl Backoff {
     pub(super) fn record(&mut self, decision: Decision, now: Instant, times: &Times) {
         // A transfer that lasted much longer than its wait did help.
-        self.0.retain(|_, attempt| now.duration_since(attempt.at) < attempt.wait.saturating_mul(4).max(MEMORY_MIN));
+        self.0.retain(|_, attempt| {
+            now.duration_since(attempt.at) < attempt.wait.saturating_mul(4).max(MEMORY_MIN)
+        });
 
         let wait = match self.0.get(&decision) {
             Some(previous) => previous.wait.saturating_mul(2),
             None => first_wait(decision.reason, times),
         };
-        self.0.insert(decision, Attempt { at: now, wait: wait.min(WAIT_MAX) });
+        self.0.insert(
+            decision,
+            Attempt {
+                at: now,
+                wait: wait.min(WAIT_MAX),
+            },
+        );
     }
 
     /// Returns the transfers that must not be repeated yet.
     pub(super) fn blocked(&self, now: Instant) -> BTreeSet<Decision> {
-        let waiting = self.0.iter().filter(|(_, attempt)| now.duration_since(attempt.at) < attempt.wait);
+        let waiting = self
+            .0
+            .iter()
+            .filter(|(_, attempt)| now.duration_since(attempt.at) < attempt.wait);
         waiting.map(|(decision, _)| *decision).collect()
     }
 }

@@ -31,10 +31,18 @@ struct KeyUse {
 }
 
 impl Demand {
-    pub(super) fn record(&mut self, key: PublicKeyHash, role: KeyRole, entry_node: u64, now: Instant) {
-        self.entry_nodes.retain(|_, last| now.duration_since(*last) < SAME_LEVEL);
+    pub(super) fn record(
+        &mut self,
+        key: PublicKeyHash,
+        role: KeyRole,
+        entry_node: u64,
+        now: Instant,
+    ) {
+        self.entry_nodes
+            .retain(|_, last| now.duration_since(*last) < SAME_LEVEL);
         self.entry_nodes.insert(entry_node, now);
-        self.keys.retain(|_, usage| now.duration_since(usage.last) < IN_USE);
+        self.keys
+            .retain(|_, usage| now.duration_since(usage.last) < IN_USE);
 
         if role == KeyRole::Companion {
             // A request doesn't name its delegate, so attach the companion to every key that it could belong to.
@@ -48,7 +56,11 @@ impl Demand {
     }
 
     pub(super) fn keys(&self) -> BTreeSet<PublicKeyHash> {
-        let companions = self.keys.values().flat_map(|usage| usage.companions.keys()).copied();
+        let companions = self
+            .keys
+            .values()
+            .flat_map(|usage| usage.companions.keys())
+            .copied();
         self.keys.keys().copied().chain(companions).collect()
     }
 
@@ -62,7 +74,11 @@ impl Demand {
 }
 
 fn record_use(keys: &mut BTreeMap<PublicKeyHash, KeyUse>, key: PublicKeyHash, now: Instant) {
-    let usage = keys.entry(key).or_insert(KeyUse { first: now, last: now, companions: BTreeMap::new() });
+    let usage = keys.entry(key).or_insert(KeyUse {
+        first: now,
+        last: now,
+        companions: BTreeMap::new(),
+    });
     usage.last = now;
 
     // At a key rotation, requests for the old key stop when those for the new key begin. Waiting for the old key

@@ -74,7 +74,10 @@ pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
     let mut tick = context.ticker.interval(context.times.heartbeat);
     loop {
         tick.tick().await;
-        raft_node.raft.runtime_config().elect(monitor.is_candidate(&raft_node) && !monitor.awaits_election());
+        raft_node
+            .raft
+            .runtime_config()
+            .elect(monitor.is_candidate(&raft_node) && !monitor.awaits_election());
         if !context.view.borrow().is_leader {
             leadership.end_tenure();
             continue;
@@ -102,12 +105,19 @@ impl Leadership {
             transfer: None,
             backoff: Backoff::default(),
         };
-        Self { context, monitor, state: Mutex::new(state) }
+        Self {
+            context,
+            monitor,
+            state: Mutex::new(state),
+        }
     }
 
     /// Records a consensus request that has passed the key's policy. Refused requests can't move leadership.
     pub(super) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: u64) {
-        self.state.lock().demand.record(key, role, entry_node, Instant::now());
+        self.state
+            .lock()
+            .demand
+            .record(key, role, entry_node, Instant::now());
     }
 
     /// Returns whether this leader would step down for a peer if it couldn't sign with `key`.
@@ -118,7 +128,9 @@ impl Leadership {
         situation.own.trial_keys.remove(key);
         // Include peers that were silent for a moment, because a wasted retry costs less than a premature error.
         situation.successors = view.live_voters(Liveness::Overdue, &self.context.times);
-        situation.successors.retain(|_, successor| successor.can_sign.get(key) == Some(&true));
+        situation
+            .successors
+            .retain(|_, successor| successor.can_sign.get(key) == Some(&true));
         policy::decide(&situation).is_some()
     }
 
@@ -138,7 +150,9 @@ impl Leadership {
 
         let mut latencies = view.latencies(times);
         // A measurement from an earlier tenure would end a trial before the keystore was tried.
-        let sample = keystore.last_signature.filter(|sample| sample.finished >= state.tenure_start);
+        let sample = keystore
+            .last_signature
+            .filter(|sample| sample.finished >= state.tenure_start);
         latencies.nodes.entry(leader).or_default().keystore = sample.map(|sample| sample.duration);
 
         let pause = times.deadline..times.deadline.saturating_mul(2);
@@ -154,7 +168,10 @@ impl Leadership {
             keystore_overdue: keystore.overdue_request.map(|started| started.elapsed()),
             is_being_removed: view.is_leaving(),
             tenure: state.tenure_start.elapsed(),
-            is_between_levels: state.demand.last_request().is_none_or(|at| pause.contains(&at.elapsed())),
+            is_between_levels: state
+                .demand
+                .last_request()
+                .is_none_or(|at| pause.contains(&at.elapsed())),
             backed_off: state.backoff.blocked(Instant::now()),
         }
     }
@@ -168,7 +185,11 @@ impl Leadership {
         let previous = state.pending.take();
         let decision = policy::decide(&situation)?;
         let since = match previous {
-            Some((previous, since)) if previous == decision || mutant::active(Mutant::AskerNotReset) => since,
+            Some((previous, since))
+                if previous == decision || mutant::active(Mutant::AskerNotReset) =>
+            {
+                since
+            }
             _ => Instant::now(),
         };
 
@@ -177,13 +198,20 @@ impl Leadership {
             Reason::Slow => since.elapsed() >= times.peer_timeout(),
             // A distant node that restarts reaches one peer several round trips before the other.
             Reason::Healthier => {
-                let is_spaced = state.transfer.is_none_or(|last| last.started.elapsed() >= times.transfer_interval);
+                let is_spaced = state
+                    .transfer
+                    .is_none_or(|last| last.started.elapsed() >= times.transfer_interval);
                 is_spaced && since.elapsed() >= view.plus_round_trips(Duration::ZERO, 10)
             }
             // The advantage must show in the requests of several levels.
             Reason::Faster => {
-                let needed = times.transfer_interval.saturating_mul(if situation.is_between_levels { 1 } else { 2 });
-                state.demand.last_request().is_some_and(|last| last.duration_since(since) >= needed)
+                let needed = times
+                    .transfer_interval
+                    .saturating_mul(if situation.is_between_levels { 1 } else { 2 });
+                state
+                    .demand
+                    .last_request()
+                    .is_some_and(|last| last.duration_since(since) >= needed)
             }
             Reason::MissingKey
             | Reason::DifferentKeys
@@ -221,7 +249,10 @@ impl Leadership {
                 return Err(TransferError::Nobody);
             }
         };
-        tracing::info!(to, "transferring leadership because of a shutdown or an operator's request");
+        tracing::info!(
+            to,
+            "transferring leadership because of a shutdown or an operator's request"
+        );
         self.start_transfer(raft_node, to).await;
         let moved = |view: &View| view.leader.is_some() && !view.is_leader;
         let allowance = view.borrow().election_allowance(to, &self.context.times);
@@ -234,8 +265,13 @@ impl Leadership {
     /// Asks a voter to take over. [`run`] does the rest.
     pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: u64) {
         let term = self.context.view.borrow().term;
-        self.state.lock().transfer = Some(Transfer { term, to, started: Instant::now() });
-        self.monitor.record_election(term.saturating_add(1), to, true);
+        self.state.lock().transfer = Some(Transfer {
+            term,
+            to,
+            started: Instant::now(),
+        });
+        self.monitor
+            .record_election(term.saturating_add(1), to, true);
         raft_node.raft.trigger().transfer_leader(to).await.ok();
     }
 
@@ -252,7 +288,9 @@ impl Leadership {
         }
 
         let times = &self.context.times;
-        let limit = view.plus_round_trips(times.election_max, 3).saturating_add(view.election_allowance(to, times));
+        let limit = view
+            .plus_round_trips(times.election_max, 3)
+            .saturating_add(view.election_allowance(to, times));
         if started.elapsed() < limit {
             // The successor ignores the request until it has our last log entry, so keep repeating it.
             raft_node.raft.trigger().transfer_leader(to).await.ok();
@@ -261,7 +299,11 @@ impl Leadership {
         let alive = view.live_voters(Liveness::Fresh, times);
         let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
         let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
-        tracing::warn!(to, next, "a node did not take over in time; asking the next one");
+        tracing::warn!(
+            to,
+            next,
+            "a node did not take over in time; asking the next one"
+        );
         self.start_transfer(raft_node, next).await;
         true
     }

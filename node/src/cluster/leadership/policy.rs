@@ -80,7 +80,9 @@ impl fmt::Display for Reason {
             Self::Stalled => "this node's disk or audit file has stalled",
             Self::Slow => "this node's network or keystore is too slow",
             Self::Leaving => "this node is shutting down or being removed",
-            Self::Healthier => "the successor has a better keystore, disk, power supply or connectivity",
+            Self::Healthier => {
+                "the successor has a better keystore, disk, power supply or connectivity"
+            }
             Self::Rotation => "a scheduled rotation is due",
             Self::Trial => "it is time to test whether the successor has recovered",
             Self::Faster => "the successor can answer the baker sooner",
@@ -92,7 +94,11 @@ impl fmt::Display for Reason {
 pub(super) fn decide(situation: &Situation) -> Option<Decision> {
     let mut decisions = Vec::new();
     for to in situation.ranked_successors() {
-        decisions.extend(situation.reason_to_prefer(to).map(|reason| Decision { to, reason }));
+        decisions.extend(
+            situation
+                .reason_to_prefer(to)
+                .map(|reason| Decision { to, reason }),
+        );
     }
 
     // A hung leader signs nothing, so it would rather repeat a transfer than stay.
@@ -103,20 +109,38 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
     }
 
     // Scheduled transfers go around in order of node ID, so that every device gets its turn. Other ties keep the ranking.
-    decisions.into_iter().min_by_key(|&Decision { to, reason }| {
-        let is_scheduled = matches!(reason, Reason::Rotation | Reason::Trial);
-        if is_scheduled { (Reason::Rotation, to.wrapping_sub(situation.leader)) } else { (reason, 0) }
-    })
+    decisions
+        .into_iter()
+        .min_by_key(|&Decision { to, reason }| {
+            let is_scheduled = matches!(reason, Reason::Rotation | Reason::Trial);
+            if is_scheduled {
+                (Reason::Rotation, to.wrapping_sub(situation.leader))
+            } else {
+                (reason, 0)
+            }
+        })
 }
 
 impl Situation {
     /// Returns the successors that aren't shutting down, starting with the best one.
     pub(super) fn ranked_successors(&self) -> Vec<u64> {
-        let mut ranked: Vec<_> = self.successors.iter().filter(|(_, node)| !node.draining).collect();
+        let mut ranked: Vec<_> = self
+            .successors
+            .iter()
+            .filter(|(_, node)| !node.draining)
+            .collect();
         ranked.sort_by_cached_key(|&(&id, node)| {
-            let requested = node.usable_keys().intersection(&self.requested_keys).count();
+            let requested = node
+                .usable_keys()
+                .intersection(&self.requested_keys)
+                .count();
             let latency_if_slow = self.signing_latency(id).max(self.times.slow_signature());
-            (Reverse(requested), !node.may_lead(), latency_if_slow, node.rank(id))
+            (
+                Reverse(requested),
+                !node.may_lead(),
+                latency_if_slow,
+                node.rank(id),
+            )
         });
         ranked.into_iter().map(|(id, _)| *id).collect()
     }
@@ -138,8 +162,12 @@ impl Situation {
         let its_keys = self.enabled(successor.usable_keys());
         let is_requested = |key| self.requested_keys.contains(key);
         // Until the first request arrives, any key could be in use.
-        let loses_key = own_keys.difference(&its_keys).any(|key| is_requested(key) || self.requested_keys.is_empty());
-        let gains_key = its_keys.difference(&own_keys).any(|key| is_requested(key) || own_keys.is_empty());
+        let loses_key = own_keys
+            .difference(&its_keys)
+            .any(|key| is_requested(key) || self.requested_keys.is_empty());
+        let gains_key = its_keys
+            .difference(&own_keys)
+            .any(|key| is_requested(key) || own_keys.is_empty());
 
         if gains_key && !self.keystore_may_finish_before(id) {
             if its_keys.is_superset(&own_keys) {
@@ -155,13 +183,15 @@ impl Situation {
         let is_stalled = delay > self.times.stall() && !mutant::active(Mutant::StuckLeaderStays);
         // Disks on shared storage slow down together, and a follower's report lags behind, so demand a wide margin.
         let has_faster_disk = self.latencies.disk(id).saturating_mul(4) < delay;
-        let loses_service = loses_key || !successor.may_lead() || self.is_much_slower(id, self.leader);
+        let loses_service =
+            loses_key || !successor.may_lead() || self.is_much_slower(id, self.leader);
         let is_indispensable = loses_service && is_delivering;
         if is_stalled && has_faster_disk && !is_indispensable {
             return Some(Reason::Stalled);
         }
 
-        let is_slow = self.is_much_slower(self.leader, id) && !mutant::active(Mutant::SlowLeaderStays);
+        let is_slow =
+            self.is_much_slower(self.leader, id) && !mutant::active(Mutant::SlowLeaderStays);
         (is_slow && !loses_service).then_some(Reason::Slow)
     }
 
@@ -174,7 +204,8 @@ impl Situation {
         // Links and disks are measured continuously, so a trial would tell us nothing new about them.
         let keystore = self.latencies.keystore(self.leader).unwrap_or_default();
         let with_same_keystore = self.cluster_latency(id).saturating_add(keystore);
-        let has_slower_network = self.is_much_longer(with_same_keystore, self.signing_latency(self.leader));
+        let has_slower_network =
+            self.is_much_longer(with_same_keystore, self.signing_latency(self.leader));
         let has_stalled_disk = self.latencies.disk(id) > self.times.stall();
         if has_slower_network || has_stalled_disk || self.keystore_may_finish_before(id) {
             return None;
@@ -182,8 +213,11 @@ impl Situation {
 
         // A successor that last failed or was slow gets only a trial, which backs off.
         let is_slow_to_elect = self.latencies.disk(id) >= self.times.election_max;
-        let is_proven = its_keys.is_superset(&own_keys) && !is_slow_to_elect && !self.is_much_slower(id, self.leader);
-        let has_better_keystore = its_keys != own_keys || (self.own.votes_only && !successor.votes_only);
+        let is_proven = its_keys.is_superset(&own_keys)
+            && !is_slow_to_elect
+            && !self.is_much_slower(id, self.leader);
+        let has_better_keystore =
+            its_keys != own_keys || (self.own.votes_only && !successor.votes_only);
         if is_proven && has_better_keystore {
             return Some(Reason::Healthier);
         }
@@ -193,11 +227,13 @@ impl Situation {
 
         if !is_proven {
             let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
-            let could_be_much_faster = self.is_much_longer(self.signing_latency(self.leader), with_same_keystore);
+            let could_be_much_faster =
+                self.is_much_longer(self.signing_latency(self.leader), with_same_keystore);
             let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
             let is_due = is_wanted && self.has_led_for(TRIAL_AFTER);
             let has_keys = successor.keys_as_leader().is_superset(&own_keys);
-            return (is_due && has_keys && !mutant::active(Mutant::NoTrial)).then_some(Reason::Trial);
+            return (is_due && has_keys && !mutant::active(Mutant::NoTrial))
+                .then_some(Reason::Trial);
         }
         if self.own.draining {
             return Some(Reason::Leaving);
@@ -237,17 +273,28 @@ impl Situation {
     /// Returns the time for forwarding a request to `node`, and for committing its watermark and its signature. Not
     /// every key needs the second commit, so this is the worst case.
     fn cluster_latency(&self, node: u64) -> Duration {
-        let forwarding = self.entry_nodes.iter().map(|entry| self.latencies.rtt(*entry, node)).max();
+        let forwarding = self
+            .entry_nodes
+            .iter()
+            .map(|entry| self.latencies.rtt(*entry, node))
+            .max();
         // Before the first request, assume that requests enter at the leader.
         let forwarding = forwarding.unwrap_or_else(|| self.latencies.rtt(self.leader, node));
-        self.latencies.commit(node).saturating_mul(2).saturating_add(forwarding)
+        self.latencies
+            .commit(node)
+            .saturating_mul(2)
+            .saturating_add(forwarding)
     }
 
     /// Returns how long the baker would wait for a signature if `node` were the leader.
     fn signing_latency(&self, node: u64) -> Duration {
         // Without a measurement, assume that all keystores are alike.
-        let keystore = self.latencies.keystore(node).or_else(|| self.latencies.keystore(self.leader));
-        self.cluster_latency(node).saturating_add(keystore.unwrap_or_default())
+        let keystore = self
+            .latencies
+            .keystore(node)
+            .or_else(|| self.latencies.keystore(self.leader));
+        self.cluster_latency(node)
+            .saturating_add(keystore.unwrap_or_default())
     }
 
     fn is_much_slower(&self, node: u64, other: u64) -> bool {
@@ -256,13 +303,16 @@ impl Situation {
 
     /// Returns whether `latency` endangers the baker's deadline, and `alternative` saves more than an election costs.
     fn is_much_longer(&self, latency: Duration, alternative: Duration) -> bool {
-        latency > self.times.slow_signature() && latency.saturating_sub(alternative) > self.times.election_max
+        latency > self.times.slow_signature()
+            && latency.saturating_sub(alternative) > self.times.election_max
     }
 
     /// Returns whether the leader's keystore is late, but no later than the successor's would be. That happens when
     /// they share a slow KMS, and a transfer would only start the wait over.
     fn keystore_may_finish_before(&self, successor: u64) -> bool {
-        let (Some(waited), Some(needed)) = (self.keystore_overdue, self.latencies.keystore(successor)) else {
+        let (Some(waited), Some(needed)) =
+            (self.keystore_overdue, self.latencies.keystore(successor))
+        else {
             return false;
         };
         let limit = needed.min(self.times.deadline).mul_f32(1.25);
@@ -270,17 +320,29 @@ impl Situation {
     }
 
     fn rotation_interval(&self) -> Option<Duration> {
-        let has_device = self.successors.values().chain([&self.own]).any(|node| !node.device_keys.is_empty());
-        self.times.turn_ms.map(Duration::from_millis).or_else(|| has_device.then_some(Times::DEVICE_TURN))
+        let has_device = self
+            .successors
+            .values()
+            .chain([&self.own])
+            .any(|node| !node.device_keys.is_empty());
+        self.times
+            .turn_ms
+            .map(Duration::from_millis)
+            .or_else(|| has_device.then_some(Times::DEVICE_TURN))
     }
 
     fn is_rotation_due(&self) -> bool {
-        self.rotation_interval().is_some_and(|interval| self.has_led_for(interval))
+        self.rotation_interval()
+            .is_some_and(|interval| self.has_led_for(interval))
     }
 
     /// Returns whether `time` is up. The leader waits a little longer for a pause between two levels.
     fn has_led_for(&self, time: Duration) -> bool {
-        let extension = if self.is_between_levels { Duration::ZERO } else { time.min(self.times.transfer_interval) };
+        let extension = if self.is_between_levels {
+            Duration::ZERO
+        } else {
+            time.min(self.times.transfer_interval)
+        };
         self.tenure >= time.saturating_add(extension)
     }
 }

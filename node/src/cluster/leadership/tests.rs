@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rules::member::{DiskHealth, Power};
 
-use super::policy::Reason::{DifferentKeys, Faster, Healthier, Leaving, MissingKey, Rotation, Slow, Stalled, Trial};
+use super::policy::Reason::{
+    DifferentKeys, Faster, Healthier, Leaving, MissingKey, Rotation, Slow, Stalled, Trial,
+};
 use super::policy::decide;
 use super::*;
 use crate::cluster::Capabilities;
@@ -35,12 +37,18 @@ fn healthy() -> Situation {
         reached_by: [1, 2, 3].into(),
         ..Capabilities::default()
     };
-    let latency = Latency { rtts: [1, 2, 3].map(|id| (id, Duration::ZERO)).into(), ..Latency::default() };
+    let latency = Latency {
+        rtts: [1, 2, 3].map(|id| (id, Duration::ZERO)).into(),
+        ..Latency::default()
+    };
     Situation {
         leader: 1,
         successors: [(2, node.clone()), (3, node.clone())].into(),
         own: node,
-        latencies: Latencies { nodes: [1, 2, 3].map(|id| (id, latency.clone())).into(), quorum: 2 },
+        latencies: Latencies {
+            nodes: [1, 2, 3].map(|id| (id, latency.clone())).into(),
+            quorum: 2,
+        },
         requested_keys: keys(&[ACTIVE]),
         entry_nodes: [1].into(),
         is_between_levels: true,
@@ -50,7 +58,9 @@ fn healthy() -> Situation {
 
 /// Two nodes with devices, and a voting-only node.
 fn devices() -> Situation {
-    healthy().votes_only(3).node(1, |node| node.device_keys = [(key(ACTIVE), None)].into())
+    healthy()
+        .votes_only(3)
+        .node(1, |node| node.device_keys = [(key(ACTIVE), None)].into())
 }
 
 impl Situation {
@@ -61,7 +71,9 @@ impl Situation {
 
     fn holds(self, id: u64, held: &[u8]) -> Self {
         self.node(id, |node| {
-            node.can_sign = [ACTIVE, UNUSED].map(|number| (key(number), held.contains(&number))).into()
+            node.can_sign = [ACTIVE, UNUSED]
+                .map(|number| (key(number), held.contains(&number)))
+                .into()
         })
     }
 
@@ -70,7 +82,8 @@ impl Situation {
     }
 
     fn awaits_trial(self, id: u64) -> Self {
-        self.holds(id, &[UNUSED]).node(id, |node| node.trial_keys = keys(&[ACTIVE]))
+        self.holds(id, &[UNUSED])
+            .node(id, |node| node.trial_keys = keys(&[ACTIVE]))
     }
 
     fn battery(self, id: u64) -> Self {
@@ -99,11 +112,17 @@ impl Situation {
     }
 
     fn keystore(self, id: u64, ms: u64) -> Self {
-        self.latency(id, |latency| latency.keystore = Some(Duration::from_millis(ms)))
+        self.latency(id, |latency| {
+            latency.keystore = Some(Duration::from_millis(ms))
+        })
     }
 
     fn uplink(self, id: u64, ms: u64) -> Self {
-        self.latency(id, |latency| latency.rtts = [1, 2, 3].map(|peer| (peer, Duration::from_millis(ms))).into())
+        self.latency(id, |latency| {
+            latency.rtts = [1, 2, 3]
+                .map(|peer| (peer, Duration::from_millis(ms)))
+                .into()
+        })
     }
 
     fn wan(self, ms: u64) -> Self {
@@ -111,28 +130,47 @@ impl Situation {
     }
 
     fn overdue(self, ms: u64) -> Self {
-        Self { keystore_overdue: Some(Duration::from_millis(ms)), ..self.holds(1, &[]) }
+        Self {
+            keystore_overdue: Some(Duration::from_millis(ms)),
+            ..self.holds(1, &[])
+        }
     }
 
     fn requests(self, numbers: &[u8]) -> Self {
-        Self { requested_keys: keys(numbers), ..self }
+        Self {
+            requested_keys: keys(numbers),
+            ..self
+        }
     }
 
     fn via(self, nodes: &[u64]) -> Self {
-        Self { entry_nodes: nodes.iter().copied().collect(), ..self }
+        Self {
+            entry_nodes: nodes.iter().copied().collect(),
+            ..self
+        }
     }
 
     fn after(self, seconds: u64) -> Self {
-        Self { tenure: Duration::from_secs(seconds), ..self }
+        Self {
+            tenure: Duration::from_secs(seconds),
+            ..self
+        }
     }
 
     fn backing_off(self, to: u64, reason: Reason) -> Self {
-        Self { backed_off: [Decision { to, reason }].into(), ..self }
+        Self {
+            backed_off: [Decision { to, reason }].into(),
+            ..self
+        }
     }
 
     fn led_by(mut self, id: u64) -> Self {
         self.successors.insert(self.leader, self.own.clone());
-        Self { own: self.successors.remove(&id).unwrap(), leader: id, ..self }
+        Self {
+            own: self.successors.remove(&id).unwrap(),
+            leader: id,
+            ..self
+        }
     }
 }
 
@@ -155,61 +193,202 @@ fn leadership_follows_the_requested_keys_r30() {
     check(&[
         ("equal nodes", healthy().after(HOUR), STAY),
         ("lost key", healthy().holds(1, &[UNUSED]), to(2, MissingKey)),
-        ("lost unused key", healthy().holds(1, &[ACTIVE]), to(2, Healthier)),
-        ("most keys first", healthy().holds(1, &[]).holds(2, &[ACTIVE]), to(3, MissingKey)),
+        (
+            "lost unused key",
+            healthy().holds(1, &[ACTIVE]),
+            to(2, Healthier),
+        ),
+        (
+            "most keys first",
+            healthy().holds(1, &[]).holds(2, &[ACTIVE]),
+            to(3, MissingKey),
+        ),
         ("key rotation", split(), to(2, DifferentKeys)),
         ("after key rotation", split().led_by(2), STAY),
-        ("both keys in use", split().requests(&[ACTIVE, UNUSED]), STAY),
+        (
+            "both keys in use",
+            split().requests(&[ACTIVE, UNUSED]),
+            STAY,
+        ),
         ("no request yet", split().requests(&[]), STAY),
-        ("keys just disabled", healthy().node(1, |node| node.can_sign.clear()), STAY),
-        ("idle voting-only leader", devices().led_by(3).requests(&[]), to(1, MissingKey)),
-        ("weak key holder", devices().holds(1, &[]).battery(2).disk(2, DiskHealth::Slow), to(2, MissingKey)),
-        ("key holder shutting down", devices().holds(1, &[]).draining(2), STAY),
-        ("key holder out of space", devices().holds(1, &[]).disk(2, DiskHealth::Full), STAY),
-        ("nobody can sign", devices().holds(1, &[]).holds(2, &[]).battery(1).battery(2), STAY),
+        (
+            "keys just disabled",
+            healthy().node(1, |node| node.can_sign.clear()),
+            STAY,
+        ),
+        (
+            "idle voting-only leader",
+            devices().led_by(3).requests(&[]),
+            to(1, MissingKey),
+        ),
+        (
+            "weak key holder",
+            devices().holds(1, &[]).battery(2).disk(2, DiskHealth::Slow),
+            to(2, MissingKey),
+        ),
+        (
+            "key holder shutting down",
+            devices().holds(1, &[]).draining(2),
+            STAY,
+        ),
+        (
+            "key holder out of space",
+            devices().holds(1, &[]).disk(2, DiskHealth::Full),
+            STAY,
+        ),
+        (
+            "nobody can sign",
+            devices().holds(1, &[]).holds(2, &[]).battery(1).battery(2),
+            STAY,
+        ),
     ]);
 }
 
 #[test]
 fn a_slow_leader_steps_down_only_for_a_clearly_faster_node() {
-    let audit_stalled = Situation { apply_delay: Duration::from_secs(3), ..devices() };
-    let audit_slow = Situation { apply_delay: Duration::from_secs(2), ..devices() };
+    let audit_stalled = Situation {
+        apply_delay: Duration::from_secs(3),
+        ..devices()
+    };
+    let audit_slow = Situation {
+        apply_delay: Duration::from_secs(2),
+        ..devices()
+    };
     check(&[
-        ("congested leader", healthy().uplink(1, 1_000).via(&[2]), to(2, Slow)),
+        (
+            "congested leader",
+            healthy().uplink(1, 1_000).via(&[2]),
+            to(2, Slow),
+        ),
         ("congested follower", healthy().uplink(2, 1_000), STAY),
         ("all links slow", healthy().wan(1_000), STAY),
-        ("congested sole key holder", devices().uplink(1, 1_000).holds(2, &[]), STAY),
-        ("speed before unused keys", devices().uplink(1, 1_000).holds(2, &[ACTIVE]), to(2, Slow)),
-        ("speed before power", devices().uplink(2, 1_000).battery(1), STAY),
+        (
+            "congested sole key holder",
+            devices().uplink(1, 1_000).holds(2, &[]),
+            STAY,
+        ),
+        (
+            "speed before unused keys",
+            devices().uplink(1, 1_000).holds(2, &[ACTIVE]),
+            to(2, Slow),
+        ),
+        (
+            "speed before power",
+            devices().uplink(2, 1_000).battery(1),
+            STAY,
+        ),
         ("brief stall", healthy().fsync(1, 950), STAY),
         ("stalled disk", healthy().fsync(1, 1_200), to(2, Stalled)),
-        ("all disks slow", healthy().fsync(1, 1_900).fsync(2, 600).fsync(3, 600), STAY),
-        ("stalled sole key holder", devices().fsync(1, 1_400).holds(2, &[]), STAY),
-        ("stalled audit file", audit_stalled.holds(2, &[UNUSED]), to(2, Stalled)),
-        ("slow audit file, sole key holder", audit_slow.holds(2, &[]), STAY),
-        ("no hand-back before a request", devices().uplink(2, 700).holds(1, &[ACTIVE]).requests(&[]).via(&[]), STAY),
-        ("slow device", devices().keystore(1, 1_600).keystore(2, 100), to(2, Slow)),
-        ("late device", devices().overdue(1_200).keystore(2, 900), to(2, MissingKey)),
-        ("late shared KMS", devices().overdue(1_200).keystore(2, 1_600), STAY),
-        ("hung device, slow standby", devices().overdue(2_600).keystore(2, 9_000), to(2, MissingKey)),
-        ("baker at a distant follower", healthy().wan(100).via(&[3]), to(3, Faster)),
-        ("baker at a nearby follower", healthy().wan(10).via(&[3]), STAY),
-        ("a baker at each follower", healthy().wan(100).via(&[2, 3]), STAY),
-        ("transfer didn't last", healthy().wan(100).via(&[3]).backing_off(3, Faster), STAY),
+        (
+            "all disks slow",
+            healthy().fsync(1, 1_900).fsync(2, 600).fsync(3, 600),
+            STAY,
+        ),
+        (
+            "stalled sole key holder",
+            devices().fsync(1, 1_400).holds(2, &[]),
+            STAY,
+        ),
+        (
+            "stalled audit file",
+            audit_stalled.holds(2, &[UNUSED]),
+            to(2, Stalled),
+        ),
+        (
+            "slow audit file, sole key holder",
+            audit_slow.holds(2, &[]),
+            STAY,
+        ),
+        (
+            "no hand-back before a request",
+            devices()
+                .uplink(2, 700)
+                .holds(1, &[ACTIVE])
+                .requests(&[])
+                .via(&[]),
+            STAY,
+        ),
+        (
+            "slow device",
+            devices().keystore(1, 1_600).keystore(2, 100),
+            to(2, Slow),
+        ),
+        (
+            "late device",
+            devices().overdue(1_200).keystore(2, 900),
+            to(2, MissingKey),
+        ),
+        (
+            "late shared KMS",
+            devices().overdue(1_200).keystore(2, 1_600),
+            STAY,
+        ),
+        (
+            "hung device, slow standby",
+            devices().overdue(2_600).keystore(2, 9_000),
+            to(2, MissingKey),
+        ),
+        (
+            "baker at a distant follower",
+            healthy().wan(100).via(&[3]),
+            to(3, Faster),
+        ),
+        (
+            "baker at a nearby follower",
+            healthy().wan(10).via(&[3]),
+            STAY,
+        ),
+        (
+            "a baker at each follower",
+            healthy().wan(100).via(&[2, 3]),
+            STAY,
+        ),
+        (
+            "transfer didn't last",
+            healthy().wan(100).via(&[3]).backing_off(3, Faster),
+            STAY,
+        ),
     ]);
 }
 
 #[test]
 fn a_delivering_leader_steps_down_only_for_a_strictly_healthier_node() {
-    let being_removed = Situation { is_being_removed: true, ..devices() };
+    let being_removed = Situation {
+        is_being_removed: true,
+        ..devices()
+    };
     check(&[
-        ("slow disk", healthy().disk(1, DiskHealth::Slow), to(2, Healthier)),
-        ("full disk", devices().disk(1, DiskHealth::Full), to(2, Healthier)),
+        (
+            "slow disk",
+            healthy().disk(1, DiskHealth::Slow),
+            to(2, Healthier),
+        ),
+        (
+            "full disk",
+            devices().disk(1, DiskHealth::Full),
+            to(2, Healthier),
+        ),
         ("battery", healthy().battery(1).battery(2), to(3, Healthier)),
-        ("unknown power", healthy().node(2, |node| node.power = Power::Mains), STAY),
-        ("broken link", healthy().cut_off(1, 2).cut_off(2, 1), to(3, Healthier)),
-        ("different weaknesses", devices().battery(1).cut_off(2, 3), STAY),
-        ("shutdown", healthy().draining(1).draining(2), to(3, Leaving)),
+        (
+            "unknown power",
+            healthy().node(2, |node| node.power = Power::Mains),
+            STAY,
+        ),
+        (
+            "broken link",
+            healthy().cut_off(1, 2).cut_off(2, 1),
+            to(3, Healthier),
+        ),
+        (
+            "different weaknesses",
+            devices().battery(1).cut_off(2, 3),
+            STAY,
+        ),
+        (
+            "shutdown",
+            healthy().draining(1).draining(2),
+            to(3, Leaving),
+        ),
         ("removal", being_removed.holds(2, &[]), to(2, Leaving)),
     ]);
 }
@@ -220,28 +399,91 @@ fn every_device_gets_its_turn() {
     check(&[
         ("not due", devices().after(HOUR - 1), STAY),
         ("due", devices().after(HOUR), to(2, Rotation)),
-        ("in the middle of a level", Situation { is_between_levels: false, ..devices().after(HOUR) }, STAY),
-        ("next ID", three_devices().led_by(2).after(HOUR), to(3, Rotation)),
-        ("skips a voting-only node", devices().led_by(2).after(HOUR), to(1, Rotation)),
+        (
+            "in the middle of a level",
+            Situation {
+                is_between_levels: false,
+                ..devices().after(HOUR)
+            },
+            STAY,
+        ),
+        (
+            "next ID",
+            three_devices().led_by(2).after(HOUR),
+            to(3, Rotation),
+        ),
+        (
+            "skips a voting-only node",
+            devices().led_by(2).after(HOUR),
+            to(1, Rotation),
+        ),
         ("skips a battery", devices().battery(2).after(HOUR), STAY),
-        ("skips a congested node", devices().uplink(2, 1_000).after(HOUR), STAY),
-        ("skips a stalled disk", devices().fsync(2, 1_500).after(HOUR), STAY),
-        ("includes an SD card", devices().disk(2, DiskHealth::Slow).after(HOUR), to(2, Rotation)),
-        ("an SD card keeps its turn", devices().disk(1, DiskHealth::Slow), STAY),
-        ("failed device", devices().awaits_trial(2).after(60), to(2, Trial)),
+        (
+            "skips a congested node",
+            devices().uplink(2, 1_000).after(HOUR),
+            STAY,
+        ),
+        (
+            "skips a stalled disk",
+            devices().fsync(2, 1_500).after(HOUR),
+            STAY,
+        ),
+        (
+            "includes an SD card",
+            devices().disk(2, DiskHealth::Slow).after(HOUR),
+            to(2, Rotation),
+        ),
+        (
+            "an SD card keeps its turn",
+            devices().disk(1, DiskHealth::Slow),
+            STAY,
+        ),
+        (
+            "failed device",
+            devices().awaits_trial(2).after(60),
+            to(2, Trial),
+        ),
         ("failed device on trial", devices().awaits_trial(1), STAY),
-        ("failed trial", devices().awaits_trial(2).after(60).backing_off(2, Trial), STAY),
-        ("unplugged device", devices().holds(2, &[]).after(HOUR), STAY),
-        ("formerly slow device", devices().keystore(1, 5).keystore(2, 3_000).after(HOUR), to(2, Trial)),
+        (
+            "failed trial",
+            devices().awaits_trial(2).after(60).backing_off(2, Trial),
+            STAY,
+        ),
+        (
+            "unplugged device",
+            devices().holds(2, &[]).after(HOUR),
+            STAY,
+        ),
+        (
+            "formerly slow device",
+            devices().keystore(1, 5).keystore(2, 3_000).after(HOUR),
+            to(2, Trial),
+        ),
     ]);
 }
 
 #[test]
 fn a_requested_transfer_picks_the_best_node_that_stays() {
     assert_eq!(healthy().holds(2, &[UNUSED]).ranked_successors(), [3, 2]);
-    assert_eq!(healthy().holds(2, &[UNUSED]).draining(3).ranked_successors(), [2]);
-    assert_eq!(healthy().uplink(2, 1_000).battery(3).ranked_successors(), [3, 2]);
-    assert_eq!(healthy().votes_only(2).battery(3).uplink(3, 1_000).ranked_successors(), [3, 2]);
+    assert_eq!(
+        healthy()
+            .holds(2, &[UNUSED])
+            .draining(3)
+            .ranked_successors(),
+        [2]
+    );
+    assert_eq!(
+        healthy().uplink(2, 1_000).battery(3).ranked_successors(),
+        [3, 2]
+    );
+    assert_eq!(
+        healthy()
+            .votes_only(2)
+            .battery(3)
+            .uplink(3, 1_000)
+            .ranked_successors(),
+        [3, 2]
+    );
 }
 
 #[test]
@@ -263,14 +505,21 @@ fn leadership_settles_under_any_three_faults_even_without_backoff() {
     let mut situations = vec![healthy().keystore(1, 5).keystore(2, 5).keystore(3, 5)];
     for _ in 0..3 {
         for situation in std::mem::take(&mut situations) {
-            situations.extend(faults.iter().flat_map(|fault| [1, 2, 3].map(|id| fault(situation.clone(), id))));
+            situations.extend(
+                faults
+                    .iter()
+                    .flat_map(|fault| [1, 2, 3].map(|id| fault(situation.clone(), id))),
+            );
         }
     }
 
     for mut situation in situations {
         let mut transfers = BTreeMap::new();
         while let Some(decision) = decide(&situation) {
-            assert!(transfers.insert(situation.leader, decision).is_none(), "{transfers:?} in {situation:?}");
+            assert!(
+                transfers.insert(situation.leader, decision).is_none(),
+                "{transfers:?} in {situation:?}"
+            );
             situation = situation.led_by(decision.to);
         }
     }
@@ -281,8 +530,17 @@ fn keys_in_use(requests: &[(u64, u8)]) -> BTreeSet<PublicKeyHash> {
     let start = Instant::now();
     let mut demand = Demand::default();
     for &(second, number) in requests {
-        let role = if [COMPANION, NEW_COMPANION].contains(&number) { KeyRole::Companion } else { KeyRole::Consensus };
-        demand.record(key(number), role, 1, start.checked_add(Duration::from_secs(second)).unwrap());
+        let role = if [COMPANION, NEW_COMPANION].contains(&number) {
+            KeyRole::Companion
+        } else {
+            KeyRole::Consensus
+        };
+        demand.record(
+            key(number),
+            role,
+            1,
+            start.checked_add(Duration::from_secs(second)).unwrap(),
+        );
     }
     demand.keys()
 }
@@ -290,13 +548,22 @@ fn keys_in_use(requests: &[(u64, u8)]) -> BTreeSet<PublicKeyHash> {
 #[test]
 fn a_new_key_replaces_the_old_one_unless_both_are_requested() {
     assert_eq!(keys_in_use(&[(0, 1), (6, 1), (12, 2)]), keys(&[2]));
-    assert_eq!(keys_in_use(&[(0, 1), (0, 2), (1, 1), (6, 2)]), keys(&[1, 2]));
-    assert_eq!(keys_in_use(&[(0, 1), (0, 2), (6, 2), (12, 2), (18, 2)]), keys(&[2]));
+    assert_eq!(
+        keys_in_use(&[(0, 1), (0, 2), (1, 1), (6, 2)]),
+        keys(&[1, 2])
+    );
+    assert_eq!(
+        keys_in_use(&[(0, 1), (0, 2), (6, 2), (12, 2), (18, 2)]),
+        keys(&[2])
+    );
 }
 
 #[test]
 fn a_companion_key_is_in_use_as_long_as_its_consensus_key() {
-    assert_eq!(keys_in_use(&[(0, 1), (3, COMPANION), (12, 1), (24, 1)]), keys(&[1, COMPANION]));
+    assert_eq!(
+        keys_in_use(&[(0, 1), (3, COMPANION), (12, 1), (24, 1)]),
+        keys(&[1, COMPANION])
+    );
     assert_eq!(keys_in_use(&[(0, 1), (0, COMPANION), (6, 2)]), keys(&[2]));
     assert_eq!(keys_in_use(&[(0, COMPANION)]), keys(&[]));
 }
@@ -306,21 +573,37 @@ fn a_new_companion_key_replaces_the_old_one_unless_both_are_requested() {
     let rotation = [(0, 1), (0, COMPANION), (6, 1), (6, NEW_COMPANION)];
     assert_eq!(keys_in_use(&rotation), keys(&[1, NEW_COMPANION]));
 
-    let both = [(0, 1), (0, COMPANION), (0, NEW_COMPANION), (6, 1), (6, NEW_COMPANION)];
+    let both = [
+        (0, 1),
+        (0, COMPANION),
+        (0, NEW_COMPANION),
+        (6, 1),
+        (6, NEW_COMPANION),
+    ];
     assert_eq!(keys_in_use(&both), keys(&[1, COMPANION, NEW_COMPANION]));
 }
 
 #[test]
 fn an_old_slow_signature_does_not_keep_a_congested_leader_in_place() {
-    let congested = devices().uplink(1, 1_000).via(&[2]).keystore(1, 100).keystore(2, 5_000);
-    check(&[("recent", congested.clone(), STAY), ("outdated", congested.after(60), to(2, Trial))]);
+    let congested = devices()
+        .uplink(1, 1_000)
+        .via(&[2])
+        .keystore(1, 100)
+        .keystore(2, 5_000);
+    check(&[
+        ("recent", congested.clone(), STAY),
+        ("outdated", congested.after(60), to(2, Trial)),
+    ]);
 }
 
 #[test]
 fn a_transfer_that_repeats_every_other_level_backs_off() {
     let start = Instant::now();
     let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
-    let decision = Decision { to: 2, reason: Slow };
+    let decision = Decision {
+        to: 2,
+        reason: Slow,
+    };
     let mut backoff = Backoff::default();
     for second in [0, 12, 24, 36] {
         backoff.record(decision, at(second), &Times::default());
@@ -330,14 +613,26 @@ fn a_transfer_that_repeats_every_other_level_backs_off() {
 
 #[test]
 fn backoff_does_not_keep_a_hung_leader_in_place() {
-    let stalled = healthy().fsync(1, 1_500).backing_off(2, Stalled).draining(3);
-    let hung = Situation { apply_delay: Duration::from_secs(3), ..stalled.clone() };
-    check(&[("delivering", stalled, STAY), ("hung", hung, to(2, Stalled))]);
+    let stalled = healthy()
+        .fsync(1, 1_500)
+        .backing_off(2, Stalled)
+        .draining(3);
+    let hung = Situation {
+        apply_delay: Duration::from_secs(3),
+        ..stalled.clone()
+    };
+    check(&[
+        ("delivering", stalled, STAY),
+        ("hung", hung, to(2, Stalled)),
+    ]);
 }
 
 #[test]
 fn a_hung_leader_tries_another_successor_before_repeating_a_transfer() {
-    let hung = Situation { apply_delay: Duration::from_secs(3), ..healthy().backing_off(2, Stalled) };
+    let hung = Situation {
+        apply_delay: Duration::from_secs(3),
+        ..healthy().backing_off(2, Stalled)
+    };
     check(&[("hung", hung, to(3, Stalled))]);
 }
 
@@ -345,9 +640,14 @@ fn a_hung_leader_tries_another_successor_before_repeating_a_transfer() {
 fn a_repeated_transfer_waits_twice_as_long_until_one_lasts() {
     let start = Instant::now();
     let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
-    let decision = Decision { to: 2, reason: Healthier };
+    let decision = Decision {
+        to: 2,
+        reason: Healthier,
+    };
     let mut backoff = Backoff::default();
-    for (transferred, still_blocked, free) in [(0, 9, 10), (10, 29, 30), (30, 69, 70), (500, 509, 510)] {
+    for (transferred, still_blocked, free) in
+        [(0, 9, 10), (10, 29, 30), (30, 69, 70), (500, 509, 510)]
+    {
         backoff.record(decision, at(transferred), &Times::default());
         assert_eq!(backoff.blocked(at(still_blocked)), [decision].into());
         assert_eq!(backoff.blocked(at(free)), [].into());

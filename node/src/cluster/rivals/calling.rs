@@ -39,7 +39,10 @@ pub(in crate::cluster) async fn run(cluster: Cluster) {
 
 async fn call_all(cluster: &Cluster) {
     let rivals = &cluster.0.rivals;
-    let mut tick = rivals.context.ticker.interval(rivals.context.times.hello_interval);
+    let mut tick = rivals
+        .context
+        .ticker
+        .interval(rivals.context.times.hello_interval);
     let (mut tasks, mut seen) = (JoinSet::new(), BTreeMap::new());
     let mut has_logged_removal = false;
     let mut calls = BTreeMap::<Address, AbortHandle>::new();
@@ -48,9 +51,9 @@ async fn call_all(cluster: &Cluster) {
         while tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut calls);
         for address in rivals.addresses() {
-            let call = before
-                .remove(&address)
-                .unwrap_or_else(|| tasks.spawn(within(Arc::clone(rivals).keep_calling(address.clone()))));
+            let call = before.remove(&address).unwrap_or_else(|| {
+                tasks.spawn(within(Arc::clone(rivals).keep_calling(address.clone())))
+            });
             calls.insert(address, call);
         }
         before.values().for_each(AbortHandle::abort);
@@ -67,12 +70,17 @@ async fn call_all(cluster: &Cluster) {
 /// Commits what stopped nodes have handed over, and the orders for lost clusters.
 async fn commit(cluster: &Cluster) {
     let rivals = &cluster.0.rivals;
-    let mut tick = rivals.context.ticker.interval(rivals.context.times.heartbeat);
+    let mut tick = rivals
+        .context
+        .ticker
+        .interval(rivals.context.times.heartbeat);
     loop {
         tick.tick().await;
         let mut commands: Vec<_> = rivals.with_cards(|local, _| {
             let cards = rivals.own_cards(local).into_iter();
-            cards.filter_map(|met| local.handover(met.sender, &met.card)).collect()
+            cards
+                .filter_map(|met| local.handover(met.sender, &met.card))
+                .collect()
         });
         commands.extend(cluster.sign_order().await);
         for command in commands {
@@ -90,15 +98,22 @@ async fn commit(cluster: &Cluster) {
 impl Cluster {
     /// Has a key sign the order for a lost cluster, if this node leads and one is missing.
     async fn sign_order(&self) -> Option<OperatorCommand> {
-        let signer = self.key_holder().filter(|_| self.0.context.view.borrow().is_leader)?;
+        let signer = self
+            .key_holder()
+            .filter(|_| self.0.context.view.borrow().is_leader)?;
         if self.replica()?.state().lost_clusters.is_empty() {
             return None;
         }
         // A share signs only what the baker asks for, and a device only messages of Tezos.
         let own = self.capabilities();
-        let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key) && !own.device_keys.contains_key(key));
+        let keys = own
+            .can_sign
+            .keys()
+            .filter(|key| own.has_whole_key(key) && !own.device_keys.contains_key(key));
         let request = self.0.rivals.with_local_cluster(|local| {
-            let mut open = local.lost_clusters().filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
+            let mut open = local
+                .lost_clusters()
+                .filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
             open.find_map(|(cluster, lost)| {
                 let key = *keys.clone().find(|key| !lost.orders.contains_key(key))?;
                 Some(StopRequest { key, cluster })
@@ -117,11 +132,20 @@ impl Cluster {
 impl Rivals {
     /// Returns the addresses to call.
     fn addresses(&self) -> BTreeSet<Address> {
-        let (members, answering) = (self.context.view.borrow().members.clone(), self.context.peers.addresses());
-        let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.context.address.clone()]));
+        let (members, answering) = (
+            self.context.view.borrow().members.clone(),
+            self.context.peers.addresses(),
+        );
+        let (mut all, mut taken) = (
+            BTreeSet::new(),
+            BTreeSet::from([self.context.address.clone()]),
+        );
         let retired = self.with_local_cluster(|local| {
             for (id, member) in members.iter().filter(|(_, it)| it.fingerprint != local.me) {
-                match answering.get(id).filter(|_| local.trusted.contains(&member.fingerprint)) {
+                match answering
+                    .get(id)
+                    .filter(|_| local.trusted.contains(&member.fingerprint))
+                {
                     Some(address) => drop(taken.insert(address.clone())),
                     None => all.extend(self.context.peers.possible_addresses(*id, member)),
                 }
@@ -137,7 +161,12 @@ impl Rivals {
                 .nodes
                 .iter()
                 .filter(|(_, node)| node.status == NodeStatus::Removed)
-                .map(|(id, node)| self.context.data_dir.peer_records().present(*id, &node.member));
+                .map(|(id, node)| {
+                    self.context
+                        .data_dir
+                        .peer_records()
+                        .present(*id, &node.member)
+                });
             let stopped = stopped.iter().map(|node| node.member.clone());
             removed.chain(stopped).collect::<Vec<_>>()
         });
@@ -153,7 +182,10 @@ impl Rivals {
     pub(super) fn bare_card(&self) -> Card {
         let view = self.context.view.borrow();
         let records = self.context.data_dir.peer_records();
-        let members = view.members.iter().map(|(id, member)| (*id, records.present(*id, member)));
+        let members = view
+            .members
+            .iter()
+            .map(|(id, member)| (*id, records.present(*id, member)));
         Card {
             cluster: view.cluster,
             address: self.context.address.clone(),
@@ -173,13 +205,16 @@ impl Rivals {
         {
             let view = self.context.view.borrow();
             let reached = view.responding_voters(&self.context.times);
-            card.majority.extend(reached.filter_map(|id| Some(view.members.get(&id)?.fingerprint)));
+            card.majority
+                .extend(reached.filter_map(|id| Some(view.members.get(&id)?.fingerprint)));
             if card.majority.len().saturating_mul(2) <= view.voters.len() {
                 card.majority.clear();
             }
         }
         self.with_local_cluster(|local| {
-            let orders = local.lost_clusters().map(|(id, lost)| (id, lost.orders.clone()));
+            let orders = local
+                .lost_clusters()
+                .map(|(id, lost)| (id, lost.orders.clone()));
             card.orders = orders.take(NODES_MAX).collect();
             card.claims = Claim::all(local.state);
         });
@@ -192,14 +227,20 @@ impl Rivals {
         loop {
             let missing = self.with_local_cluster(|local| {
                 let mut nodes = local.lost_clusters().flat_map(|(_, lost)| lost.missing());
-                nodes.find(|(_, node)| node.address == address).map(|(_, node)| node.fingerprint)
+                nodes
+                    .find(|(_, node)| node.address == address)
+                    .map(|(_, node)| node.fingerprint)
             });
             let pause = missing.map_or(CALL_INTERVAL, |_| self.context.times.hello_interval);
             tokio::join!(self.exchange_cards(&address, missing), sleep(pause));
         }
     }
 
-    async fn exchange_cards(self: &Arc<Self>, address: &Address, missing: Option<Fingerprint>) -> Option<()> {
+    async fn exchange_cards(
+        self: &Arc<Self>,
+        address: &Address,
+        missing: Option<Fingerprint>,
+    ) -> Option<()> {
         let body = codec::encode(&self.card().await).ok()?;
         let hear = async |key, card| {
             let address = address.to_owned();
@@ -217,7 +258,9 @@ impl Rivals {
         // At the same time, because a lost node of 0.6.0 waits only two seconds for its order.
         let earlier = async { missing.zip(self.call_earlier(address, missing?).await) };
         let (key, card) = match tokio::join!(refused, earlier) {
-            (refused, Some((key, card))) if refused.is_some() || !card.stopped.is_empty() => (key, card),
+            (refused, Some((key, card))) if refused.is_some() || !card.stopped.is_empty() => {
+                (key, card)
+            }
             (refused, _) => (refused?, self.call_earlier(address, refused?).await?),
         };
         hear(key, card).await;
@@ -230,10 +273,15 @@ impl Rivals {
         kind: RequestKind,
         body: Vec<u8>,
     ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
-        let (boot, transport) = (self.context.data_dir.boot(), &self.context.clients.transport);
+        let (boot, transport) = (
+            self.context.data_dir.boot(),
+            &self.context.clients.transport,
+        );
         let message = PeerMessage { boot, body };
         let request = PeerRequest { kind, message };
-        transport.call_stranger(address, request, MEETING_TIME).await
+        transport
+            .call_stranger(address, request, MEETING_TIME)
+            .await
     }
 
     /// Answers a node that has this key, and need not be a member.
@@ -262,7 +310,10 @@ fn read(body: &[u8]) -> Result<Card, CallError> {
 
 /// Returns the key of any node that listens at an address, and its card unless it runs an earlier version.
 pub async fn card_at(address: &Address) -> Option<(Fingerprint, Option<Card>)> {
-    let nobody = Card { address: address.to_owned(), ..Card::default() };
+    let nobody = Card {
+        address: address.to_owned(),
+        ..Card::default()
+    };
     let body = codec::encode(&nobody).ok()?;
     let (key, answer) = tls_transport::call_as_nobody(address, RequestKind::Card, body).await?;
     Some((key, answer.and_then(|answer| read(&answer.body)).ok()))

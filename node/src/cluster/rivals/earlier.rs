@@ -27,7 +27,10 @@ struct Message {
 impl Message {
     /// Returns what a card says about one cluster.
     fn about(cluster: [u8; 16], card: &Card) -> Self {
-        let levels = card.claims.iter().filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
+        let levels = card
+            .claims
+            .iter()
+            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
         let has_stopped = card.cluster == Some(cluster) && !card.stopped.is_empty();
         Self {
             cluster,
@@ -45,11 +48,17 @@ impl Rivals {
         let body = codec::encode(&Message::about(lost.or(own.cluster)?, &own)).ok()?;
         let (again, answer) = self.call_stranger(address, RequestKind::Stop, body).await?;
         // The first builds do not answer even this.
-        let message = answer.ok().and_then(|answer| codec::decode(&answer.body).ok());
+        let message = answer
+            .ok()
+            .and_then(|answer| codec::decode(&answer.body).ok());
         (again == key).then(|| self.with_local_cluster(|local| self.as_card(local, key, message)))
     }
 
-    pub(super) async fn answer_earlier(self: &Arc<Self>, key: Fingerprint, body: &[u8]) -> Result<Vec<u8>, CallError> {
+    pub(super) async fn answer_earlier(
+        self: &Arc<Self>,
+        key: Fingerprint,
+        body: &[u8],
+    ) -> Result<Vec<u8>, CallError> {
         let message: Message = codec::decode(body).map_err(not_handled)?;
         let cluster = message.cluster;
         let card = self.with_local_cluster(|local| self.as_card(local, key, Some(message)));
@@ -58,7 +67,12 @@ impl Rivals {
     }
 
     /// A lost node that runs counts as if it had all keys, and reached the other lost nodes that run.
-    fn as_card(&self, local: &LocalCluster<'_>, sender: Fingerprint, message: Option<Message>) -> Card {
+    fn as_card(
+        &self,
+        local: &LocalCluster<'_>,
+        sender: Fingerprint,
+        message: Option<Message>,
+    ) -> Card {
         let (mut card, mut signed) = (Card::default(), None);
         if let Some(message) = message {
             card.orders.insert(message.cluster, message.orders);
@@ -67,7 +81,10 @@ impl Rivals {
         let Some((id, lost)) = local.lost(sender) else {
             return card;
         };
-        let own = lost.nodes.values().find(|it| it.member.fingerprint == sender);
+        let own = lost
+            .nodes
+            .values()
+            .find(|it| it.member.fingerprint == sender);
         card.address = own.map(|it| it.member.address.clone()).unwrap_or_default();
         (card.cluster, card.claims) = (Some(id), Claim::all(local.state));
         if let Some(signed) = signed {
@@ -80,13 +97,15 @@ impl Rivals {
             card.claims = claims.collect();
             return card;
         }
-        let running = self
-            .own_cards(local)
-            .into_iter()
-            .filter(|met| met.card.stopped.is_empty() && local.lost(met.sender).is_some_and(|(of, _)| of == id));
+        let running = self.own_cards(local).into_iter().filter(|met| {
+            met.card.stopped.is_empty() && local.lost(met.sender).is_some_and(|(of, _)| of == id)
+        });
         card.majority = running.map(|met| met.sender).chain([sender]).collect();
         // A backup has removed nodes without their keys.
-        let voters = lost.nodes.values().filter(|it| it.member.fingerprint != Fingerprint::default());
+        let voters = lost
+            .nodes
+            .values()
+            .filter(|it| it.member.fingerprint != Fingerprint::default());
         if card.majority.len().saturating_mul(2) <= voters.count() {
             card.majority.clear();
         }

@@ -58,8 +58,14 @@ impl Memory {
         let Some(message) = noted.last.message() else {
             return false;
         };
-        let (name, place) = ((noted.last.key, message.chain()), (message.level_round(), message.kind()));
-        let before = self.signed.get(&name).map(|(place, noted)| (*place, noted.era));
+        let (name, place) = (
+            (noted.last.key, message.chain()),
+            (message.level_round(), message.kind()),
+        );
+        let before = self
+            .signed
+            .get(&name)
+            .map(|(place, noted)| (*place, noted.era));
         if before.is_some_and(|(before, _)| before >= place) {
             return false;
         }
@@ -71,7 +77,9 @@ impl Memory {
     /// Adds the last signatures to claims.
     pub(super) fn add_to(&self, claims: &mut [Claim]) {
         for claim in claims {
-            let known = claim.chain.and_then(|chain| self.signed.get(&(claim.key, chain)));
+            let known = claim
+                .chain
+                .and_then(|chain| self.signed.get(&(claim.key, chain)));
             claim.last = known.map(|(_, noted)| noted.last.clone());
         }
     }
@@ -89,7 +97,11 @@ impl Memory {
 
     fn file(&self) -> SigningHistory {
         SigningHistory {
-            signed: self.signed.values().map(|(_, noted)| noted.clone()).collect(),
+            signed: self
+                .signed
+                .values()
+                .map(|(_, noted)| noted.clone())
+                .collect(),
             called_minutes: self.called_minutes.clone().into_iter().collect(),
         }
     }
@@ -107,7 +119,11 @@ pub(in crate::cluster) async fn keep(rivals: Arc<Rivals>) {
     let (mut written, mut minute) = (memory.lock().file(), Instant::now());
     let mut has_failed = false;
     loop {
-        rivals.context.ticker.next(rivals.context.times.hello_interval).await;
+        rivals
+            .context
+            .ticker
+            .next(rivals.context.times.hello_interval)
+            .await;
         let is_due = minute.elapsed() >= MINUTE;
         if is_due {
             minute = Instant::now();
@@ -124,9 +140,17 @@ impl Rivals {
     /// Returns whether the file is up to date.
     pub(in crate::cluster) fn store_last_signed(&self) -> bool {
         let file = self.memory.lock().file();
-        let store = || run_blocking(|| self.context.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
+        let store = || {
+            run_blocking(|| {
+                self.context
+                    .data_dir
+                    .store_last_signed(&serde_json::to_vec(&file)?)
+            })
+        };
         file == SigningHistory::default()
-            || store().inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures")).is_ok()
+            || store()
+                .inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures"))
+                .is_ok()
     }
 
     /// Returns the records for the next hello. Sharing them keeps a new member from restarting the 30 days.
@@ -134,7 +158,9 @@ impl Rivals {
         let turn = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
         let memory = self.memory.lock();
         SigningHistory {
-            signed: rotating_batch(memory.signed.values(), turn).map(|(_, noted)| noted.clone()).collect(),
+            signed: rotating_batch(memory.signed.values(), turn)
+                .map(|(_, noted)| noted.clone())
+                .collect(),
             called_minutes: rotating_batch(memory.called_minutes.iter(), turn)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
@@ -156,7 +182,13 @@ impl Cluster {
             state.keys.get(&last.key)?.generation.checked_add(nodes)
         });
         let era = era.unwrap_or_default();
-        if self.0.rivals.memory.lock().note(SignatureRecord { last, era }) {
+        if self
+            .0
+            .rivals
+            .memory
+            .lock()
+            .note(SignatureRecord { last, era })
+        {
             self.0.rivals.news.notify_one();
         }
     }
@@ -176,6 +208,9 @@ mod tests {
         }
         assert_eq!(minutes, 43_200);
         let address = "10.0.0.2:7101".to_owned();
-        assert!(memory.is_called(&Member { address: address.parse().unwrap(), ..node }));
+        assert!(memory.is_called(&Member {
+            address: address.parse().unwrap(),
+            ..node
+        }));
     }
 }

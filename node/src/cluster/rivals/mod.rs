@@ -131,16 +131,28 @@ impl Rivals {
         let me = self.context.data_dir.fingerprint();
         let (cluster, members, trusted) = {
             let view = self.context.view.borrow();
-            let members = view.members.iter().map(|(id, member)| (view.peers.get(id), member.fingerprint));
+            let members = view
+                .members
+                .iter()
+                .map(|(id, member)| (view.peers.get(id), member.fingerprint));
             let trusted = members.clone().filter(|(peer, _)| {
                 peer.is_some_and(|peer| {
-                    peer.liveness(&self.context.times).is_responsive() && peer.running_boot().is_some()
+                    peer.liveness(&self.context.times).is_responsive()
+                        && peer.running_boot().is_some()
                 })
             });
             let trusted = trusted.map(|(_, key)| key).chain([me]).collect();
             (view.cluster, members.map(|(_, key)| key).collect(), trusted)
         };
-        let read = |state: &State| read(&LocalCluster { cluster, state, me, members, trusted });
+        let read = |state: &State| {
+            read(&LocalCluster {
+                cluster,
+                state,
+                me,
+                members,
+                trusted,
+            })
+        };
         let Some(raft_node) = self.context.raft_node.get() else {
             return read(&State::default());
         };
@@ -179,14 +191,20 @@ impl Rivals {
 
         self.verify_for_stranger(|local| local.verify(sender, &mut card));
         self.with_local_cluster(|local| {
-            let (met, mut cards) = (Arc::new(VerifiedAnnouncement { sender, card }), self.cards.lock());
+            let (met, mut cards) = (
+                Arc::new(VerifiedAnnouncement { sender, card }),
+                self.cards.lock(),
+            );
             let (at, weight) = (Instant::now(), met.weight(local));
             let before = cards.insert(sender, CachedAnnouncement { met, at, weight });
             if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.weight) {
                 self.news.notify_one();
             }
             if cards.len() > KEPT_MAX {
-                let least = cards.values().min_by_key(|kept| (kept.weight, kept.at)).map(|kept| kept.met.sender);
+                let least = cards
+                    .values()
+                    .min_by_key(|kept| (kept.weight, kept.at))
+                    .map(|kept| kept.met.sender);
                 cards.retain(|sender, _| Some(*sender) != least);
             }
         });
@@ -195,15 +213,23 @@ impl Rivals {
     /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
     fn own_cards(&self, local: &LocalCluster<'_>) -> Vec<Arc<VerifiedAnnouncement>> {
         let mut cards = self.cards.lock();
-        cards.retain(|_, kept| kept.at.elapsed() < MEETING_TIME || kept.met.weight(local) >= Some(Verdict::Disable));
+        cards.retain(|_, kept| {
+            kept.at.elapsed() < MEETING_TIME || kept.met.weight(local) >= Some(Verdict::Disable)
+        });
         cards.values().map(|kept| Arc::clone(&kept.met)).collect()
     }
 
     /// Calls `read` with the cards of this node and of its peers. Returns the default if there are none.
-    fn with_cards<T: Default>(&self, read: impl FnOnce(&LocalCluster<'_>, &[Arc<VerifiedAnnouncement>]) -> T) -> T {
+    fn with_cards<T: Default>(
+        &self,
+        read: impl FnOnce(&LocalCluster<'_>, &[Arc<VerifiedAnnouncement>]) -> T,
+    ) -> T {
         let mut cards: Vec<Arc<VerifiedAnnouncement>> = {
             let view = self.context.view.borrow();
-            let peers = view.peers.values().filter(|peer| peer.liveness(&self.context.times).is_responsive());
+            let peers = view
+                .peers
+                .values()
+                .filter(|peer| peer.liveness(&self.context.times).is_responsive());
             peers
                 .filter_map(PeerState::trusted_extensions)
                 .flat_map(|extensions| &extensions.announcements)
@@ -229,7 +255,8 @@ impl Rivals {
                 let (mut passed, mut light) = (VerifiedAnnouncement::clone(met), 0..PASSED_MAX);
                 passed.card.claims.retain(|claim| {
                     let verdict = local.worst_verdict(met.sender, &met.card, claim);
-                    verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some()) && room.next().is_some()
+                    verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some())
+                        && room.next().is_some()
                 });
                 (!passed.card.claims.is_empty()).then(|| Arc::new(passed))
             });
@@ -255,12 +282,19 @@ impl Rivals {
 
 impl Cluster {
     /// Waits until no other cluster keeps this leader from signing a message.
-    pub(crate) async fn wait_for_rivals(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Failed> {
+    pub(crate) async fn wait_for_rivals(
+        &self,
+        key: PublicKeyHash,
+        message: &ConsensusMessage,
+    ) -> Result<(), Failed> {
         let rivals = &self.0.rivals;
         let chain = message.chain();
         let level = message.level_round().level;
         let end = after(self.plus_round_trips(rivals.context.times.leader_wait, 3));
-        while let Some(rival) = rivals.rival(key, chain).filter(|it| it.verdict >= Verdict::GiveWay) {
+        while let Some(rival) = rivals
+            .rival(key, chain)
+            .filter(|it| it.verdict >= Verdict::GiveWay)
+        {
             let (is_leader, leader) = {
                 let view = rivals.context.view.borrow();
                 (view.is_leader, view.leader)
@@ -269,7 +303,9 @@ impl Cluster {
                 return Err(Failed::NotLeader { leader });
             }
             if rival.verdict == Verdict::GiveWay {
-                let ours = rivals.with_local_cluster(|local| Claim::of(key, local.state.keys.get(&key)?, Some(chain)));
+                let ours = rivals.with_local_cluster(|local| {
+                    Claim::of(key, local.state.keys.get(&key)?, Some(chain))
+                });
                 return match ours.is_some_and(|ours| rivals.gives_way(&ours, chain, level)) {
                     true => Err(rival.into()),
                     false => Ok(()),
@@ -286,11 +322,14 @@ impl Cluster {
     /// Returns a failure in place of a refusal, if the key does not sign here and another cluster with a majority says that
     /// it signs there. A load balancer then tries the next node, which it would not do after a refusal.
     pub(crate) fn signed_elsewhere(&self, refused: &Refused) -> Option<Failed> {
-        let is_silent =
-            matches!(refused.refusal, Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. });
+        let is_silent = matches!(
+            refused.refusal,
+            Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. }
+        );
         let (chain, ..) = refused.consensus.filter(|_| is_silent)?;
         let rival = self.0.rivals.rival(refused.key, chain);
-        let rival = rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
+        let rival =
+            rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
         rival.map(Failed::from)
     }
 
@@ -299,9 +338,12 @@ impl Cluster {
         self.0.rivals.with_cards(|local, cards| {
             let proofs = cards.iter().flat_map(|met| {
                 let VerifiedAnnouncement { sender, card } = &**met;
-                let is_proof = |claim: &&Claim| local.worst_verdict(*sender, card, claim) == Some(Verdict::Disable);
+                let is_proof = |claim: &&Claim| {
+                    local.worst_verdict(*sender, card, claim) == Some(Verdict::Disable)
+                };
                 let claims = card.claims.iter().filter(is_proof);
-                let proofs = claims.filter_map(|claim| Some((card.address.clone(), claim.last.clone()?)));
+                let proofs =
+                    claims.filter_map(|claim| Some((card.address.clone(), claim.last.clone()?)));
                 proofs.collect::<Vec<_>>()
             });
             proofs.collect()

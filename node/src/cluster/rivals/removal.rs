@@ -20,7 +20,10 @@ use crate::hello::card::Card;
 impl Rivals {
     /// Returns the current address of a known peer that has announced a membership without this node. A hello sent there
     /// gets an authenticated answer to whether this node was removed.
-    pub(in crate::cluster) fn address_to_confirm_removal(&self, peer: Fingerprint) -> Option<Address> {
+    pub(in crate::cluster) fn address_to_confirm_removal(
+        &self,
+        peer: Fingerprint,
+    ) -> Option<Address> {
         let announcement = Arc::clone(&self.cards.lock().get(&peer)?.met);
         let card = &announcement.card;
         if !self.with_local_cluster(|local| omits_this_node(local, card)) {
@@ -28,7 +31,10 @@ impl Rivals {
         }
 
         // TLS has authenticated the sender, so its word on its own address is as good as in a hello.
-        let sender = card.members.values().find(|member| member.fingerprint == peer)?;
+        let sender = card
+            .members
+            .values()
+            .find(|member| member.fingerprint == peer)?;
         Some(sender.address.clone())
     }
 }
@@ -48,18 +54,32 @@ impl Cluster {
         })?;
 
         let capabilities = self.capabilities();
-        let fault_tolerance = self.0.context.view.borrow().may_fail(&capabilities, &self.0.context.times);
+        let fault_tolerance = self
+            .0
+            .context
+            .view
+            .borrow()
+            .may_fail(&capabilities, &self.0.context.times);
         fault_tolerance.is_none().then_some(report)
     }
 }
 
 fn omits_this_node(local: &LocalCluster<'_>, card: &Card) -> bool {
-    card.cluster == local.cluster && card.members.values().all(|member| member.fingerprint != local.me)
+    card.cluster == local.cluster
+        && card
+            .members
+            .values()
+            .all(|member| member.fingerprint != local.me)
 }
 
 /// Returns whether an announcement describes a later membership of this cluster that works without this node.
 pub(super) fn claims_removal(local: &LocalCluster<'_>, card: &Card) -> bool {
-    let Some((own_id, own)) = local.state.nodes.iter().find(|(_, node)| node.member.fingerprint == local.me) else {
+    let Some((own_id, own)) = local
+        .state
+        .nodes
+        .iter()
+        .find(|(_, node)| node.member.fingerprint == local.me)
+    else {
         return false;
     };
 
@@ -78,7 +98,10 @@ mod tests {
     const CLUSTER: Option<[u8; 16]> = Some([7; 16]);
 
     fn member(id: u8) -> Member {
-        Member { address: format!("10.0.0.{id}:7101").parse().unwrap(), fingerprint: Fingerprint([id; 32]) }
+        Member {
+            address: format!("10.0.0.{id}:7101").parse().unwrap(),
+            fingerprint: Fingerprint([id; 32]),
+        }
     }
 
     fn announcement(ids: [u8; 3]) -> Card {
@@ -92,9 +115,25 @@ mod tests {
 
     fn claims_removal_of_node_4(status: NodeStatus, card: &Card) -> bool {
         let me = member(4).fingerprint;
-        let state = State { nodes: [(4, NodeRecord { member: member(4), status })].into(), ..State::default() };
+        let state = State {
+            nodes: [(
+                4,
+                NodeRecord {
+                    member: member(4),
+                    status,
+                },
+            )]
+            .into(),
+            ..State::default()
+        };
         claims_removal(
-            &LocalCluster { cluster: CLUSTER, state: &state, me, members: [me].into(), trusted: [me].into() },
+            &LocalCluster {
+                cluster: CLUSTER,
+                state: &state,
+                me,
+                members: [me].into(),
+                trusted: [me].into(),
+            },
             card,
         )
     }
@@ -108,10 +147,25 @@ mod tests {
         for (case, card) in [
             ("still a member", announcement([4, 5, 6])),
             ("earlier membership", announcement([1, 2, 3])),
-            ("another cluster", Card { cluster: Some([8; 16]), ..later.clone() }),
-            ("no quorum", Card { majority: [].into(), ..later }),
+            (
+                "another cluster",
+                Card {
+                    cluster: Some([8; 16]),
+                    ..later.clone()
+                },
+            ),
+            (
+                "no quorum",
+                Card {
+                    majority: [].into(),
+                    ..later
+                },
+            ),
         ] {
-            assert!(!claims_removal_of_node_4(NodeStatus::Voter, &card), "{case}");
+            assert!(
+                !claims_removal_of_node_4(NodeStatus::Voter, &card),
+                "{case}"
+            );
         }
     }
 }

@@ -29,25 +29,37 @@ impl Cluster {
         let is_reported_removed = self.removal_report().is_some();
         let all: BTreeSet<Rival> = self.0.rivals.with_cards(|local, cards| {
             // The cluster that has removed this node is reported separately. Advice to switch it off would be wrong.
-            let cards = cards.iter().filter(|met| !(is_reported_removed && claims_removal(local, &met.card)));
-            let claims = cards.flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
+            let cards = cards
+                .iter()
+                .filter(|met| !(is_reported_removed && claims_removal(local, &met.card)));
+            let claims =
+                cards.flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
             let rivals = claims.filter_map(|(met, claim)| {
                 // A key for all chains is new on each unused one, which is no news.
                 let mut others = met.card.claims.iter().filter(|it| it.chain.is_some());
                 let is_used = claim.chain.is_none() && others.any(|it| it.key == claim.key);
-                let chains = local.chains_of(&met.card, claim).filter(|chain| chain.is_some() || !is_used);
-                let verdicts = chains.filter_map(|chain| local.verdict((met.sender, &met.card), claim, chain));
+                let chains = local
+                    .chains_of(&met.card, claim)
+                    .filter(|chain| chain.is_some() || !is_used);
+                let verdicts =
+                    chains.filter_map(|chain| local.verdict((met.sender, &met.card), claim, chain));
                 let verdict = verdicts.max()?;
                 // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
-                let passes =
-                    verdict == Verdict::Close || verdict == Verdict::Disable && met.card.cluster == local.cluster;
+                let passes = verdict == Verdict::Close
+                    || verdict == Verdict::Disable && met.card.cluster == local.cluster;
                 let (key, address) = (claim.key, met.card.address.clone());
-                (!passes).then_some(Rival { verdict, key, address })
+                (!passes).then_some(Rival {
+                    verdict,
+                    key,
+                    address,
+                })
             });
             rivals.collect()
         });
         let (all, mut keys) = (all.into_iter().rev(), BTreeSet::new());
-        all.filter(|rival| keys.insert(rival.key)).take(KEYS_MAX).collect()
+        all.filter(|rival| keys.insert(rival.key))
+            .take(KEYS_MAX)
+            .collect()
     }
 
     /// Returns the nodes of lost clusters that may still sign.
@@ -57,7 +69,9 @@ impl Cluster {
             running.map(|met| met.sender).collect()
         });
         let replica = self.replica();
-        replica.map_or_else(Vec::new, |replica| OldNode::with(&replica.state(), &running))
+        replica.map_or_else(Vec::new, |replica| {
+            OldNode::with(&replica.state(), &running)
+        })
     }
 
     /// Logs the rival that weighs most, unless one with that verdict was `seen` lately. So a stranger cannot fill the log.

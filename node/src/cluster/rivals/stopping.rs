@@ -23,7 +23,11 @@ impl Cluster {
     /// Returns whether this node can never sign again, although its process still runs.
     pub fn has_retired(&self) -> bool {
         let identity = self.0.context.data_dir.identity();
-        self.0.rivals.is_stopping() || matches!(identity.cluster(), ClusterState::Removed | ClusterState::Outdated)
+        self.0.rivals.is_stopping()
+            || matches!(
+                identity.cluster(),
+                ClusterState::Removed | ClusterState::Outdated
+            )
     }
 }
 
@@ -38,7 +42,8 @@ impl Rivals {
             && self.order.set(order.clone()).is_ok()
         {
             // In a task, because the sender of the order may hang up.
-            self.context.spawn(Arc::clone(self).obey(Arc::clone(raft_node), order));
+            self.context
+                .spawn(Arc::clone(self).obey(Arc::clone(raft_node), order));
         }
     }
 
@@ -49,7 +54,10 @@ impl Rivals {
             self.leader_monitor.block_appends().await;
             raft_node.raft.shutdown().await.ok();
         }
-        let mut card = Card { orders: [(raft_node.binding.cluster_id, order)].into(), ..self.bare_card() };
+        let mut card = Card {
+            orders: [(raft_node.binding.cluster_id, order)].into(),
+            ..self.bare_card()
+        };
         // On a full disk, for example, it may start again. It then gets the order again.
         if let Ok((state, _)) = raft_node.reader.with_whole_log(&raft_node.log)
             && self.context.data_dir.cluster() == ClusterState::Removed
@@ -63,12 +71,18 @@ impl Rivals {
         if mutant::active(Mutant::OrderNotPassedOn) {
             card.orders.clear();
         }
-        let members = card.members.values().filter(|it| it.address != self.context.address);
+        let members = card
+            .members
+            .values()
+            .filter(|it| it.address != self.context.address);
         let calls = members.map(|member| Arc::clone(&self).keep_calling(member.address.clone()));
         let calls = join_all(calls);
         self.last_card.send_replace(Some(card));
         // Its members get the order, and the new cluster gets their reports.
-        drop(tokio::join!(timeout(MEETING_TIME, calls), sleep(MEETING_TIME)));
+        drop(tokio::join!(
+            timeout(MEETING_TIME, calls),
+            sleep(MEETING_TIME)
+        ));
         let what = format!(
             "another cluster has recovered the keys of this one, and signs with them; leave this node \
              stopped, or {CREATE_AGAIN}"

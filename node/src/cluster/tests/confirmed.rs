@@ -18,7 +18,9 @@ async fn a_confirmed_node_has_applied_every_grant_r42() {
             node.read_barrier(soon()).await.unwrap();
             let state = node.replica().unwrap().state();
             let watermarks = state.keys[&world.pkh()].watermarks.values();
-            let highest = watermarks.map(|watermark| watermark.level_round.level.get()).max();
+            let highest = watermarks
+                .map(|watermark| watermark.level_round.level.get())
+                .max();
             assert_eq!(highest, Some(level), "node {id}");
         }
     }

@@ -13,7 +13,9 @@ use crate::exit::{Exit, ExitError};
 const ANY: &str = "127.0.0.1:0";
 
 async fn stopped(node: &Cluster) -> ExitError {
-    timeout(PATIENCE, node.must_stop()).await.expect("the node must stop")
+    timeout(PATIENCE, node.must_stop())
+        .await
+        .expect("the node must stop")
 }
 
 /// Nodes 1 and 2 commit a watermark without node 3. Then node 1 stops and node 2 is wiped. Nodes 2
@@ -22,7 +24,10 @@ async fn stopped(node: &Cluster) -> ExitError {
 async fn a_wiped_node_neither_votes_nor_wins_r10() {
     let mut world = World::enrolled().await;
     world.stop(3).await;
-    assert!(matches!(world.advance(100, 1).await, GrantDecision::Grant(_)));
+    assert!(matches!(
+        world.advance(100, 1).await,
+        GrantDecision::Grant(_)
+    ));
     world.stop(1).await;
     world.stop(2).await;
     world.wipe(2);
@@ -35,10 +40,16 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
     world.nodes[&2].bootstrap(&lines).await.unwrap();
 
     let view = world.sees(3, "the error of node 2", |view| {
-        view.peers[&2].call_error.as_ref().is_some_and(|text| text.contains("is pinned to"))
+        view.peers[&2]
+            .call_error
+            .as_ref()
+            .is_some_and(|text| text.contains("is pinned to"))
     });
     let error = view.await.peers[&2].call_error.clone().unwrap();
-    assert!(error.contains(&new_key.to_string()), "it names the new key: {error}");
+    assert!(
+        error.contains(&new_key.to_string()),
+        "it names the new key: {error}"
+    );
     // Several election timeouts: if its vote counted, node 3 would lead by now.
     let elected = timeout(Duration::from_secs(4), async {
         let (mut two, mut three) = (world.nodes[&2].view(), world.nodes[&3].view());
@@ -52,7 +63,10 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
 
     world.stop(2).await;
     world.start(1).await;
-    assert!(matches!(world.advance(100, 2).await, GrantDecision::Refused(_)), "node 1 knows the watermark");
+    assert!(
+        matches!(world.advance(100, 2).await, GrantDecision::Refused(_)),
+        "node 1 knows the watermark"
+    );
 }
 
 /// A copy of a data directory is started while the original runs (R11).
@@ -74,8 +88,14 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let stop = stopped(&clone).await;
     assert_eq!(stop.exit, Exit::Damaged);
     // On a busy machine, the idle leader has added an empty entry by now, which the copy lacks.
-    let reasons = ["two processes have boot counter", "its data directory was restored"];
-    assert!(reasons.iter().any(|reason| stop.what.contains(reason)), "{stop}");
+    let reasons = [
+        "two processes have boot counter",
+        "its data directory was restored",
+    ];
+    assert!(
+        reasons.iter().any(|reason| stop.what.contains(reason)),
+        "{stop}"
+    );
     drop(clone);
     world.end_others().await;
 
@@ -109,7 +129,9 @@ async fn a_restored_older_copy_is_not_trusted_r11() {
     let copy = world.copy(3, "copy");
     world.start(3).await;
     world.wait_until_trusted(3, 2).await;
-    let GrantDecision::Grant(grant) = world.advance(5, 1).await else { panic!("level 5 is free") };
+    let GrantDecision::Grant(grant) = world.advance(5, 1).await else {
+        panic!("level 5 is free")
+    };
     // The leader knows what node 3 acknowledged, even without a later hello.
     let (leader, granted) = (world.leader().await, Some(grant.entry().index));
     let acknowledged = |view: &View| view.peers[&3].acked.map(|(_, last)| last.index) >= granted;
@@ -130,5 +152,8 @@ async fn a_restored_older_copy_is_not_trusted_r11() {
     world.sees(leader, "an untrusted peer", untrusted).await;
     drop(restored);
     world.end_others().await;
-    assert!(matches!(world.advance(6, 1).await, GrantDecision::Grant(_)), "two of three keep signing");
+    assert!(
+        matches!(world.advance(6, 1).await, GrantDecision::Grant(_)),
+        "two of three keep signing"
+    );
 }

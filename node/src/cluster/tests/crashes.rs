@@ -14,16 +14,23 @@ async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
     let leader = world.leader().await;
     let node = &world.nodes[&leader];
     let raft = &node.0.context.raft_node.get().unwrap().raft;
-    raft.external_request(|_state| panic!("injected by the test")).await.unwrap();
+    raft.external_request(|_state| panic!("injected by the test"))
+        .await
+        .unwrap();
 
-    let error = timeout(PATIENCE, node.must_stop()).await.expect("the node must stop");
+    let error = timeout(PATIENCE, node.must_stop())
+        .await
+        .expect("the node must stop");
     assert_eq!(error.exit, Exit::Failed, "{error}");
 
     world.stop(leader).await;
     world.start(leader).await;
     world.wait_until_trusted(leader, 2).await;
     world.wait_for_watermark(5).await;
-    assert!(matches!(world.advance(5, 2).await, GrantDecision::Refused(_)));
+    assert!(matches!(
+        world.advance(5, 2).await,
+        GrantDecision::Refused(_)
+    ));
     assert!(matches!(world.advance(6, 1).await, GrantDecision::Grant(_)));
     world.wait_for_watermark(6).await;
 }

@@ -15,11 +15,22 @@ async fn bootstrap_is_repeatable_and_ignores_the_order() {
         formed.push(node.bootstrap(&lines).await.unwrap());
     }
     let wrote: Vec<_> = formed.iter().map(|formed| formed.initialized).collect();
-    assert_eq!(wrote, [true, false, false], "only the node with the lowest id writes the first membership");
-    assert!(formed.iter().all(|one| one.binding.cluster_id == formed[0].binding.cluster_id));
+    assert_eq!(
+        wrote,
+        [true, false, false],
+        "only the node with the lowest id writes the first membership"
+    );
+    assert!(
+        formed
+            .iter()
+            .all(|one| one.binding.cluster_id == formed[0].binding.cluster_id)
+    );
     world.leader().await;
     for node in world.nodes.values() {
-        assert!(!node.bootstrap(&world.lines).await.unwrap().initialized, "the second call does nothing");
+        assert!(
+            !node.bootstrap(&world.lines).await.unwrap().initialized,
+            "the second call does nothing"
+        );
     }
 
     let other = [world.lines[0].clone()];
@@ -40,16 +51,28 @@ async fn bootstrap_completes_after_a_crash() {
     for id in [2, 3] {
         world.nodes[&id].bootstrap(&world.lines).await.unwrap();
     }
-    assert!(world.nodes[&1].bootstrap(&world.lines).await.unwrap().initialized);
+    assert!(
+        world.nodes[&1]
+            .bootstrap(&world.lines)
+            .await
+            .unwrap()
+            .initialized
+    );
     world.leader().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_applies_a_granted_watermark() {
     let world = World::enrolled().await;
-    assert!(matches!(world.advance(100, 1).await, GrantDecision::Grant(_)));
+    assert!(matches!(
+        world.advance(100, 1).await,
+        GrantDecision::Grant(_)
+    ));
     world.wait_for_watermark(100).await;
-    assert!(matches!(world.advance(100, 2).await, GrantDecision::Refused(_)), "another digest");
+    assert!(
+        matches!(world.advance(100, 2).await, GrantDecision::Refused(_)),
+        "another digest"
+    );
 
     // All grants have been dropped.
     let leader = world.leader().await;

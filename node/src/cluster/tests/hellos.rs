@@ -18,7 +18,9 @@ use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
 use crate::cluster::peer_server::HelloReply;
 use crate::hello::{Tag, WitnessReport};
-use crate::peers::transport::{CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
+use crate::peers::transport::{
+    CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -46,11 +48,19 @@ enum Fault {
 
 impl Tap {
     fn reset(&self, fault: Option<Fault>) {
-        *self.state.lock() = TapState { fault, ..TapState::default() };
+        *self.state.lock() = TapState {
+            fault,
+            ..TapState::default()
+        };
     }
 
     fn count(&self, kind: RequestKind) -> usize {
-        self.state.lock().requests.iter().filter(|request| request.kind == kind).count()
+        self.state
+            .lock()
+            .requests
+            .iter()
+            .filter(|request| request.kind == kind)
+            .count()
     }
 
     async fn pass(self, peer: Peer, request: PeerRequest) -> Result<PeerMessage, CallError> {
@@ -106,7 +116,10 @@ async fn tapped_cluster() -> (BTreeMap<u64, Node>, Tap) {
 
     let mut ports = lock(&world.ports);
     let port = ports.get_mut(&address(2)).unwrap();
-    let tap = Tap { service: Arc::clone(&port.service), state: Arc::default() };
+    let tap = Tap {
+        service: Arc::clone(&port.service),
+        state: Arc::default(),
+    };
     port.service = Arc::new(tap.clone());
     (nodes, tap)
 }
@@ -114,20 +127,33 @@ async fn tapped_cluster() -> (BTreeMap<u64, Node>, Tap) {
 /// Publishes a report on nodes 1 and 2, and checks that each receives the other's with the next hello.
 async fn assert_news_arrives(nodes: &BTreeMap<u64, Node>, text: &str) {
     for id in [1, 2] {
-        let report = WitnessReport { blind: Some(text.to_owned()), ..WitnessReport::default() };
-        nodes[&id].cluster.publish(|extensions| extensions.witness = Some(report));
+        let report = WitnessReport {
+            blind: Some(text.to_owned()),
+            ..WitnessReport::default()
+        };
+        nodes[&id]
+            .cluster
+            .publish(|extensions| extensions.witness = Some(report));
     }
     sleep(Duration::from_millis(650)).await;
 
     for (receiver, sender) in [(1, 2), (2, 1)] {
-        let report = nodes[&receiver].cluster.view().borrow().peers[&sender].extensions.witness.clone();
+        let report = nodes[&receiver].cluster.view().borrow().peers[&sender]
+            .extensions
+            .witness
+            .clone();
         assert_eq!(report.unwrap().blind.as_deref(), Some(text));
     }
 }
 
 async fn assert_stays(node: &Node, what: &str, holds: impl Fn(&View) -> bool) {
     let mut view = node.cluster.view();
-    assert!(timeout(4 * SECOND, view.wait_for(|view| !holds(view))).await.is_err(), "the link didn't stay {what}");
+    assert!(
+        timeout(4 * SECOND, view.wait_for(|view| !holds(view)))
+            .await
+            .is_err(),
+        "the link didn't stay {what}"
+    );
 }
 
 fn is_healthy(view: &View) -> bool {
@@ -157,7 +183,11 @@ async fn a_link_that_drops_large_packets_is_reported_until_it_recovers_r18() {
         tap.reset(Some(Fault::LargePacketsLost));
         let started = Instant::now();
         nodes[&3].sees(|view| !view.reaches(1, 2)).await;
-        assert!(started.elapsed() < 4 * SECOND, "reported after {:?}", started.elapsed());
+        assert!(
+            started.elapsed() < 4 * SECOND,
+            "reported after {:?}",
+            started.elapsed()
+        );
         assert_stays(&nodes[&3], "down", |view| !view.reaches(1, 2)).await;
 
         tap.reset(None);
@@ -175,10 +205,17 @@ async fn duplicated_and_delayed_hellos_cause_no_failure() {
     let delayed = tap.state.lock().requests.clone();
     tap.reset(None);
     for request in delayed.into_iter().rev() {
-        tap.service.handle(Peer { id: 1, key: key(1) }, request).await.ok();
+        tap.service
+            .handle(Peer { id: 1, key: key(1) }, request)
+            .await
+            .ok();
     }
     assert_stays(&nodes[&1], "healthy", is_healthy).await;
-    assert_eq!(tap.count(RequestKind::Hello), 1, "one full hello restores the baseline");
+    assert_eq!(
+        tap.count(RequestKind::Hello),
+        1,
+        "one full hello restores the baseline"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,9 +28,22 @@ const SPARED: &[&str] = &["authentication", "id", "modulus", "exponent"];
 fn inventor(is_json: bool) -> Inventor {
     let key = SecretKey::generate(Curve::Ed25519).unwrap();
     let (public, signature) = (key.public_key(), key.sign(b""));
-    let hostile = [TEXT.to_owned(), format!("{TEXT}:7101"), format!("http://{TEXT}"), format!("http://a$({MARK})b/")];
-    let valid = ["n1", "n1:7101", "http://n1", &public.hash().to_string(), &"00".repeat(32)].map(str::to_owned);
-    let bytes = |value: &dyn Fn() -> Vec<u8>| raft_store::codec::decode::<Vec<u8>>(&value()).unwrap();
+    let hostile = [
+        TEXT.to_owned(),
+        format!("{TEXT}:7101"),
+        format!("http://{TEXT}"),
+        format!("http://a$({MARK})b/"),
+    ];
+    let valid = [
+        "n1",
+        "n1:7101",
+        "http://n1",
+        &public.hash().to_string(),
+        &"00".repeat(32),
+    ]
+    .map(str::to_owned);
+    let bytes =
+        |value: &dyn Fn() -> Vec<u8>| raft_store::codec::decode::<Vec<u8>>(&value()).unwrap();
     use raft_store::codec::encode;
     let bytes = vec![
         bytes(&|| encode(&public.hash()).unwrap()),
@@ -39,14 +52,21 @@ fn inventor(is_json: bool) -> Inventor {
         Digest::of(b"").0.to_vec(),
         ChainId::MAINNET.0.to_vec(),
     ];
-    Inventor { texts: hostile.into_iter().chain(valid).collect(), bytes, spared: SPARED, is_json }
+    Inventor {
+        texts: hostile.into_iter().chain(valid).collect(),
+        bytes,
+        spared: SPARED,
+        is_json,
+    }
 }
 
 /// Returns how many messages had the text in any form.
 fn arrives_clean<T: Debug + DeserializeOwned>() -> usize {
     let inventor = inventor(false);
-    let messages: Vec<_> =
-        (0..SEEDS).filter_map(|seed| inventor.invent::<T>(seed)).map(|it| format!("{it:?}")).collect();
+    let messages: Vec<_> = (0..SEEDS)
+        .filter_map(|seed| inventor.invent::<T>(seed))
+        .map(|it| format!("{it:?}"))
+        .collect();
     assert!(
         u64::try_from(messages.len()).unwrap() > SEEDS / 2,
         "{}: only {}",
@@ -55,9 +75,15 @@ fn arrives_clean<T: Debug + DeserializeOwned>() -> usize {
     );
     for message in &messages {
         // `Debug` shows a hidden character with one backslash, and its code with two.
-        assert!(!message.replace(r"\\", "").contains(r"\u{") && !message.contains(r"\nMARK"), "{message}");
+        assert!(
+            !message.replace(r"\\", "").contains(r"\u{") && !message.contains(r"\nMARK"),
+            "{message}"
+        );
     }
-    messages.iter().filter(|message| message.contains(MARK)).count()
+    messages
+        .iter()
+        .filter(|message| message.contains(MARK))
+        .count()
 }
 
 #[test]
@@ -95,7 +121,13 @@ fn an_invitation_holds_no_text_that_goes_into_a_file() {
         let mut welcome: Welcome = inventor.invent(seed).unwrap();
         // Only the names that this node knows count.
         (welcome.times, welcome.settings, welcome.heartbeat_url) = Default::default();
-        assert!(!serde_json::to_string(&welcome).unwrap().to_uppercase().contains(MARK), "{welcome:?}");
+        assert!(
+            !serde_json::to_string(&welcome)
+                .unwrap()
+                .to_uppercase()
+                .contains(MARK),
+            "{welcome:?}"
+        );
     }
 }
 
@@ -104,15 +136,30 @@ fn json_of_another_machine_has_no_hidden_character() {
     let json = serde_json::json!({ TEXT: [{ "a": TEXT }], "b": [[TEXT]] }).to_string();
     let read: serde_json::Value = crate::input::foreign(json.as_bytes()).unwrap();
     let shown = read.to_string();
-    assert!(shown.is_ascii() && !shown.replace(r"\\", "").contains(r"\u") && !shown.contains(r"\nMARK"), "{shown}");
+    assert!(
+        shown.is_ascii() && !shown.replace(r"\\", "").contains(r"\u") && !shown.contains(r"\nMARK"),
+        "{shown}"
+    );
     assert_eq!(shown.matches("<MARK>").count(), 3);
 }
 
 #[test]
 fn no_address_name_or_version_holds_a_dangerous_character() {
-    for c in (0..0x300).chain([0x200b, 0x202e]).filter_map(char::from_u32) {
-        let texts = ["a?b", "?a", "a?b:1", "a:1?", "a:?1", "[::1?]:1", "[::1%?]:1", "u?@a:1"]
-            .map(|it| it.replace('?', &c.to_string()));
+    for c in (0..0x300)
+        .chain([0x200b, 0x202e])
+        .filter_map(char::from_u32)
+    {
+        let texts = [
+            "a?b",
+            "?a",
+            "a?b:1",
+            "a:1?",
+            "a:?1",
+            "[::1?]:1",
+            "[::1%?]:1",
+            "u?@a:1",
+        ]
+        .map(|it| it.replace('?', &c.to_string()));
         for text in texts {
             let read = [
                 text.parse::<Address>().map(|it| it.to_string()),
@@ -121,7 +168,12 @@ fn no_address_name_or_version_holds_a_dangerous_character() {
                 text.parse::<Version>().map(|it| it.to_string()),
             ];
             for value in read.into_iter().flatten() {
-                assert!(value.chars().all(|c| c.is_ascii_alphanumeric() || "._-:[]%+".contains(c)), "{value:?}");
+                assert!(
+                    value
+                        .chars()
+                        .all(|c| c.is_ascii_alphanumeric() || "._-:[]%+".contains(c)),
+                    "{value:?}"
+                );
             }
         }
     }
@@ -130,22 +182,50 @@ fn no_address_name_or_version_holds_a_dangerous_character() {
 #[test]
 fn an_address_is_read_as_people_type_it() {
     for (right, forms) in [
-        ("10.0.0.1:7", "10.0.0.1 10.0.0.1/ 10.0.0.1/24 http://10.0.0.1 root@10.0.0.1 '10.0.0.1' 10.0.0.1, 10.0.0.1:7"),
-        ("[fd00::1]:7", "fd00::1 [fd00::1] fd00::1/64 https://[fd00::1]/ [fd00::1]:7"),
+        (
+            "10.0.0.1:7",
+            "10.0.0.1 10.0.0.1/ 10.0.0.1/24 http://10.0.0.1 root@10.0.0.1 '10.0.0.1' 10.0.0.1, 10.0.0.1:7",
+        ),
+        (
+            "[fd00::1]:7",
+            "fd00::1 [fd00::1] fd00::1/64 https://[fd00::1]/ [fd00::1]:7",
+        ),
         ("n1.example:80", "n1.example:80 tcp://n1.example:80/"),
     ] {
-        forms.split(' ').for_each(|text| assert_eq!(Address::typed(text, 7).as_deref(), Ok(right), "{text}"));
+        forms
+            .split(' ')
+            .for_each(|text| assert_eq!(Address::typed(text, 7).as_deref(), Ok(right), "{text}"));
     }
-    assert!(Address::typed("10.0.0.1/status", 7).unwrap_err().contains("path"));
+    assert!(
+        Address::typed("10.0.0.1/status", 7)
+            .unwrap_err()
+            .contains("path")
+    );
 }
 
 #[test]
 fn a_shell_reads_a_quoted_word_unchanged() {
-    let pieces = TEXT.split(MARK).chain(["", "-", "~", "#a", "a#b", "*", "\\", "!", "ä", "a b", "{a,b}"]);
-    let words: Vec<_> = pieces.clone().flat_map(|one| pieces.clone().map(move |other| [one, other].concat())).collect();
+    let pieces = TEXT.split(MARK).chain([
+        "", "-", "~", "#a", "a#b", "*", "\\", "!", "ä", "a b", "{a,b}",
+    ]);
+    let words: Vec<_> = pieces
+        .clone()
+        .flat_map(|one| pieces.clone().map(move |other| [one, other].concat()))
+        .collect();
     let quoted: Vec<_> = words.iter().map(tezos::printed::shell).collect();
-    assert!(quoted.iter().all(|word| !word.contains('`') && tezos::printed::line(word) == *word));
+    assert!(
+        quoted
+            .iter()
+            .all(|word| !word.contains('`') && tezos::printed::line(word) == *word)
+    );
     let script = format!(r"printf '%s\0' {}", quoted.join(" "));
-    let read = test_kit::command("bash").args(["-c", &script]).output().unwrap().stdout;
-    assert_eq!(Vec::from_iter(String::from_utf8(read).unwrap().split_terminator('\0')), words);
+    let read = test_kit::command("bash")
+        .args(["-c", &script])
+        .output()
+        .unwrap()
+        .stdout;
+    assert_eq!(
+        Vec::from_iter(String::from_utf8(read).unwrap().split_terminator('\0')),
+        words
+    );
 }

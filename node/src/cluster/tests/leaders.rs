@@ -46,9 +46,15 @@ async fn each_level_is_granted_once_while_leadership_moves() {
             let mut level = 1;
             while !done.load(Ordering::Relaxed) {
                 let decision = world.advance(level, 1).await;
-                assert!(matches!(decision, GrantDecision::Grant(_)), "level {level}: {decision:?}");
+                assert!(
+                    matches!(decision, GrantDecision::Grant(_)),
+                    "level {level}: {decision:?}"
+                );
                 let other = world.advance(level, 2).await;
-                assert!(matches!(other, GrantDecision::Refused(_)), "level {level} twice: {other:?}");
+                assert!(
+                    matches!(other, GrantDecision::Refused(_)),
+                    "level {level} twice: {other:?}"
+                );
                 level += 1;
             }
             level - 1
@@ -105,7 +111,10 @@ async fn the_next_leader_knows_every_watermark() {
     world.stop(first).await;
     let next = world.leader().await;
     assert_ne!(next, first);
-    assert!(matches!(world.advance(7, 2).await, GrantDecision::Refused(_)), "it knows the watermark");
+    assert!(
+        matches!(world.advance(7, 2).await, GrantDecision::Refused(_)),
+        "it knows the watermark"
+    );
     assert!(matches!(world.advance(8, 1).await, GrantDecision::Grant(_)));
     world.start(first).await;
     world.wait_for_watermark(8).await;
@@ -116,18 +125,29 @@ async fn nothing_is_granted_without_a_majority() {
     let mut world = World::enrolled().await;
     world.advance(7, 1).await;
     let leader = world.leader().await;
-    let others: Vec<_> = world.nodes.keys().copied().filter(|id| *id != leader).collect();
+    let others: Vec<_> = world
+        .nodes
+        .keys()
+        .copied()
+        .filter(|id| *id != leader)
+        .collect();
     for id in &others {
         world.stop(*id).await;
     }
     let started = Instant::now();
     assert!(world.try_advance(leader, 8, 1).await.is_err());
-    assert!(started.elapsed() < Duration::from_secs(8), "in bounded time");
+    assert!(
+        started.elapsed() < Duration::from_secs(8),
+        "in bounded time"
+    );
     world.stop(leader).await;
     for id in [1, 2, 3] {
         world.start(id).await; // all together
     }
-    assert!(matches!(world.advance(7, 2).await, GrantDecision::Refused(_)));
+    assert!(matches!(
+        world.advance(7, 2).await,
+        GrantDecision::Refused(_)
+    ));
     assert!(matches!(world.advance(9, 1).await, GrantDecision::Grant(_)));
 }
 
@@ -135,13 +155,19 @@ async fn nothing_is_granted_without_a_majority() {
 async fn a_leader_without_its_key_transfers_leadership() {
     let world = World::enrolled().await;
     let first = world.leader().await;
-    let capabilities =
-        |can_sign| Capabilities { can_sign: BTreeMap::from([(world.pkh(), can_sign)]), ..Capabilities::default() };
+    let capabilities = |can_sign| Capabilities {
+        can_sign: BTreeMap::from([(world.pkh(), can_sign)]),
+        ..Capabilities::default()
+    };
     for node in world.nodes.values() {
         node.set_capabilities(capabilities(true));
     }
     world.nodes[&first].set_capabilities(capabilities(false));
-    world.sees(first, "another leader", |view| view.leader.is_some_and(|now| now != first)).await;
+    world
+        .sees(first, "another leader", |view| {
+            view.leader.is_some_and(|now| now != first)
+        })
+        .await;
     assert!(matches!(world.advance(1, 1).await, GrantDecision::Grant(_)));
 }
 
@@ -150,13 +176,20 @@ async fn a_leader_without_its_key_transfers_leadership() {
 async fn a_transfer_to_a_dead_node_goes_to_the_next() {
     let mut world = World::enrolled().await;
     let leader = world.leader().await;
-    let others: Vec<_> = world.nodes.keys().copied().filter(|id| *id != leader).collect();
+    let others: Vec<_> = world
+        .nodes
+        .keys()
+        .copied()
+        .filter(|id| *id != leader)
+        .collect();
     world.stop(others[0]).await;
     let node = &world.nodes[&leader];
     let raft_node = node.0.context.raft_node.get().unwrap();
     node.0.leadership.start_transfer(raft_node, others[0]).await;
     // It may hand back before the others notice, so only its own view shows this for certain.
-    world.sees(others[1], "that it leads", |view| view.is_leader).await;
+    world
+        .sees(others[1], "that it leads", |view| view.is_leader)
+        .await;
     assert!(matches!(world.advance(1, 1).await, GrantDecision::Grant(_)));
 }
 
@@ -164,8 +197,10 @@ async fn a_transfer_to_a_dead_node_goes_to_the_next() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_loses_its_key_again_transfers_again() {
     let world = World::enrolled().await;
-    let capabilities =
-        |can_sign| Capabilities { can_sign: BTreeMap::from([(world.pkh(), can_sign)]), ..Capabilities::default() };
+    let capabilities = |can_sign| Capabilities {
+        can_sign: BTreeMap::from([(world.pkh(), can_sign)]),
+        ..Capabilities::default()
+    };
     for node in world.nodes.values() {
         node.set_capabilities(capabilities(true));
     }
@@ -173,16 +208,27 @@ async fn a_leader_that_loses_its_key_again_transfers_again() {
     let started = Instant::now();
     for _ in 0..2 {
         world.nodes[&first].set_capabilities(capabilities(false));
-        let view = world.sees(first, "another leader", |view| view.leader.is_some_and(|now| now != first));
+        let view = world.sees(first, "another leader", |view| {
+            view.leader.is_some_and(|now| now != first)
+        });
         let next = view.await.leader.unwrap();
         world.nodes[&first].set_capabilities(capabilities(true));
-        world.sees(next, "that it leads", |view| view.is_leader).await;
-        let follows = |view: &View| view.successors(&Times::default(), false).contains_key(&first);
-        world.sees(next, "the first leader following", follows).await;
+        world
+            .sees(next, "that it leads", |view| view.is_leader)
+            .await;
+        let follows = |view: &View| {
+            view.successors(&Times::default(), false)
+                .contains_key(&first)
+        };
+        world
+            .sees(next, "the first leader following", follows)
+            .await;
         let node = &world.nodes[&next];
         let raft_node = node.0.context.raft_node.get().unwrap();
         node.0.leadership.start_transfer(raft_node, first).await;
-        world.sees(first, "that it leads", |view| view.is_leader).await;
+        world
+            .sees(first, "that it leads", |view| view.is_leader)
+            .await;
     }
     let pause = Times::default().transfer_interval;
     assert!(started.elapsed() < pause, "{:?}", started.elapsed());
@@ -193,8 +239,10 @@ async fn a_leader_that_loses_its_key_again_transfers_again() {
 async fn the_only_node_with_the_key_leads_once_it_caught_up() {
     let mut world = World::enrolled().await;
     let first = world.leader().await;
-    let capabilities =
-        |can_sign| Capabilities { can_sign: BTreeMap::from([(world.pkh(), can_sign)]), ..Capabilities::default() };
+    let capabilities = |can_sign| Capabilities {
+        can_sign: BTreeMap::from([(world.pkh(), can_sign)]),
+        ..Capabilities::default()
+    };
     let (can, cannot) = (capabilities(true), capabilities(false));
     let away = *world.nodes.keys().find(|id| **id != first).unwrap();
     world.stop(away).await;
@@ -206,9 +254,19 @@ async fn the_only_node_with_the_key_leads_once_it_caught_up() {
     }
     world.start(away).await;
     world.nodes[&away].set_capabilities(can);
-    world.sees(first, "the node with the key leading", |view| view.leader == Some(away)).await;
-    assert!(matches!(world.advance(50, 2).await, GrantDecision::Refused(_)));
-    assert!(matches!(world.advance(51, 1).await, GrantDecision::Grant(_)));
+    world
+        .sees(first, "the node with the key leading", |view| {
+            view.leader == Some(away)
+        })
+        .await;
+    assert!(matches!(
+        world.advance(50, 2).await,
+        GrantDecision::Refused(_)
+    ));
+    assert!(matches!(
+        world.advance(51, 1).await,
+        GrantDecision::Grant(_)
+    ));
 }
 
 /// If two nodes lack different keys, neither is the better leader (R30).
@@ -282,12 +340,20 @@ async fn a_leader_with_a_truncated_tail_stays_trusted() {
         world.start(id).await;
     }
     let other = world.advance(level, 2).await;
-    assert!(matches!(other, GrantDecision::Grant(_)), "it was never granted: {other:?}");
+    assert!(
+        matches!(other, GrantDecision::Grant(_)),
+        "it was never granted: {other:?}"
+    );
     world.start(first).await;
     world.wait_for_watermark(level).await;
     for id in others {
-        let view = world.sees(id, "the node back", |view| view.peers[&first].age().is_some_and(|age| age < PATIENCE));
+        let view = world.sees(id, "the node back", |view| {
+            view.peers[&first].age().is_some_and(|age| age < PATIENCE)
+        });
         assert_eq!(view.await.peers[&first].untrusted_because, None);
     }
-    assert!(matches!(world.advance(level, 1).await, GrantDecision::Refused(_)));
+    assert!(matches!(
+        world.advance(level, 1).await,
+        GrantDecision::Refused(_)
+    ));
 }

@@ -73,7 +73,10 @@ async fn a_leader_that_stops_waits_until_the_others_trust_each_other_r33() {
     sleep(DOWNTIME).await;
     lock(&world.cut).clear();
     let stopping = &nodes[&leader].cluster;
-    stopping.set_capabilities(Capabilities { draining: true, ..Capabilities::default() });
+    stopping.set_capabilities(Capabilities {
+        draining: true,
+        ..Capabilities::default()
+    });
     let boot = nodes[&id].cluster.data_dir().boot();
     let trusts = || nodes[&third].cluster.view().borrow().peers[&id].running_boot() == Some(boot);
     assert!(!trusts());
@@ -90,7 +93,9 @@ async fn split_votes_are_followed_by_another_election() {
     lock(&world.ports).remove(&address(leader));
     let killed = Instant::now();
     for id in others {
-        nodes[&id].sees(|view| view.peers[&leader].has_ended()).await;
+        nodes[&id]
+            .sees(|view| view.peers[&leader].has_ended())
+            .await;
     }
     let term = nodes[&others[0]].cluster.view().borrow().term;
     for id in others {

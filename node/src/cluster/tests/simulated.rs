@@ -41,7 +41,11 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
         };
         signature
     };
-    let leader = nodes[&1].sees(|view| view.leader.is_some()).await.leader.unwrap();
+    let leader = nodes[&1]
+        .sees(|view| view.leader.is_some())
+        .await
+        .leader
+        .unwrap();
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let first = ask(others[0], 10).await;
 
@@ -50,7 +54,9 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
     nodes[&leader].disk.crash();
     nodes[&leader].process.end();
     lock(&world.ports).remove(&address(leader));
-    nodes[&others[0]].sees(|view| view.leader.is_some_and(|now| now != leader)).await;
+    nodes[&others[0]]
+        .sees(|view| view.leader.is_some_and(|now| now != leader))
+        .await;
     // Sooner than any timeout of Raft ends.
     assert!(killed.elapsed() < Times::default().heartbeat);
     let second = ask(others[1], 11).await;
@@ -58,14 +64,19 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
 
     // The killed node has let go of its disk, so it can start again as a follower.
     let node = Node::start(leader, nodes[&leader].disk.clone(), &world).await;
-    node.sees(|view| view.leader.is_some_and(|now| now != leader) && view.applied >= Some(4)).await;
+    node.sees(|view| view.leader.is_some_and(|now| now != leader) && view.applied >= Some(4))
+        .await;
     [first, second]
 }
 
 /// Bootstraps three nodes whose syncs take time.
 pub(super) async fn formed(world: &Arc<World>) -> BTreeMap<u64, Node> {
     let prepare = |node, disk: &MemoryDisk| {
-        disk.set_driver(Arc::new(Spindle { node, disk: disk.clone(), world: Arc::clone(world) }));
+        disk.set_driver(Arc::new(Spindle {
+            node,
+            disk: disk.clone(),
+            world: Arc::clone(world),
+        }));
     };
     bootstrap(world, 3, prepare).await
 }
@@ -80,7 +91,9 @@ async fn enroll(node: &Node, public_key: PublicKey) {
             kinds: [Kind::Attestation].into(),
             operations: [].into(),
             ballots: [].into(),
-            chains: Chains::Any { first_level: Level::ZERO },
+            chains: Chains::Any {
+                first_level: Level::ZERO,
+            },
             authorized_keys: vec![],
         },
         imports: vec![],
@@ -132,13 +145,20 @@ fn simulated_nodes_survive_a_dead_leader_deterministically() {
         assert_eq!(events.len(), repeated.len());
     }
     // This story leaves little to chance, so two seeds can coincide.
-    assert!((2..10).any(|seed| run(seed, &signer).1 != events), "the seed has no effect on the run");
+    assert!(
+        (2..10).any(|seed| run(seed, &signer).1 != events),
+        "the seed has no effect on the run"
+    );
 }
 
 /// R30. A leader whose token hangs needs to know which other nodes can sign.
 #[test]
 fn what_a_node_can_do_is_told_to_its_peers_at_once() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap();
     runtime.block_on(async {
         let world = Arc::new(World::default());
         let nodes = formed(&world).await;
@@ -146,9 +166,10 @@ fn what_a_node_can_do_is_told_to_its_peers_at_once() {
         let key = TestSigner::deterministic(Curve::Ed25519).key().hash();
         for able in [true, false, true, false, true] {
             let before = Instant::now();
-            nodes[&3]
-                .cluster
-                .set_capabilities(Capabilities { can_sign: BTreeMap::from([(key, able)]), ..Capabilities::default() });
+            nodes[&3].cluster.set_capabilities(Capabilities {
+                can_sign: BTreeMap::from([(key, able)]),
+                ..Capabilities::default()
+            });
             for id in [1, 2] {
                 let knows = |view: &View| {
                     let hello = view.peers.get(&3).and_then(|peer| peer.hello.as_ref());
@@ -163,19 +184,30 @@ fn what_a_node_can_do_is_told_to_its_peers_at_once() {
 
 #[test]
 fn a_full_disk_ends_its_node_with_the_code_for_io() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap();
     let stop = runtime.block_on(async {
         let world = Arc::new(World::default());
         let disk = MemoryDisk::new();
         disk.create_node(node_key(1), ClusterState::None).unwrap();
         let node = Node::start(1, disk, &world).await;
         let lines = [format!("{}#{}", address(1), key(1)).parse().unwrap()];
-        node.process.run(node.cluster.bootstrap(&lines)).await.unwrap();
+        node.process
+            .run(node.cluster.bootstrap(&lines))
+            .await
+            .unwrap();
         node.sees(|view| view.is_leader).await;
         node.disk.set_full(true);
         let command = OperatorCommand::Format { format: 1 };
         let deadline = Instant::now() + PATIENCE;
-        drop(node.process.run(node.cluster.propose(command, deadline)).await);
+        drop(
+            node.process
+                .run(node.cluster.propose(command, deadline))
+                .await,
+        );
         timeout(PATIENCE, node.cluster.must_stop()).await.unwrap()
     });
     let ExitError { exit, what } = stop;

@@ -134,14 +134,21 @@ impl World {
         sleep(DELAY).await;
         let port = lock(&self.ports).get(&*to.address).cloned()?;
         let kind = request.kind;
-        let id = port.pins.node(&key).filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
+        let id = port
+            .pins
+            .node(&key)
+            .filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
         let handling = port.service.handle(Peer { id, key }, request);
         let response = tokio::select! {
             biased;
             response = port.process.spawn(handling) => response.ok()?,
             () = ended(&port.process) => return None,
         };
-        let outcome = if response.is_ok() { "handled" } else { "rejected" };
+        let outcome = if response.is_ok() {
+            "handled"
+        } else {
+            "rejected"
+        };
         self.note(format!("{from} -> {} {kind:?} {outcome}", port.node));
         sleep(DELAY).await;
         let arrives = hops != Hops::ReplyLost && self.connected(from, port.node);
@@ -156,8 +163,18 @@ async fn ended(process: &Process) {
 }
 
 impl Transport for End {
-    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
-        let port = Port { node: self.node, key: self.key, process: self.process.clone(), pins, service };
+    fn serve(
+        &self,
+        pins: PinSet,
+        service: Arc<dyn PeerService>,
+    ) -> Result<BoxFuture<'static, ()>, TransportError> {
+        let port = Port {
+            node: self.node,
+            key: self.key,
+            process: self.process.clone(),
+            pins,
+            service,
+        };
         lock(&self.world.ports).insert(address(self.node), port);
         Ok(Box::pin(pending()))
     }
@@ -222,7 +239,12 @@ impl Driver for Spindle {
 impl Node {
     pub(crate) async fn start(node: u64, disk: MemoryDisk, world: &Arc<World>) -> Self {
         let process = Process::new();
-        let transport = Arc::new(End { node, key: key(node), process: process.clone(), world: Arc::clone(world) });
+        let transport = Arc::new(End {
+            node,
+            key: key(node),
+            process: process.clone(),
+            world: Arc::clone(world),
+        });
         let nonce = lock(&world.events).len().to_le_bytes();
         let nonce = std::array::from_fn(|at| nonce[at % nonce.len()]);
         let data_dir = disk.open_node(nonce).unwrap();
@@ -237,11 +259,20 @@ impl Node {
             address: address(node).parse().unwrap(),
         };
         let cluster = process.run(Cluster::start(setup)).await.unwrap();
-        Self { process, disk, cluster }
+        Self {
+            process,
+            disk,
+            cluster,
+        }
     }
 
     /// Creates the sign path, once the node belongs to a cluster.
-    pub(crate) async fn sign_path(&self, keyring: Keyring, limits: &Limits, metrics: &Arc<Metrics>) -> Arc<SignPath> {
+    pub(crate) async fn sign_path(
+        &self,
+        keyring: Keyring,
+        limits: &Limits,
+        metrics: &Arc<Metrics>,
+    ) -> Arc<SignPath> {
         let replica = self.cluster.replica().unwrap().clone();
         let creating = async {
             SignPath::new(
@@ -277,7 +308,9 @@ pub(crate) async fn bootstrap(
         prepare(id, &disk);
         nodes.insert(id, Node::start(id, disk, world).await);
     }
-    let members: Vec<_> = (1..=count).map(|id| format!("{}#{}", address(id), key(id)).parse().unwrap()).collect();
+    let members: Vec<_> = (1..=count)
+        .map(|id| format!("{}#{}", address(id), key(id)).parse().unwrap())
+        .collect();
     for node in nodes.values() {
         let bootstrapping = node.cluster.bootstrap(&members);
         node.process.run(bootstrapping).await.unwrap();

@@ -27,10 +27,18 @@ impl Impostor {
         let key = OwnKey::new(three.data_dir().identity().key()).unwrap();
         let member = one.view().borrow().members[&1].clone();
         let client = PeerClient::new(&key, 1, &member, &Addresses::default()).unwrap();
-        Self { client, boot: three.data_dir().boot() }
+        Self {
+            client,
+            boot: three.data_dir().boot(),
+        }
     }
 
-    async fn call(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> Result<PeerMessage, CallError> {
+    async fn call(
+        &self,
+        kind: RequestKind,
+        boot: Boot,
+        body: Vec<u8>,
+    ) -> Result<PeerMessage, CallError> {
         let message = PeerMessage { boot, body };
         let request = PeerRequest { kind, message };
         self.client.call(request, Duration::from_secs(2)).await
@@ -58,7 +66,8 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
         .sees(1, "what the others have committed", |view| {
             let hello = |peer: u64| view.peers[&peer].hello.as_ref();
             [2, 3].iter().all(|peer| {
-                hello(*peer).is_some_and(|hello| hello.committed.is_some()) && view.peers[peer].reported.is_some()
+                hello(*peer).is_some_and(|hello| hello.committed.is_some())
+                    && view.peers[peer].reported.is_some()
             })
         })
         .await;
@@ -75,7 +84,10 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
 async fn a_boot_without_a_hello_is_refused_r22() {
     let world = World::formed().await;
     let impostor = Impostor::of(&world);
-    let other = Boot { nonce: [7; 16], ..impostor.boot };
+    let other = Boot {
+        nonce: [7; 16],
+        ..impostor.boot
+    };
     let large = MAX_FRAME + 1;
     for (kind, body) in [
         (RequestKind::Raft, ask_vote(3)),
@@ -85,7 +97,10 @@ async fn a_boot_without_a_hello_is_refused_r22() {
     ] {
         assert_eq!(
             impostor.rejected(kind, other, body).await,
-            format!("node 3 has sent no hello since its boot {}; send one first", other.counter)
+            format!(
+                "node 3 has sent no hello since its boot {}; send one first",
+                other.counter
+            )
         );
     }
 }
@@ -94,23 +109,53 @@ async fn a_boot_without_a_hello_is_refused_r22() {
 async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     let world = World::formed().await;
     let impostor = Impostor::of(&world);
-    let (inner, own) = (&world.nodes[&3].0, world.nodes[&3].0.context.raft_node.get().unwrap());
+    let (inner, own) = (
+        &world.nodes[&3].0,
+        world.nodes[&3].0.context.raft_node.get().unwrap(),
+    );
     let mut hello_message = inner.gossip.next_hello(own);
-    hello_message.hello.boot = Boot { nonce: [7; 16], ..impostor.boot };
+    hello_message.hello.boot = Boot {
+        nonce: [7; 16],
+        ..impostor.boot
+    };
     hello_message.hello.cluster = [0xcc; 16];
-    let answer =
-        impostor.call(RequestKind::Hello, impostor.boot, codec::encode(&hello_message).unwrap()).await.unwrap();
+    let answer = impostor
+        .call(
+            RequestKind::Hello,
+            impostor.boot,
+            codec::encode(&hello_message).unwrap(),
+        )
+        .await
+        .unwrap();
     let reply: HelloReply = codec::decode(&answer.body).unwrap();
-    let PeerTrust::Foreign(reason) = reply.trust else { panic!("{:?}", reply.trust) };
-    assert!(reason.starts_with(&format!("it belongs to cluster {}", "cc".repeat(16))), "{reason}");
+    let PeerTrust::Foreign(reason) = reply.trust else {
+        panic!("{:?}", reply.trust)
+    };
+    assert!(
+        reason.starts_with(&format!("it belongs to cluster {}", "cc".repeat(16))),
+        "{reason}"
+    );
 
     let mut hello_message = inner.gossip.next_hello(own);
-    hello_message.hello.boot = Boot { nonce: [7; 16], ..impostor.boot };
+    hello_message.hello.boot = Boot {
+        nonce: [7; 16],
+        ..impostor.boot
+    };
     hello_message.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
-    let answer =
-        impostor.call(RequestKind::Hello, impostor.boot, codec::encode(&hello_message).unwrap()).await.unwrap();
+    let answer = impostor
+        .call(
+            RequestKind::Hello,
+            impostor.boot,
+            codec::encode(&hello_message).unwrap(),
+        )
+        .await
+        .unwrap();
     let reply: HelloReply = codec::decode(&answer.body).unwrap();
-    assert!(matches!(reply.trust, PeerTrust::Foreign(_)), "{:?}", reply.trust);
+    assert!(
+        matches!(reply.trust, PeerTrust::Foreign(_)),
+        "{:?}",
+        reply.trust
+    );
     // The trusted boot stays trusted.
     let valid = impostor.call(RequestKind::Raft, impostor.boot, ask_vote(3));
     if let Err(error) = valid.await {
@@ -126,7 +171,12 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     world.stop(1).await;
     let hello = {
         let three = &world.nodes[&3].0;
-        codec::encode(&three.gossip.next_hello(three.context.raft_node.get().unwrap())).unwrap()
+        codec::encode(
+            &three
+                .gossip
+                .next_hello(three.context.raft_node.get().unwrap()),
+        )
+        .unwrap()
     };
     world.stop(2).await;
     world.stop(3).await;
@@ -136,7 +186,10 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     assert_eq!(reply.trust, PeerTrust::Trusted);
     // Node 3 is stopped, so it has not said yet that it trusts node 1.
     let early = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(3));
-    assert_eq!(early.await, "this node does not know yet whether it is trusted");
+    assert_eq!(
+        early.await,
+        "this node does not know yet whether it is trusted"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

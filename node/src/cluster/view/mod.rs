@@ -83,32 +83,51 @@ impl View {
     /// miss the leader together. A link slower than [`RTT_MAX`] is a fault rather than a distance, and earns no extra
     /// time unless the cluster has no better links.
     pub(super) fn leader_timeout(&self, times: &Times) -> Duration {
-        let healthy_rtt = self.peers.values().map(PeerState::rtt).filter(|rtt| *rtt < RTT_MAX).max();
-        plus_round_trips(times.heartbeat.saturating_add(times.election_max), 1, healthy_rtt.unwrap_or(RTT_MAX))
+        let healthy_rtt = self
+            .peers
+            .values()
+            .map(PeerState::rtt)
+            .filter(|rtt| *rtt < RTT_MAX)
+            .max();
+        plus_round_trips(
+            times.heartbeat.saturating_add(times.election_max),
+            1,
+            healthy_rtt.unwrap_or(RTT_MAX),
+        )
     }
 
     /// Returns this node's measurements of its disk and links.
     pub(super) fn own_latency(&self) -> Latency {
-        let measured = self.peers.iter().filter(|(_, peer)| peer.last_trip().is_some());
+        let measured = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.last_trip().is_some());
         Latency {
             disk: self.last_fsync.max(self.delay),
             keystore: None,
-            rtts: measured.map(|(id, peer)| (*id, peer.uncapped_rtt())).collect(),
+            rtts: measured
+                .map(|(id, peer)| (*id, peer.uncapped_rtt()))
+                .collect(),
         }
     }
 
     pub(super) fn latencies(&self, times: &Times) -> Latencies {
         let latency = |id| match self.peers.get(&id) {
             // An older version reports nothing, so assume that its disk is like ours.
-            Some(peer) => peer
-                .extensions
-                .latency
-                .clone()
-                .unwrap_or_else(|| Latency { disk: self.last_fsync, ..Latency::default() }),
+            Some(peer) => peer.extensions.latency.clone().unwrap_or_else(|| Latency {
+                disk: self.last_fsync,
+                ..Latency::default()
+            }),
             None => self.own_latency(),
         };
-        let nodes = self.responding_voters(times).map(|id| (id, latency(id))).collect();
-        Latencies { nodes, quorum: self.majority().unwrap_or_default() }
+        let nodes = self
+            .responding_voters(times)
+            .map(|id| (id, latency(id)))
+            .collect();
+        Latencies {
+            nodes,
+            quorum: self.majority().unwrap_or_default(),
+        }
     }
 
     /// Returns the extra time that slow disks add to an election of `candidate`. Interrupting the election sooner
@@ -117,7 +136,9 @@ impl View {
         if !self.keeps_up(candidate) || mutant::active(Mutant::ElectionIgnoresDisks) {
             return Duration::ZERO;
         }
-        self.latencies(times).election(candidate).min(times.stuck().saturating_mul(3))
+        self.latencies(times)
+            .election(candidate)
+            .min(times.stuck().saturating_mul(3))
     }
 
     /// Returns whether a node stores and applies entries in time.
@@ -150,8 +171,13 @@ impl View {
     pub fn followed_leader(&self, times: &Times) -> Option<u64> {
         let leader = self.leader?;
         let is_followed = if self.me == Some(leader) {
-            let limit =
-                self.plus_round_trips(times.election_max.saturating_add(self.quorum_fsync).saturating_mul(2), 4);
+            let limit = self.plus_round_trips(
+                times
+                    .election_max
+                    .saturating_add(self.quorum_fsync)
+                    .saturating_mul(2),
+                4,
+            );
             // The only voter is a majority, and nobody acknowledges its heartbeats.
             self.voters.len() == 1 || self.quorum_ack_at.is_some_and(|at| at.elapsed() < limit)
         } else {
@@ -172,10 +198,13 @@ impl View {
         working.retain(|id, _| self.followed_leader(times).is_some() && self.keeps_up(*id));
         let partners = |id: u64, among: &BTreeMap<u64, Capabilities>| {
             let is_linked = |other: u64| {
-                (self.reaches(id, other) && self.reaches(other, id)) || mutant::active(Mutant::ReachNotChecked)
+                (self.reaches(id, other) && self.reaches(other, id))
+                    || mutant::active(Mutant::ReachNotChecked)
             };
             let trusted = self.trusted_by(id).into_iter();
-            trusted.filter(|other| among.contains_key(other) && is_linked(*other)).count()
+            trusted
+                .filter(|other| among.contains_key(other) && is_linked(*other))
+                .count()
         };
         let all = working.clone();
         working.retain(|id, _| partners(*id, &all) >= majority);
@@ -190,7 +219,11 @@ impl View {
     }
 
     /// Returns what each responding voter can do. `own` is that of this node.
-    pub(crate) fn responding(&self, own: &Capabilities, times: &Times) -> BTreeMap<u64, Capabilities> {
+    pub(crate) fn responding(
+        &self,
+        own: &Capabilities,
+        times: &Times,
+    ) -> BTreeMap<u64, Capabilities> {
         let node = |id| match self.me == Some(id) {
             true => Some((id, own.clone())),
             false => Some((id, Capabilities::of_trusted(self.peers.get(&id)?)?)),
@@ -199,7 +232,9 @@ impl View {
     }
 
     pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
-        let runs = |peer: &PeerState| peer.liveness(times).is_responsive() && peer.running_boot().is_some();
+        let runs = |peer: &PeerState| {
+            peer.liveness(times).is_responsive() && peer.running_boot().is_some()
+        };
         let voters = self.voters.iter().copied();
         voters.filter(move |id| self.me == Some(*id) || self.peers.get(id).is_some_and(runs))
     }
@@ -212,7 +247,11 @@ impl View {
             Some(peer) if self.me == Some(to) => peer.trusts_this_node(),
             Some(peer) => boot(to).is_some_and(|boot| peer.trusts(to, boot)),
         };
-        let voters = self.voters.iter().copied().filter(|id| *id == node || (trusts(*id, node) && trusts(node, *id)));
+        let voters = self
+            .voters
+            .iter()
+            .copied()
+            .filter(|id| *id == node || (trusts(*id, node) && trusts(node, *id)));
         voters.collect()
     }
 
@@ -233,8 +272,16 @@ impl View {
     }
 
     /// Returns the capabilities of the other voters that haven't exited and whose liveness is `worst` or better.
-    pub(super) fn live_voters(&self, worst: Liveness, times: &Times) -> BTreeMap<u64, Capabilities> {
-        let peers = self.peers.iter().filter(|(id, _)| self.voters.contains(id)).filter(|(_, peer)| !peer.has_ended());
+    pub(super) fn live_voters(
+        &self,
+        worst: Liveness,
+        times: &Times,
+    ) -> BTreeMap<u64, Capabilities> {
+        let peers = self
+            .peers
+            .iter()
+            .filter(|(id, _)| self.voters.contains(id))
+            .filter(|(_, peer)| !peer.has_ended());
         let alive = peers.filter(|(_, peer)| peer.liveness(times) <= worst);
         let capabilities = alive.filter_map(|(id, peer)| {
             let mut capabilities = Capabilities::of(peer)?;
@@ -268,7 +315,11 @@ impl View {
 
     /// Returns the voters that can take over: they follow this leader, and a majority trusts them. A leader
     /// that `is_stopping` does not count for that majority.
-    pub(super) fn successors(&self, times: &Times, is_stopping: bool) -> BTreeMap<u64, Capabilities> {
+    pub(super) fn successors(
+        &self,
+        times: &Times,
+        is_stopping: bool,
+    ) -> BTreeMap<u64, Capabilities> {
         let stays = |id: &&u64| match self.peers.get(id) {
             Some(peer) => !peer.has_ended(),
             None => !is_stopping,
@@ -281,8 +332,12 @@ impl View {
         successors.retain(|id, _| {
             // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
-            let append = latencies.rtt(self.me.unwrap_or_default(), *id).saturating_add(latencies.disk(*id));
-            let limit = self.plus_round_trips(times.election_max, 3).max(append.saturating_mul(3));
+            let append = latencies
+                .rtt(self.me.unwrap_or_default(), *id)
+                .saturating_add(latencies.disk(*id));
+            let limit = self
+                .plus_round_trips(times.election_max, 3)
+                .max(append.saturating_mul(3));
             let follows = acked_at.is_some_and(|at| at.elapsed() < limit) && self.keeps_up(*id);
             follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });

@@ -30,7 +30,12 @@ fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
     table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None);
-    table.record_exchange(2, "0:1".parse().unwrap(), PeerTrust::Trusted, Duration::ZERO);
+    table.record_exchange(
+        2,
+        "0:1".parse().unwrap(),
+        PeerTrust::Trusted,
+        Duration::ZERO,
+    );
     table.all().remove(&2).unwrap()
 }
 
@@ -54,7 +59,10 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
             election_max: Duration::from_secs(600),
             ..Times::default()
         };
-        assert_eq!(view.may_fail(&Capabilities::default(), &times), Some(may_fail));
+        assert_eq!(
+            view.may_fail(&Capabilities::default(), &times),
+            Some(may_fail)
+        );
         assert_eq!(view.successors(&times, true).len(), after_stop);
         assert_eq!(view.successors(&times, false).len(), 2);
     }
@@ -91,7 +99,10 @@ fn nodes_may_fail_if_others_respond_and_have_the_keys() {
     };
     let times = Times::default();
     let may_fail = |view: &View, has_key| {
-        let own = Capabilities { can_sign: [(key(), has_key)].into(), ..Capabilities::default() };
+        let own = Capabilities {
+            can_sign: [(key(), has_key)].into(),
+            ..Capabilities::default()
+        };
         view.may_fail(&own, &times)
     };
     assert_eq!(may_fail(&view, true), Some(0), "there is no leader");
@@ -113,7 +124,10 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
         peers: [(2, peer(&[])), (3, peer(&[]))].into(),
         ..View::default()
     };
-    let without_key = Capabilities { can_sign: [(key(), false)].into(), ..Capabilities::default() };
+    let without_key = Capabilities {
+        can_sign: [(key(), false)].into(),
+        ..Capabilities::default()
+    };
     assert_eq!(view.may_fail(&without_key, &Times::default()), Some(1));
 
     let standby = view.peers.get_mut(&3).unwrap().hello.as_mut().unwrap();
@@ -123,7 +137,10 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
 
 #[test]
 fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
-    let leaving = NodeRecord { member: Member::default(), status: NodeStatus::Leaving };
+    let leaving = NodeRecord {
+        member: Member::default(),
+        status: NodeStatus::Leaving,
+    };
     let mut view = View {
         me: Some(4),
         nodes: [(4, leaving)].into(),
@@ -135,5 +152,8 @@ fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
     view.voters = [1].into();
     assert!(view.has_left());
     view.committed_voters = [4].into();
-    assert!(!view.has_left(), "the next membership may never be committed");
+    assert!(
+        !view.has_left(),
+        "the next membership may never be committed"
+    );
 }

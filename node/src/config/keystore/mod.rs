@@ -62,7 +62,10 @@ pub(super) struct Table {
     pin_file: Option<PathBuf>,
     pin_credential: Option<String>,
     pin_variable: Option<String>,
-    #[serde(default = "token::sessions", deserialize_with = "number::<1, 64, _, _>")]
+    #[serde(
+        default = "token::sessions",
+        deserialize_with = "number::<1, 64, _, _>"
+    )]
     sessions: usize,
     sealing_key: Option<String>,
     environment: BTreeMap<String, String>,
@@ -94,7 +97,11 @@ impl KeystoreConfig {
 
     /// Returns its signer, if it is one.
     pub const fn device(&self) -> Option<&DeviceConfig> {
-        if let Self::Signer(device) = self { Some(device) } else { None }
+        if let Self::Signer(device) = self {
+            Some(device)
+        } else {
+            None
+        }
     }
 
     /// Returns the source of its password or PIN, if it has one.
@@ -146,21 +153,52 @@ pub(super) fn check(
 }
 
 impl Table {
-    fn check(self, at: &str, data_dir: &Path, timeout: Duration, checker: &mut Checker<'_>) -> Option<KeystoreConfig> {
+    fn check(
+        self,
+        at: &str,
+        data_dir: &Path,
+        timeout: Duration,
+        checker: &mut Checker<'_>,
+    ) -> Option<KeystoreConfig> {
         let Some(backend) = self.backend else {
-            checker.missing(&format!("{at}.backend"), "write backend = \"file\", \"pkcs11\", \"sealed\" or \"signer\"");
+            checker.missing(
+                &format!("{at}.backend"),
+                "write backend = \"file\", \"pkcs11\", \"sealed\" or \"signer\"",
+            );
             return None;
         };
         let (name, foreign): (_, &[&[&str]]) = match backend {
-            Backend::File => ("file", &[&token::SETTINGS, &signer::SETTINGS, &["sealing_key"]]),
-            Backend::Pkcs11 => ("pkcs11", &[&password::SETTINGS, &signer::SETTINGS, &["dir", "sealing_key"]]),
-            Backend::Sealed => ("sealed", &[&password::SETTINGS, &signer::SETTINGS, &["key", "sessions"]]),
-            Backend::Signer => ("signer", &[&password::SETTINGS, &token::SETTINGS, &["dir", "sealing_key"]]),
+            Backend::File => (
+                "file",
+                &[&token::SETTINGS, &signer::SETTINGS, &["sealing_key"]],
+            ),
+            Backend::Pkcs11 => (
+                "pkcs11",
+                &[
+                    &password::SETTINGS,
+                    &signer::SETTINGS,
+                    &["dir", "sealing_key"],
+                ],
+            ),
+            Backend::Sealed => (
+                "sealed",
+                &[&password::SETTINGS, &signer::SETTINGS, &["key", "sessions"]],
+            ),
+            Backend::Signer => (
+                "signer",
+                &[
+                    &password::SETTINGS,
+                    &token::SETTINGS,
+                    &["dir", "sealing_key"],
+                ],
+            ),
         };
         for setting in foreign.concat() {
             let field = format!("{at}.{setting}");
             if checker.is_set(&field) {
-                let text = format!("is not a setting of backend {name:?}; remove it, or change the backend");
+                let text = format!(
+                    "is not a setting of backend {name:?}; remove it, or change the backend"
+                );
                 checker.error(&field, text);
             }
         }
@@ -179,10 +217,15 @@ impl Table {
                 })
             }
             Backend::Pkcs11 => token::check(self, at, checker).map(KeystoreConfig::Pkcs11),
-            Backend::Signer => signer::check(self, at, timeout, checker).map(KeystoreConfig::Signer),
+            Backend::Signer => {
+                signer::check(self, at, timeout, checker).map(KeystoreConfig::Signer)
+            }
             Backend::Sealed => Some(KeystoreConfig::Sealed {
                 dir: dir("sealed"),
-                sealing_key: self.sealing_key.clone().unwrap_or_else(|| SEALING_KEY.to_owned()),
+                sealing_key: self
+                    .sealing_key
+                    .clone()
+                    .unwrap_or_else(|| SEALING_KEY.to_owned()),
                 token: token::check(self, at, checker)?,
             }),
         }

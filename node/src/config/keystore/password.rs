@@ -27,7 +27,8 @@ impl fmt::Display for PasswordSource {
 }
 
 /// The settings of a password.
-pub(super) const SETTINGS: [&str; 3] = ["password_file", "password_credential", "password_variable"];
+pub(super) const SETTINGS: [&str; 3] =
+    ["password_file", "password_credential", "password_variable"];
 
 /// Returns the source of the secret `name`, which is `password` or `pin`. There must be exactly one.
 pub(super) fn check(
@@ -42,8 +43,12 @@ pub(super) fn check(
         (Some(PasswordSource::File(path)), None) => {
             return Some(PasswordSource::File(checker.path(&path)));
         }
-        (Some(PasswordSource::Credential(text)), None) if !is_plain(&text) => ("credential", characters.to_owned()),
-        (Some(PasswordSource::Variable(text)), None) if !is_plain(&text) => ("variable", characters.to_owned()),
+        (Some(PasswordSource::Credential(text)), None) if !is_plain(&text) => {
+            ("credential", characters.to_owned())
+        }
+        (Some(PasswordSource::Variable(text)), None) if !is_plain(&text) => {
+            ("variable", characters.to_owned())
+        }
         (Some(source), None) => return Some(source),
         (None, _) => ("file", format!("the source of the {name} is missing")),
         (Some(_), Some(_)) => ("file", format!("the {name} has more than one source")),

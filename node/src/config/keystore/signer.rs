@@ -58,7 +58,10 @@ impl SignerAddress {
 
     /// Checks that the address in an old wallet does not lead to this signer.
     pub fn check_port(&self) -> Result<(), String> {
-        let port = self.socket().filter(|it| *it != Self::CABLE).map(|it| it.port());
+        let port = self
+            .socket()
+            .filter(|it| *it != Self::CABLE)
+            .map(|it| it.port());
         port.filter(|port| Self::USUAL_PORTS.contains(port)).map_or(Ok(()), |port| {
             Err(format!(
                 "{port} is a usual port of a signer, so a baker may still use it; move the signer to {}",
@@ -78,14 +81,26 @@ impl FromStr for SignerAddress {
              unix:/PATH, with nothing after it"
                 .to_owned()
         };
-        let (scheme, rest) = trim(text).trim_end_matches('/').split_once(':').ok_or_else(wrong)?;
-        let socket = rest.strip_prefix("//").and_then(|it| it.replace("localhost:", "127.0.0.1:").parse().ok());
-        match (&*scheme.to_lowercase(), socket.filter(|it: &SocketAddr| it.port() != 0)) {
-            ("unix", _) if rest.starts_with('/') && !rest.contains(|c| c == '?' || is_hidden(c)) => {
+        let (scheme, rest) = trim(text)
+            .trim_end_matches('/')
+            .split_once(':')
+            .ok_or_else(wrong)?;
+        let socket = rest
+            .strip_prefix("//")
+            .and_then(|it| it.replace("localhost:", "127.0.0.1:").parse().ok());
+        match (
+            &*scheme.to_lowercase(),
+            socket.filter(|it: &SocketAddr| it.port() != 0),
+        ) {
+            ("unix", _)
+                if rest.starts_with('/') && !rest.contains(|c| c == '?' || is_hidden(c)) =>
+            {
                 Ok(Self::Unix(PathBuf::from(rest).components().collect()))
             }
             ("http", Some(socket)) if socket.ip().is_loopback() => Ok(Self::Http(socket)),
-            ("tcp", Some(socket)) if socket.ip().is_loopback() || socket == Self::CABLE => Ok(Self::Tcp(socket)),
+            ("tcp", Some(socket)) if socket.ip().is_loopback() || socket == Self::CABLE => {
+                Ok(Self::Tcp(socket))
+            }
             ("http" | "tcp", Some(socket)) => Err(format!(
                 "a baker could ask a signer at {} directly; run it on this machine, and let it listen only on 127.0.0.1",
                 socket.ip()
@@ -119,25 +134,57 @@ impl From<SignerAddress> for String {
     }
 }
 
-pub(super) fn check(table: Table, at: &str, timeout: Duration, checker: &mut Checker<'_>) -> Option<DeviceConfig> {
+pub(super) fn check(
+    table: Table,
+    at: &str,
+    timeout: Duration,
+    checker: &mut Checker<'_>,
+) -> Option<DeviceConfig> {
     let [address, keys] = SETTINGS.map(|setting| format!("{at}.{setting}"));
-    checker.missing(&address, &format!("write address = \"http://127.0.0.1:{}\"", SignerAddress::PORT));
-    checker.missing(&keys, "write keys = [\"tz...\"], with each key that the signer has for your baker");
+    checker.missing(
+        &address,
+        &format!(
+            "write address = \"http://127.0.0.1:{}\"",
+            SignerAddress::PORT
+        ),
+    );
+    checker.missing(
+        &keys,
+        "write keys = [\"tz...\"], with each key that the signer has for your baker",
+    );
     if table.keys.as_ref().is_some_and(BTreeSet::is_empty) {
-        checker.error(&keys, "is empty; list the keys, or remove this [[keystore]]");
+        checker.error(
+            &keys,
+            "is empty; list the keys, or remove this [[keystore]]",
+        );
     }
     if let Err(error) = table.address.as_ref()?.check_port() {
         checker.error(&address, error);
     }
-    Some(DeviceConfig { address: table.address?, keys: table.keys?, timeout })
+    Some(DeviceConfig {
+        address: table.address?,
+        keys: table.keys?,
+        timeout,
+    })
 }
 
 /// Checks that no earlier keystore has a key at another address. That signer would never be asked.
-pub(super) fn check_new(new: &DeviceConfig, earlier: &[KeystoreConfig], at: &str, checker: &mut Checker<'_>) {
-    for other in earlier.iter().filter_map(KeystoreConfig::device).filter(|it| it.address != new.address) {
+pub(super) fn check_new(
+    new: &DeviceConfig,
+    earlier: &[KeystoreConfig],
+    at: &str,
+    checker: &mut Checker<'_>,
+) {
+    for other in earlier
+        .iter()
+        .filter_map(KeystoreConfig::device)
+        .filter(|it| it.address != new.address)
+    {
         if let Some(key) = other.keys.intersection(&new.keys).next() {
-            let text =
-                format!("this node already asks {} for {key}; give a second device to another node", other.address);
+            let text = format!(
+                "this node already asks {} for {key}; give a second device to another node",
+                other.address
+            );
             checker.error(&format!("{at}.keys"), text);
         }
     }

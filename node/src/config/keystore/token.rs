@@ -71,7 +71,9 @@ pub(super) fn uri<'de, D: Deserializer<'de>>(from: D) -> Result<Uri, D::Error> {
 fn id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
     let bytes = hex::decode(String::deserialize(from)?).unwrap_or_default();
     match bytes.is_empty() {
-        true => Err(D::Error::custom("is not hexadecimal; write id = \"01\", the bytes of CKA_ID")),
+        true => Err(D::Error::custom(
+            "is not hexadecimal; write id = \"01\", the bytes of CKA_ID",
+        )),
         false => Ok(Some(bytes)),
     }
 }
@@ -93,7 +95,10 @@ pub(super) fn check(table: Table, at: &str, checker: &mut Checker<'_>) -> Option
         ..uri.token
     };
     if token.is_empty() {
-        checker.missing(&format!("{at}.token"), "write token = \"LABEL\", serial = \"..\" or slot = 0");
+        checker.missing(
+            &format!("{at}.token"),
+            "write token = \"LABEL\", serial = \"..\" or slot = 0",
+        );
     }
     let pins = [
         uri.pin_file.map(PasswordSource::File),
@@ -114,7 +119,13 @@ pub(super) fn check(table: Table, at: &str, checker: &mut Checker<'_>) -> Option
 }
 
 /// Returns a setting that can be in its own line or in the uri, but not in both.
-fn either<T>(own: Option<T>, in_uri: Option<T>, at: &str, field: &str, checker: &mut Checker<'_>) -> Option<T> {
+fn either<T>(
+    own: Option<T>,
+    in_uri: Option<T>,
+    at: &str,
+    field: &str,
+    checker: &mut Checker<'_>,
+) -> Option<T> {
     if own.is_some() && in_uri.is_some() {
         let field = format!("{at}.{field}");
         checker.error(&field, "is also in the uri; remove one of them");
@@ -126,19 +137,30 @@ fn either<T>(own: Option<T>, in_uri: Option<T>, at: &str, field: &str, checker: 
 fn keys(in_uri: KeyName, tables: Vec<Key>, at: &str, checker: &mut Checker<'_>) -> Vec<WantedKey> {
     let mut keys = Vec::new();
     if !in_uri.is_empty() {
-        keys.push(WantedKey { name: in_uri, public_key_hash: None });
+        keys.push(WantedKey {
+            name: in_uri,
+            public_key_hash: None,
+        });
     }
     for (index, table) in tables.into_iter().enumerate() {
         let at = format!("{at}.key.{index}");
-        let key =
-            WantedKey { name: KeyName { id: table.id, label: table.label }, public_key_hash: table.public_key_hash };
+        let key = WantedKey {
+            name: KeyName {
+                id: table.id,
+                label: table.label,
+            },
+            public_key_hash: table.public_key_hash,
+        };
         if key.name.is_empty() {
             checker.missing(
                 &format!("{at}.id"),
                 "write id = \"01\" (CKA_ID in hexadecimal), label = \"..\" (CKA_LABEL), or both",
             );
         } else if keys.iter().any(|other| other.name == key.name) {
-            checker.error(&at, format!("the {} is listed twice; remove one of them", key.name));
+            checker.error(
+                &at,
+                format!("the {} is listed twice; remove one of them", key.name),
+            );
         }
         keys.push(key);
     }

@@ -10,7 +10,9 @@ const CURRENT: &str = "../deploy/node.toml";
 /// Returns the example file, and those of all released versions.
 fn examples() -> Vec<(PathBuf, String)> {
     let current = Path::new(env!("CARGO_MANIFEST_DIR")).join(CURRENT);
-    let released = releases().into_iter().map(|release| release.join("node.toml"));
+    let released = releases()
+        .into_iter()
+        .map(|release| release.join("node.toml"));
     let files = released.chain([current]);
     let examples = files.map(|file| (file.clone(), std::fs::read_to_string(file).unwrap()));
     examples.collect()
@@ -58,7 +60,11 @@ fn shows_the_defaults(file: &Path, text: &str) {
 
 /// Returns the names of all settings and tables, without the tables that contain them.
 pub(super) fn settings(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
-    setting_paths(table).iter().filter_map(|path| path.rsplit('.').next()).map(str::to_owned).collect()
+    setting_paths(table)
+        .iter()
+        .filter_map(|path| path.rsplit('.').next())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns the dotted paths of all settings and tables, which serde lists when it rejects an unknown
@@ -73,7 +79,11 @@ pub(super) fn setting_paths(table: &dyn Fn(&str) -> String) -> BTreeSet<String> 
 
         let in_table = setting_paths(&|line| table(&format!("{name} = {{ {line} }}")));
         let in_array = setting_paths(&|line| table(&format!("{name} = [{{ {line} }}]")));
-        found.extend(in_table.union(&in_array).map(|path| format!("{name}.{path}")));
+        found.extend(
+            in_table
+                .union(&in_array)
+                .map(|path| format!("{name}.{path}")),
+        );
     }
     found
 }

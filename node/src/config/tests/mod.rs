@@ -23,7 +23,11 @@ fn errors(text: &str) -> Vec<String> {
     let Err(errors) = parse(text) else {
         return Vec::new();
     };
-    errors.errors.iter().map(|error| format!("{} {}", error.line, error.field)).collect()
+    errors
+        .errors
+        .iter()
+        .map(|error| format!("{} {}", error.line, error.field))
+        .collect()
 }
 
 #[test]
@@ -34,13 +38,18 @@ fn a_minimal_file_gets_the_defaults() {
     assert_eq!(config.peers_listen.to_string(), "0.0.0.0:7101");
     assert_eq!(config.signer.listen.to_string(), "127.0.0.1:6732");
     assert_eq!(config.ops_listen.to_string(), "127.0.0.1:7201");
-    let old = parse(&format!("{GOOD}[[keys]]\nbackend = \"file\"\npassword_file = \"p\"\n"));
+    let old = parse(&format!(
+        "{GOOD}[[keys]]\nbackend = \"file\"\npassword_file = \"p\"\n"
+    ));
     assert_eq!(old.unwrap().ops_listen.to_string(), "127.0.0.1:9732");
     assert_eq!(config.signer.allow_plain_http, PlainHttp::Loopback);
     assert!(!config.signer.allow_list_known_keys && !config.signer.allow_to_prove_possession);
     assert_eq!(config.keystores, Vec::new());
     assert_eq!(config.times, Times::default());
-    assert_eq!(config.admin_socket(), PathBuf::from("/var/lib/quorate/admin.sock"));
+    assert_eq!(
+        config.admin_socket(),
+        PathBuf::from("/var/lib/quorate/admin.sock")
+    );
 }
 
 /// This file has every kind of error. All of them must be listed, each with its line.
@@ -123,7 +132,10 @@ fn an_error_has_a_place_a_reason_and_a_fix() {
 fn invalid_toml_is_reported_with_its_line() {
     let told = errors("data_dir = \"a\n[peers\n");
     assert_eq!(told.first().map(String::as_str), Some("1 "));
-    assert!(told.iter().all(|error| error.ends_with(' ')), "no field is blamed: {told:?}");
+    assert!(
+        told.iter().all(|error| error.ends_with(' ')),
+        "no field is blamed: {told:?}"
+    );
 }
 
 /// R44. Plain HTTP on an address that other machines can reach must be allowed explicitly.
@@ -131,13 +143,22 @@ fn invalid_toml_is_reported_with_its_line() {
 fn plain_http_beyond_loopback_needs_permission_r44() {
     let with = |more: &str| format!("{GOOD}[signer]\nlisten = \"10.0.0.1:6732\"\n{more}");
     assert_eq!(errors(&with("")), ["5 signer.listen"]);
-    assert_eq!(errors(&with("allow_plain_http = \"loopback\"\n")), ["5 signer.listen"]);
+    assert_eq!(
+        errors(&with("allow_plain_http = \"loopback\"\n")),
+        ["5 signer.listen"]
+    );
     for word in ["anyone", "authorized-keys-only"] {
-        assert_eq!(errors(&with(&format!("allow_plain_http = \"{word}\"\n"))), [""; 0]);
+        assert_eq!(
+            errors(&with(&format!("allow_plain_http = \"{word}\"\n"))),
+            [""; 0]
+        );
     }
     let tls = "[signer.tls]\ncertificate = \"a\"\nkey = \"b\"\n";
     assert_eq!(errors(&with(tls)), [""; 0]);
-    assert_eq!(errors(&format!("{GOOD}[signer]\nlisten = \"[::1]:6732\"\n")), [""; 0]);
+    assert_eq!(
+        errors(&format!("{GOOD}[signer]\nlisten = \"[::1]:6732\"\n")),
+        [""; 0]
+    );
 }
 
 /// Each row breaks one rule about the order of the times.
@@ -172,15 +193,26 @@ fn two_listeners_on_one_port_are_refused() {
     let told = errors(&format!("{GOOD}[ops]\nlisten = \"127.0.0.1:6732\"\n"));
     assert_eq!(told, ["5 ops.listen"]);
     let told = errors(&format!("{GOOD}[signer]\nlisten = \"127.0.0.1:7101\"\n"));
-    assert_eq!(told, ["5 signer.listen"], "0.0.0.0:7101 takes that port on every address");
+    assert_eq!(
+        told,
+        ["5 signer.listen"],
+        "0.0.0.0:7101 takes that port on every address"
+    );
     let free = "[ops]\nlisten = \"127.0.0.1:0\"\n[signer]\nlisten = \"127.0.0.1:0\"\n";
-    assert_eq!(errors(&format!("{GOOD}{free}")), [""; 0], "port 0 is any free one");
+    assert_eq!(
+        errors(&format!("{GOOD}{free}")),
+        [""; 0],
+        "port 0 is any free one"
+    );
 }
 
 #[test]
 fn the_peer_address_is_required_if_listen_has_no_host() {
     assert_eq!(errors("data_dir = \"/d\"\n"), ["0 peers.address"]);
-    assert_eq!(errors("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:0\"\n"), ["2 peers.address"]);
+    assert_eq!(
+        errors("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:0\"\n"),
+        ["2 peers.address"]
+    );
     let config = parse("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:7\"\n").unwrap();
     assert_eq!(&*config.peers_address, "10.0.0.1:7");
     for wrong in ["n1", "n1:", "n1:0", ":7101", "n1:7101#x", "a@b:1"] {
@@ -194,7 +226,9 @@ fn a_keystore_has_exactly_one_password_source() {
     let with = |more: &str| parse(&format!("{GOOD}[[keystore]]\nbackend = \"file\"\n{more}"));
     let password = |more: &str| match with(more).unwrap().keystores.remove(0) {
         KeystoreConfig::File { dir, password } => (dir, password),
-        other @ (KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_)) => {
+        other @ (KeystoreConfig::Pkcs11(_)
+        | KeystoreConfig::Sealed { .. }
+        | KeystoreConfig::Signer(_)) => {
             panic!("{other:?}")
         }
     };
@@ -202,13 +236,24 @@ fn a_keystore_has_exactly_one_password_source() {
     let path = PasswordSource::File(PathBuf::from("/etc/quorate/p"));
     assert_eq!(password("password_file = \"p\"\n"), (keys.clone(), path));
     let credential = PasswordSource::Credential("k".to_owned());
-    assert_eq!(password("password_credential = \"k\"\n"), (keys.clone(), credential));
+    assert_eq!(
+        password("password_credential = \"k\"\n"),
+        (keys.clone(), credential)
+    );
     let variable = PasswordSource::Variable("K".to_owned());
     assert_eq!(password("password_variable = \"K\"\n"), (keys, variable));
     assert!(with("password_credential = \"../k\"\n").is_err());
-    assert!(with("password = \"secret\"\n").is_err(), "a password in the file itself");
+    assert!(
+        with("password = \"secret\"\n").is_err(),
+        "a password in the file itself"
+    );
     let twice = "password_file = \"p\"\n[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n";
-    assert!(with(twice).unwrap_err().to_string().contains("already the directory"));
+    assert!(
+        with(twice)
+            .unwrap_err()
+            .to_string()
+            .contains("already the directory")
+    );
 }
 
 #[test]
@@ -229,26 +274,54 @@ fn a_pkcs11_keystore_needs_a_module_and_a_token() {
     assert_eq!(token.module, PathBuf::from("/m.so"));
     assert_eq!(token.token.label.as_deref(), Some("one"));
     assert_eq!(token.token.serial.as_deref(), Some("07"));
-    assert_eq!(token.pin.clone().unwrap(), PasswordSource::Credential("pin".to_owned()));
+    assert_eq!(
+        token.pin.clone().unwrap(),
+        PasswordSource::Credential("pin".to_owned())
+    );
     assert_eq!((token.sessions, token.keys.len()), (4, 2));
     assert_eq!(token.keys[0].name.id, Some(vec![1, 255]));
     assert_eq!(token.environment["SOFTHSM2_CONF"], "/s.conf");
 
-    let uri = source("uri = \"pkcs11:token=one;id=%01?module-path=/m.so&pin-source=/p\"\n").unwrap();
+    let uri =
+        source("uri = \"pkcs11:token=one;id=%01?module-path=/m.so&pin-source=/p\"\n").unwrap();
     assert_eq!(uri.keys[0].name.id, Some(vec![1]));
     assert_eq!(uri.pin.unwrap(), PasswordSource::File(PathBuf::from("/p")));
 
     for (more, named) in [
-        ("token = \"one\"\npin_file = \"p\"\n", "keystore.0.module: is missing"),
-        ("module = \"/m.so\"\npin_file = \"p\"\n", "keystore.0.token: is missing"),
-        ("pin_file = \"p\"\npin_variable = \"P\"\n", "the pin has more than one source"),
-        ("uri = \"pkcs11:token=a?pin-value=1234\"\n", "it holds a PIN"),
-        ("pin_file = \"p\"\nsessions = 0\n", "0 is not between 1 and 64"),
-        ("key = [{ id = \"xy\" }]\n", "keystore.0.key.0.id: is not hexadecimal"),
+        (
+            "token = \"one\"\npin_file = \"p\"\n",
+            "keystore.0.module: is missing",
+        ),
+        (
+            "module = \"/m.so\"\npin_file = \"p\"\n",
+            "keystore.0.token: is missing",
+        ),
+        (
+            "pin_file = \"p\"\npin_variable = \"P\"\n",
+            "the pin has more than one source",
+        ),
+        (
+            "uri = \"pkcs11:token=a?pin-value=1234\"\n",
+            "it holds a PIN",
+        ),
+        (
+            "pin_file = \"p\"\nsessions = 0\n",
+            "0 is not between 1 and 64",
+        ),
+        (
+            "key = [{ id = \"xy\" }]\n",
+            "keystore.0.key.0.id: is not hexadecimal",
+        ),
         ("key = [{}]\n", "keystore.0.key.0.id: is missing"),
-        ("key = [{ id = \"01\" }, { id = \"01\" }]\n", "is listed twice"),
+        (
+            "key = [{ id = \"01\" }, { id = \"01\" }]\n",
+            "is listed twice",
+        ),
         ("dir = \"f\"\n", "is not a setting of backend \"pkcs11\""),
-        ("password_file = \"f\"\n", "keystore.0.password_file: is not a setting"),
+        (
+            "password_file = \"f\"\n",
+            "keystore.0.password_file: is not a setting",
+        ),
     ] {
         let told = source(more).unwrap_err();
         assert!(told.contains(named), "{more}: {told}");
@@ -258,7 +331,9 @@ fn a_pkcs11_keystore_needs_a_module_and_a_token() {
 
 #[test]
 fn the_rollback_guard_file_is_outside_the_data_dir() {
-    let told = errors(&format!("rollback_guard_file = \"/var/lib/quorate/guard\"\n{GOOD}"));
+    let told = errors(&format!(
+        "rollback_guard_file = \"/var/lib/quorate/guard\"\n{GOOD}"
+    ));
     assert_eq!(told, ["1 rollback_guard_file"]);
 }
 
@@ -275,7 +350,15 @@ fn the_audit_file_is_outside_the_data_dir() {
 #[test]
 fn no_setting_disables_durability_or_watermarks_r7() {
     let settings = settings(&str::to_owned);
-    for word in ["sync", "memory", "watermark", "force", "unsafe", "skip", "disable"] {
+    for word in [
+        "sync",
+        "memory",
+        "watermark",
+        "force",
+        "unsafe",
+        "skip",
+        "disable",
+    ] {
         let named = settings.iter().find(|name| name.contains(word));
         assert_eq!(named, None);
     }
@@ -283,7 +366,9 @@ fn no_setting_disables_durability_or_watermarks_r7() {
 
 #[test]
 fn a_base_path_is_plain_and_loses_its_outer_slashes() {
-    let path = |text: &str| parse(&format!("{GOOD}[signer]\nbase_path = \"{text}\"\n")).map(|c| c.signer.base_path);
+    let path = |text: &str| {
+        parse(&format!("{GOOD}[signer]\nbase_path = \"{text}\"\n")).map(|c| c.signer.base_path)
+    };
     assert_eq!(path("/").unwrap(), "");
     assert_eq!(path("a/b/").unwrap(), "/a/b");
     for wrong in ["a//b", "a/../b", "a?b", "a%20b"] {
@@ -294,14 +379,20 @@ fn a_base_path_is_plain_and_loses_its_outer_slashes() {
 #[test]
 fn a_data_dir_with_a_long_path_is_refused() {
     let long = "d".repeat(120);
-    let told = errors(&format!("data_dir = \"/{long}\"\n[peers]\naddress = \"n1:7101\"\n"));
+    let told = errors(&format!(
+        "data_dir = \"/{long}\"\n[peers]\naddress = \"n1:7101\"\n"
+    ));
     assert_eq!(told, ["1 data_dir"]);
 }
 
 #[test]
 fn snapshot_settings_follow_from_one_number() {
     let config = parse(&format!("{GOOD}\n[snapshots]\nevery_entries = 300\n")).unwrap();
-    let Snapshots { every, keep, purge_batch } = config.snapshots;
+    let Snapshots {
+        every,
+        keep,
+        purge_batch,
+    } = config.snapshots;
     assert_eq!((every, keep, purge_batch), (300, 300, 30));
     let default = Snapshots::default();
     assert_eq!((default.every, default.keep), (2_000, 20_000));

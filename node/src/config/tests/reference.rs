@@ -28,7 +28,10 @@ fn configuration_reference_is_up_to_date() {
 #[test]
 fn configuration_reference_covers_every_accepted_setting() {
     let mut accepted = setting_paths(&str::to_owned);
-    assert!(accepted.contains("signer.limits.body_ms"), "nested settings weren't discovered: {accepted:?}");
+    assert!(
+        accepted.contains("signer.limits.body_ms"),
+        "nested settings weren't discovered: {accepted:?}"
+    );
     // `keys` is an alias of `keystore`, so its settings are documented under that name.
     accepted.retain(|path| !path.starts_with("keys."));
 
@@ -36,11 +39,20 @@ fn configuration_reference_covers_every_accepted_setting() {
     let page = reference.page();
     // Aliases and the fields of inline tables are documented as list items.
     let is_list_item = |path: &str| page.contains(&format!("\n- `{path}`"));
-    let missing: Vec<_> = accepted.difference(&reference.documented).filter(|path| !is_list_item(path)).collect();
-    assert!(missing.is_empty(), "describe {missing:?} in deploy/node.toml, then run `make reference`");
+    let missing: Vec<_> = accepted
+        .difference(&reference.documented)
+        .filter(|path| !is_list_item(path))
+        .collect();
+    assert!(
+        missing.is_empty(),
+        "describe {missing:?} in deploy/node.toml, then run `make reference`"
+    );
 
     let unknown: Vec<_> = reference.documented.difference(&accepted).collect();
-    assert!(unknown.is_empty(), "deploy/node.toml describes settings that don't exist: {unknown:?}");
+    assert!(
+        unknown.is_empty(),
+        "deploy/node.toml describes settings that don't exist: {unknown:?}"
+    );
 }
 
 #[derive(Default)]
@@ -75,7 +87,10 @@ impl Reference {
 
         let is_toml = |line: &&str| table_name(line).is_some() || setting_name(line).is_some();
         let (toml, comment): (Vec<_>, Vec<_>) = paragraph.lines().partition(is_toml);
-        assert!(!comment.is_empty(), "deploy/node.toml needs a comment above {paragraph:?}");
+        assert!(
+            !comment.is_empty(),
+            "deploy/node.toml needs a comment above {paragraph:?}"
+        );
 
         let description = markdown(&comment);
         let Some(first_line) = toml.first() else {
@@ -89,7 +104,8 @@ impl Reference {
             self.blocks.extend([description, code_block(&toml)]);
         } else {
             let heading = format!("### `{}`", self.paths(&toml).join("`, `"));
-            self.blocks.extend([heading, description, default_or_example(&toml)]);
+            self.blocks
+                .extend([heading, description, default_or_example(&toml)]);
         }
         self.documented.extend(self.paths(&toml));
     }
@@ -114,7 +130,9 @@ fn table_name(line: &str) -> Option<&str> {
 
 fn setting_name(line: &str) -> Option<&str> {
     let (name, _) = uncomment(line).split_once(" = ")?;
-    name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_').then_some(name)
+    name.chars()
+        .all(|character| character.is_ascii_alphanumeric() || character == '_')
+        .then_some(name)
 }
 
 fn default_or_example(toml: &[&str]) -> String {
@@ -125,7 +143,11 @@ fn default_or_example(toml: &[&str]) -> String {
         return format!("Default: `{}`", uncomment(line));
     }
 
-    let label = if toml.len() == 1 { "Example" } else { "Examples (choose one)" };
+    let label = if toml.len() == 1 {
+        "Example"
+    } else {
+        "Examples (choose one)"
+    };
     format!("{label}:\n\n{}", code_block(toml))
 }
 
@@ -136,7 +158,9 @@ fn code_block(toml: &[&str]) -> String {
 
 /// Strips the comment markers, and turns each mention of `docs/NAME.md` into a link.
 fn markdown(comment: &[&str]) -> String {
-    let lines = comment.iter().map(|line| line.strip_prefix("# ").unwrap_or_else(|| uncomment(line)));
+    let lines = comment
+        .iter()
+        .map(|line| line.strip_prefix("# ").unwrap_or_else(|| uncomment(line)));
     let mut text = lines.collect::<Vec<_>>().join("\n");
 
     while let Some((before, rest)) = text.split_once("docs/")

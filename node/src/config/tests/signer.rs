@@ -23,7 +23,16 @@ fn a_signer_must_be_local_and_away_from_the_usual_ports() {
         ("tcp://169.254.1.1:7732", "tcp://169.254.1.1:7732"),
         ("unix:///run/signer/socket", "unix:/run/signer/socket"),
     ] {
-        assert_eq!(parse(&table(written)).unwrap().devices().next().unwrap().address.to_string(), read);
+        assert_eq!(
+            parse(&table(written))
+                .unwrap()
+                .devices()
+                .next()
+                .unwrap()
+                .address
+                .to_string(),
+            read
+        );
     }
     for (addresses, why) in [
         (
@@ -62,8 +71,14 @@ fn a_signer_needs_its_keys_and_nothing_else() {
         (right.replace(KEYS, "keys = []"), "is empty"),
         (right.replace("Yob", "yob"), "checksum"),
         (right.replace("address", "#"), "address: is missing"),
-        (right.replace("'signer'", "'file'"), "address: is not a setting"),
-        (format!("{right}pin_file = 'pin'"), "pin_file: is not a setting"),
+        (
+            right.replace("'signer'", "'file'"),
+            "address: is not a setting",
+        ),
+        (
+            format!("{right}pin_file = 'pin'"),
+            "pin_file: is not a setting",
+        ),
         (right.clone() + &table("unix:/other"), "already asks"),
     ] {
         assert!(parse(&text).unwrap_err().contains(why), "{text}");
@@ -73,8 +88,26 @@ fn a_signer_needs_its_keys_and_nothing_else() {
 #[test]
 fn a_device_gets_more_time_and_the_nodes_do_not_differ() {
     let with = |times: &str| parse(&format!("{times}\n{}", table("unix:/socket")));
-    let timeout = |times| with(times).unwrap().devices().next().unwrap().timeout.as_millis();
-    assert_eq!([timeout(""), timeout("times.sign_timeout_ms = 600")], [1200, 600]);
-    assert_eq!(with("").unwrap().common_settings(), parse("").unwrap().common_settings());
-    assert!(with("times.deadline_ms = 1500").unwrap_err().contains("deadline_ms = 1701"));
+    let timeout = |times| {
+        with(times)
+            .unwrap()
+            .devices()
+            .next()
+            .unwrap()
+            .timeout
+            .as_millis()
+    };
+    assert_eq!(
+        [timeout(""), timeout("times.sign_timeout_ms = 600")],
+        [1200, 600]
+    );
+    assert_eq!(
+        with("").unwrap().common_settings(),
+        parse("").unwrap().common_settings()
+    );
+    assert!(
+        with("times.deadline_ms = 1500")
+            .unwrap_err()
+            .contains("deadline_ms = 1701")
+    );
 }

@@ -9,7 +9,10 @@ fn load(bytes: &[u8]) -> Result<Config, String> {
     raft_store::disk::write_atomically(&file, &[bytes]).unwrap();
     let config = Config::load(&file).map_err(|error| error.what)?;
     let backup_dir = "backups".into(); // each file is in another directory
-    Ok(Config { backup_dir, ..config })
+    Ok(Config {
+        backup_dir,
+        ..config
+    })
 }
 
 #[test]
@@ -21,7 +24,8 @@ fn a_file_from_another_system_is_the_same_file() {
         [b"\xef\xbb\xbf", GOOD.as_bytes()].concat(),
         [0xff, 0xfe].into_iter().chain(utf16).collect(),
         GOOD.replace("n1:7101", " n1:7101\u{a0}").into_bytes(),
-        GOOD.replace("/var/lib/quorate", "/var/lib/quorate\u{200b} ").into_bytes(),
+        GOOD.replace("/var/lib/quorate", "/var/lib/quorate\u{200b} ")
+            .into_bytes(),
     ] {
         assert_eq!(load(&saved).as_ref(), Ok(&clean));
     }
@@ -42,7 +46,8 @@ fn a_home_directory_is_found_and_a_variable_refused() {
     let home = PathBuf::from(std::env::var("HOME").unwrap());
     let text = format!(
         "{}audit_file = \"~/audit\"\n[[keystore]]\nbackend = \"file\"\npassword_file = \"~/p\"\n",
-        GOOD.replace("/var/lib/quorate", "~/quorate").replace("[peers]\naddress", "peers.address")
+        GOOD.replace("/var/lib/quorate", "~/quorate")
+            .replace("[peers]\naddress", "peers.address")
     );
     let config = parse(&text).unwrap();
     assert_eq!(config.data_dir, home.join("quorate"));
@@ -50,9 +55,16 @@ fn a_home_directory_is_found_and_a_variable_refused() {
     let password = PasswordSource::File(home.join("p"));
     let dir = home.join("quorate/keys");
     assert_eq!(config.keystores, [KeystoreConfig::File { dir, password }]);
-    for (wrong, name) in [("n1:7101", "$HOST"), ("/var/lib", "${DATA}"), ("quorate", "$USER")] {
+    for (wrong, name) in [
+        ("n1:7101", "$HOST"),
+        ("/var/lib", "${DATA}"),
+        ("quorate", "$USER"),
+    ] {
         let error = parse(&GOOD.replace(wrong, name)).unwrap_err().to_string();
-        assert!(error.contains(&format!("{name} has a meaning only in a shell")), "{error}");
+        assert!(
+            error.contains(&format!("{name} has a meaning only in a shell")),
+            "{error}"
+        );
     }
 }
 
@@ -75,8 +87,18 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
         assert!(!error.contains("Tr0ub4dor"), "{error}");
     }
     for end in ["...", "…", "<uuid>", "${UUID}", "$UUID"] {
-        let config = parse(&format!("heartbeat_url = 'https://hc-ping.com/Tr0ub4dor/{end}'\n{GOOD}")).unwrap();
-        assert!(!config.heartbeat_url.unwrap().check().unwrap_err().contains("Tr0ub4dor"));
+        let config = parse(&format!(
+            "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor/{end}'\n{GOOD}"
+        ))
+        .unwrap();
+        assert!(
+            !config
+                .heartbeat_url
+                .unwrap()
+                .check()
+                .unwrap_err()
+                .contains("Tr0ub4dor")
+        );
     }
 }
 
@@ -93,10 +115,18 @@ fn a_path_that_exists_as_it_is_written_stays_r34() {
 
 #[test]
 fn a_setting_for_the_node_in_a_table_is_explained() {
-    for setting in ["power = \"system\"", "octez_node = \"http://a:8732\"", "audit_file = \"/a\""] {
-        let text = format!("{GOOD}[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n{setting}\n");
+    for setting in [
+        "power = \"system\"",
+        "octez_node = \"http://a:8732\"",
+        "audit_file = \"/a\"",
+    ] {
+        let text =
+            format!("{GOOD}[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n{setting}\n");
         let error = parse(&text).unwrap_err().to_string();
-        assert!(error.contains("write it above the first [table]"), "{error}");
+        assert!(
+            error.contains("write it above the first [table]"),
+            "{error}"
+        );
     }
     let one = format!("{GOOD}[keystore]\nbackend = \"file\"\n");
     let error = parse(&one).unwrap_err().to_string();
@@ -105,8 +135,13 @@ fn a_setting_for_the_node_in_a_table_is_explained() {
 
 #[test]
 fn a_power_supply_has_a_short_and_a_full_form() {
-    let power = |value: &str| parse(&format!("power = {value}\n{GOOD}")).map(|config| config.power.unwrap());
-    assert_eq!(power("\"ups@localhost\""), power("{ ups = \"ups@localhost\" }"));
+    let power = |value: &str| {
+        parse(&format!("power = {value}\n{GOOD}")).map(|config| config.power.unwrap())
+    };
+    assert_eq!(
+        power("\"ups@localhost\""),
+        power("{ ups = \"ups@localhost\" }")
+    );
     assert_eq!(power("\"/run/power\""), power("{ file = \"/run/power\" }"));
     assert_eq!(power("\"system\""), Ok(PowerSource::System));
     for wrong in ["\"ups\"", "\"mains\"", "true", "{ ups = \"ups\" }"] {
@@ -116,17 +151,33 @@ fn a_power_supply_has_a_short_and_a_full_form() {
 
 #[test]
 fn a_log_level_never_turns_the_log_off_by_mistake() {
-    let level = |text: &str| parse(&format!("{GOOD}[log]\nlevel = \"{text}\"\n")).unwrap().log.level;
+    let level = |text: &str| {
+        parse(&format!("{GOOD}[log]\nlevel = \"{text}\"\n"))
+            .unwrap()
+            .log
+            .level
+    };
     let info = level("info").unwrap();
     for same in ["INFO", " info", "info "] {
         assert_eq!(level(same).unwrap(), info);
     }
     assert_eq!(level("warning").unwrap(), level("warn").unwrap());
-    assert_eq!(level("info, openraft=Warning").unwrap(), Log::default().targets());
+    assert_eq!(
+        level("info, openraft=Warning").unwrap(),
+        Log::default().targets()
+    );
     level("off").unwrap();
     assert_eq!(level("node::sign=debug"), level("warn,node::sign=debug"));
-    for wrong in ["", "notice", "verbose", "all", "info;openraft=warn", "info openraft=warn", "info,", "openraft=loud"]
-    {
+    for wrong in [
+        "",
+        "notice",
+        "verbose",
+        "all",
+        "info;openraft=warn",
+        "info openraft=warn",
+        "info,",
+        "openraft=loud",
+    ] {
         let error = level(wrong).unwrap_err();
         assert!(error.contains("is not a log level"), "{error}");
     }

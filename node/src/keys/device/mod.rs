@@ -69,23 +69,43 @@ impl DeviceKeys {
         changes: watch::Sender<()>,
     ) -> Self {
         let keys = keys.into_iter().map(|key| (key, Key::default())).collect();
-        let state = watch::Sender::new(State { keys, ..State::default() });
-        let device = Arc::new(Device { wire, limit, queue: Arc::default(), state, changes });
+        let state = watch::Sender::new(State {
+            keys,
+            ..State::default()
+        });
+        let device = Arc::new(Device {
+            wire,
+            limit,
+            queue: Arc::default(),
+            state,
+            changes,
+        });
         let mut checker = JoinSet::new();
         checker.spawn(runtime::within(Arc::clone(&device).keep_checking()));
-        Self { device, runtime: Handle::current(), _checker: checker }
+        Self {
+            device,
+            runtime: Handle::current(),
+            _checker: checker,
+        }
     }
 
     /// Returns each key, with its [`State::attempt`].
     pub(super) fn keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
         let state = self.device.state.borrow();
-        state.keys.keys().map(|key| (*key, state.attempt(key))).collect()
+        state
+            .keys
+            .keys()
+            .map(|key| (*key, state.attempt(key)))
+            .collect()
     }
 
     /// Returns the keys that pass their checks, and whose failure is old enough for another try.
     pub(super) fn trial_keys(&self) -> Vec<PublicKeyHash> {
         let state = self.device.state.borrow();
-        let due = state.keys.iter().filter(|(hash, key)| state.ready(hash).is_some() && key.is_due_for_trial());
+        let due = state
+            .keys
+            .iter()
+            .filter(|(hash, key)| state.ready(hash).is_some() && key.is_due_for_trial());
         due.map(|(hash, _)| *hash).collect()
     }
 
@@ -97,7 +117,9 @@ impl DeviceKeys {
     /// Describes the failure of a key that is ready.
     pub(super) fn failure(&self, key: &PublicKeyHash) -> Option<SignError> {
         let state = self.device.state.borrow();
-        state.ready(key).and_then(|_| self.device.problem(&state, key))
+        state
+            .ready(key)
+            .and_then(|_| self.device.problem(&state, key))
     }
 }
 
@@ -105,10 +127,15 @@ impl Keystore for DeviceKeys {
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
         let state = self.device.state.borrow();
         match (state.ready(key), self.device.problem(&state, key)) {
-            (Some(key), _) => Ok(Arc::new(DeviceSigner { device: Arc::clone(&self.device), key: key.clone() })),
-            (None, Some(SignError { what, restarting })) => {
-                Err(KeystoreProblems { errors: vec![what], warnings: Vec::new(), restarting })
-            }
+            (Some(key), _) => Ok(Arc::new(DeviceSigner {
+                device: Arc::clone(&self.device),
+                key: key.clone(),
+            })),
+            (None, Some(SignError { what, restarting })) => Err(KeystoreProblems {
+                errors: vec![what],
+                warnings: Vec::new(),
+                restarting,
+            }),
             (None, None) => Err(KeystoreProblems::default()),
         }
     }
@@ -119,19 +146,32 @@ impl Keystore for DeviceKeys {
 
     fn public_keys(&self) -> Vec<PublicKey> {
         let state = self.device.state.borrow();
-        state.keys.keys().filter_map(|key| state.ready(key)).cloned().collect()
+        state
+            .keys
+            .keys()
+            .filter_map(|key| state.ready(key))
+            .cloned()
+            .collect()
     }
 
     fn problems(&self) -> KeystoreProblems {
         let state = self.device.state.borrow();
-        let mut errors =
-            Vec::from_iter(state.keys.keys().filter_map(|key| Some(self.device.problem(&state, key)?.what)));
+        let mut errors = Vec::from_iter(
+            state
+                .keys
+                .keys()
+                .filter_map(|key| Some(self.device.problem(&state, key)?.what)),
+        );
         errors.dedup();
-        KeystoreProblems { errors, ..KeystoreProblems::default() }
+        KeystoreProblems {
+            errors,
+            ..KeystoreProblems::default()
+        }
     }
 
     fn try_again(&self) -> Result<(), String> {
-        self.device.change(|state| state.keys.values_mut().for_each(Key::forget_failure));
+        self.device
+            .change(|state| state.keys.values_mut().for_each(Key::forget_failure));
         Ok(())
     }
 
@@ -166,8 +206,14 @@ impl Device {
     }
 
     fn note_signature(&self, hash: PublicKeyHash) {
-        let had_failed = self.state.borrow().keys.get(&hash).is_some_and(|key| key.failure().is_some());
-        self.state.send_modify(|state| state.key(hash).note_signature());
+        let had_failed = self
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .is_some_and(|key| key.failure().is_some());
+        self.state
+            .send_modify(|state| state.key(hash).note_signature());
         if had_failed {
             tracing::info!(key = %hash, "{} is signing again", self.name());
         }
@@ -199,7 +245,10 @@ impl Device {
                 (format!("failed its check of {hash} ({error}); {next}"), false)
             }
         };
-        Some(SignError { what: format!("{} {what}", self.name()), restarting })
+        Some(SignError {
+            what: format!("{} {what}", self.name()),
+            restarting,
+        })
     }
 
     async fn turn(&self) -> Turn {
@@ -207,8 +256,14 @@ impl Device {
     }
 
     /// Sends a request, and notes whether the signer answers in time.
-    async fn exchange<T>(&self, _: &Turn, request: impl Future<Output = Result<T, WireError>>) -> Result<T, WireError> {
-        let (mut request, late) = (pin!(request), || format!("nothing within {} ms", self.limit.as_millis()));
+    async fn exchange<T>(
+        &self,
+        _: &Turn,
+        request: impl Future<Output = Result<T, WireError>>,
+    ) -> Result<T, WireError> {
+        let (mut request, late) = (pin!(request), || {
+            format!("nothing within {} ms", self.limit.as_millis())
+        });
         let started = Instant::now();
         let answer = match timeout(self.limit, &mut request).await {
             Ok(answer) => answer,
@@ -221,7 +276,11 @@ impl Device {
                 answer.unwrap_or_else(|_elapsed| Err(WireError::Silent(late())))
             }
         };
-        let silent = if let Err(WireError::Silent(why)) = &answer { Some(why.clone()) } else { None };
+        let silent = if let Err(WireError::Silent(why)) = &answer {
+            Some(why.clone())
+        } else {
+            None
+        };
         if silent.is_some() || self.state.borrow().silent.is_some() {
             self.change(|state| {
                 state.set_silent(silent);
@@ -234,7 +293,14 @@ impl Device {
     /// Does some work, unless the signer is silent before its end.
     async fn unless_silent<T>(&self, work: impl Future<Output = T>) -> Result<T, WireError> {
         let mut state = self.state.subscribe();
-        let silent = async { state.wait_for(|state| state.silent.is_some()).await.ok()?.silent.clone() };
+        let silent = async {
+            state
+                .wait_for(|state| state.silent.is_some())
+                .await
+                .ok()?
+                .silent
+                .clone()
+        };
         tokio::select! {
             biased;
             Some((_, why)) = silent => Err(WireError::Silent(why)),
@@ -247,7 +313,9 @@ impl Device {
         loop {
             // First, because the request in progress may make a check needless.
             let turn = self.turn().await;
-            let Some((left, key)) = state.borrow_and_update().next_check() else { return };
+            let Some((left, key)) = state.borrow_and_update().next_check() else {
+                return;
+            };
             if left.is_zero() {
                 self.check(&turn, key).await;
             } else {
@@ -258,15 +326,27 @@ impl Device {
     }
 
     async fn check(&self, turn: &Turn, hash: PublicKeyHash) {
-        let before = self.state.borrow().keys.get(&hash).and_then(|key| key.checked.clone());
-        let has_passed_check = self.state.borrow().keys.get(&hash).is_some_and(|key| key.has_passed_check);
+        let before = self
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .and_then(|key| key.checked.clone());
+        let has_passed_check = self
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .is_some_and(|key| key.has_passed_check);
         let check = async {
             let key = match &before {
                 Some(Ok(key)) => key.clone(),
                 Some(Err(_)) | None => self.wire.public_key(hash).await?,
             };
             match self.wire.check(&key).await {
-                Ok(()) => self.state.send_modify(|state| state.key(hash).has_passed_check = true),
+                Ok(()) => self
+                    .state
+                    .send_modify(|state| state.key(hash).has_passed_check = true),
                 // A policy refuses the check every time. If the response has changed, something has broken.
                 Err(error) if error.may_be_policy_refusal() && !has_passed_check => {}
                 Err(error) => return Err(error),
@@ -309,27 +389,42 @@ impl DeviceSigner {
     }
 
     /// Asks for a signature in a separate task, which outlives the time limit. It keeps that of a consensus message.
-    async fn ask(&self, turn: Turn, message: &[u8], consensus: Option<Consensus>) -> Result<Signature, WireError> {
+    async fn ask(
+        &self,
+        turn: Turn,
+        message: &[u8],
+        consensus: Option<Consensus>,
+    ) -> Result<Signature, WireError> {
         let Self { device, key } = self.clone();
         let message = Allowed(message.to_vec());
         let task = runtime::spawn(async move {
-            device.state.send_modify(|state| state.pending = consensus.map(|consensus| consensus.attempt));
+            device
+                .state
+                .send_modify(|state| state.pending = consensus.map(|consensus| consensus.attempt));
             // Record the result before `exchange` announces that the signer answers again. Otherwise, a late device
             // would look failed for a moment, and could lose leadership.
             let request = async {
                 let started = Instant::now();
                 let signature = device.wire.sign(&key, &message).await?;
-                let Some(Consensus { kind, position, attempt }) = consensus else {
+                let Some(Consensus {
+                    kind,
+                    position,
+                    attempt,
+                }) = consensus
+                else {
                     return Ok(signature);
                 };
 
                 // The caller verifies a timely signature, but has stopped waiting for a late one.
-                let is_late_and_valid =
-                    started.elapsed() >= device.limit && key.verify(message.bytes(), &signature).is_ok();
+                let is_late_and_valid = started.elapsed() >= device.limit
+                    && key.verify(message.bytes(), &signature).is_ok();
                 device.state.send_modify(|state| {
                     state.timing.record_signature(started);
                     state.key(key.hash()).note_position(position);
-                    state.key(key.hash()).kept.insert(kind, (attempt.message, signature.clone()));
+                    state
+                        .key(key.hash())
+                        .kept
+                        .insert(kind, (attempt.message, signature.clone()));
                 });
                 if is_late_and_valid {
                     device.note_signature(key.hash());
@@ -340,21 +435,50 @@ impl DeviceSigner {
             device.state.send_modify(|state| state.pending = None);
             answer
         });
-        self.device.unless_silent(task).await?.map_err(|ended| WireError::Silent(ended.to_string()))?
+        self.device
+            .unless_silent(task)
+            .await?
+            .map_err(|ended| WireError::Silent(ended.to_string()))?
     }
 
     async fn sign_grant(self, grant: Grant) -> Result<Signed, SignError> {
         let (device, hash) = (&self.device, self.key.hash());
         let (kind, at) = (grant.consensus().kind(), grant.consensus().level_round());
         let message = Digest::of(&[&hash.to_bytes(), grant.message()].concat());
-        let attempt = Attempt { entry: grant.entry().index, message, answer: Answer::Failed };
+        let attempt = Attempt {
+            entry: grant.entry().index,
+            message,
+            answer: Answer::Failed,
+        };
         let position = Position::new(grant.consensus().chain(), at, kind);
         let turn = self.wait().await?;
-        let is_outdated = device.state.borrow().keys.get(&hash).is_some_and(|key| key.has_passed(position));
-        let kept = device.state.borrow().keys.get(&hash).and_then(|key| key.kept.get(&kind).cloned());
+        let is_outdated = device
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .is_some_and(|key| key.has_passed(position));
+        let kept = device
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .and_then(|key| key.kept.get(&kind).cloned());
         let (answer, is_new) = match kept.filter(|(kept, _)| *kept == message) {
             Some((_, signature)) => (Ok(signature), false),
-            None => (self.ask(turn, grant.message(), Some(Consensus { kind, position, attempt })).await, true),
+            None => (
+                self.ask(
+                    turn,
+                    grant.message(),
+                    Some(Consensus {
+                        kind,
+                        position,
+                        attempt,
+                    }),
+                )
+                .await,
+                true,
+            ),
         };
         let (why, restarting) = match answer.map(|signature| grant.into_signed(signature)) {
             Ok(Ok(signed)) => {
@@ -391,16 +515,23 @@ impl DeviceSigner {
 
     async fn sign_permit(self, permit: Permit) -> Result<Released, SignError> {
         if permit.is_possession() {
-            return Err(SignError::new("it is in a device; get the proof of possession from the tools of that device"));
+            return Err(SignError::new(
+                "it is in a device; get the proof of possession from the tools of that device",
+            ));
         }
         // The error is final, because an operation that waits for a button would block the other device too.
-        let signature = self.ask(self.wait().await?, permit.message(), None).await.map_err(|error| {
-            SignError::new(format!(
-                "{} did not sign the operation ({error}); most devices only bake",
-                self.device.name()
-            ))
-        })?;
-        permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
+        let signature = self
+            .ask(self.wait().await?, permit.message(), None)
+            .await
+            .map_err(|error| {
+                SignError::new(format!(
+                    "{} did not sign the operation ({error}); most devices only bake",
+                    self.device.name()
+                ))
+            })?;
+        permit
+            .into_released(signature)
+            .map_err(|_wrong| SignError::wrong_signature())
     }
 }
 

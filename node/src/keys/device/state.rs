@@ -89,7 +89,11 @@ impl Position {
             Kind::Preattestation => 1,
             Kind::Attestation => 2,
         };
-        Self { chain, level_round, phase }
+        Self {
+            chain,
+            level_round,
+            phase,
+        }
     }
 }
 
@@ -100,19 +104,35 @@ impl State {
 
     /// Notes why the signer has not answered, or that it has.
     pub(super) fn set_silent(&mut self, why: Option<String>) {
-        let since = self.silent.take().map_or_else(Instant::now, |(since, _)| since);
+        let since = self
+            .silent
+            .take()
+            .map_or_else(Instant::now, |(since, _)| since);
         self.silent = why.map(|why| (since, why));
     }
 
     /// Returns the public key, if the device may be asked for a signature.
     pub(super) fn ready(&self, key: &PublicKeyHash) -> Option<&PublicKey> {
-        self.keys.get(key)?.checked.as_ref()?.as_ref().ok().filter(|_| self.silent.is_none())
+        self.keys
+            .get(key)?
+            .checked
+            .as_ref()?
+            .as_ref()
+            .ok()
+            .filter(|_| self.silent.is_none())
     }
 
     /// Returns the message that a key has failed although it is ready, or whose late answer it waits for.
     pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<Attempt> {
-        let key = self.keys.get(hash).filter(|key| matches!(key.checked, Some(Ok(_))))?;
-        let attempt = if self.silent.is_some() { self.pending? } else { key.failure()?.attempt };
+        let key = self
+            .keys
+            .get(hash)
+            .filter(|key| matches!(key.checked, Some(Ok(_))))?;
+        let attempt = if self.silent.is_some() {
+            self.pending?
+        } else {
+            key.failure()?.attempt
+        };
         let answer = match key.kept.values().any(|(kept, _)| *kept == attempt.message) {
             true => Answer::Kept,
             false if self.pending == Some(attempt) => Answer::Pending,
@@ -125,9 +145,19 @@ impl State {
     pub(super) fn next_check(&self) -> Option<(Duration, PublicKeyHash)> {
         let all = self.keys.iter().map(|(hash, key)| {
             let is_well = key.doubted_at.is_none() && self.ready(hash).is_some();
-            (key.doubted_at.or(key.seen_at).and_then(|at| at.checked_add(if is_well { IDLE } else { RETRY })), *hash)
+            (
+                key.doubted_at
+                    .or(key.seen_at)
+                    .and_then(|at| at.checked_add(if is_well { IDLE } else { RETRY })),
+                *hash,
+            )
         });
-        all.min().map(|(due, key)| (due.map_or(Duration::ZERO, |due| due.duration_since(Instant::now())), key))
+        all.min().map(|(due, key)| {
+            (
+                due.map_or(Duration::ZERO, |due| due.duration_since(Instant::now())),
+                key,
+            )
+        })
     }
 }
 
@@ -137,13 +167,16 @@ impl Key {
     }
 
     pub(super) fn is_due_for_trial(&self) -> bool {
-        self.failure().is_some_and(|failure| failure.at.elapsed() >= TRIAL_AFTER)
+        self.failure()
+            .is_some_and(|failure| failure.at.elapsed() >= TRIAL_AFTER)
     }
 
     /// Returns whether the device has signed a later message. A Ledger has one watermark for all kinds of message, so
     /// it is right to refuse a preattestation that arrives after its attestation, for example.
     pub(super) fn has_passed(&self, position: Position) -> bool {
-        self.highest.get(&position.chain).is_some_and(|highest| *highest > position)
+        self.highest
+            .get(&position.chain)
+            .is_some_and(|highest| *highest > position)
     }
 
     pub(super) fn forget_failure(&mut self) {
@@ -152,10 +185,18 @@ impl Key {
 
     pub(super) fn note_failure(&mut self, attempt: Attempt, what: String) {
         // A late signature can arrive between the timeout and this call.
-        if self.kept.values().any(|(message, _)| *message == attempt.message) {
+        if self
+            .kept
+            .values()
+            .any(|(message, _)| *message == attempt.message)
+        {
             return;
         }
-        self.failure = Some(Failure { attempt, what, at: Instant::now() });
+        self.failure = Some(Failure {
+            attempt,
+            what,
+            at: Instant::now(),
+        });
         self.doubted_at.get_or_insert_with(Instant::now);
     }
 

@@ -30,21 +30,48 @@ async fn a_check_finds_each_dead_device_without_a_consensus_message() {
         assert_eq!(wire.public_key(key.hash()).await.as_ref(), Ok(&key));
         assert_eq!(wire.check(&key).await, Ok(()), "{model:?}");
         use Trouble::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
-        for trouble in [Off, Unplugged, Locked, WantsAuthentication, CutAnswer, EndlessAnswer] {
+        for trouble in [
+            Off,
+            Unplugged,
+            Locked,
+            WantsAuthentication,
+            CutAnswer,
+            EndlessAnswer,
+        ] {
             device.state().trouble = Some(trouble);
-            let error = timeout(PATIENCE * 3, wire.check(&key)).await.unwrap().unwrap_err().to_string();
-            assert!(trouble != Unplugged || error.contains("no device"), "{model:?}: {error}");
-            assert!(error.chars().all(|c| (' '..='~').contains(&c) && c != '<'), "{error:?}");
+            let error = timeout(PATIENCE * 3, wire.check(&key))
+                .await
+                .unwrap()
+                .unwrap_err()
+                .to_string();
+            assert!(
+                trouble != Unplugged || error.contains("no device"),
+                "{model:?}: {error}"
+            );
+            assert!(
+                error.chars().all(|c| (' '..='~').contains(&c) && c != '<'),
+                "{error:?}"
+            );
         }
         let state = device.state();
-        assert!(state.complaints.is_empty() && state.asked.iter().all(|message| message[0] == 3), "{state:?}");
+        assert!(
+            state.complaints.is_empty() && state.asked.iter().all(|message| message[0] == 3),
+            "{state:?}"
+        );
     }
 }
 
 /// Sets the 403 message of a signer, and returns whether its key passes the next check.
-async fn passes_check(keys: &DeviceKeys, signer: &StandIn, key: &PublicKey, forbidden: Option<&'static str>) -> bool {
+async fn passes_check(
+    keys: &DeviceKeys,
+    signer: &StandIn,
+    key: &PublicKey,
+    forbidden: Option<&'static str>,
+) -> bool {
     signer.state().forbidden = forbidden;
-    keys.device.check(&keys.device.turn().await, key.hash()).await;
+    keys.device
+        .check(&keys.device.turn().await, key.hash())
+        .await;
     keys.is_healthy(&key.hash())
 }
 
@@ -53,29 +80,51 @@ async fn an_unfamiliar_403_passes_the_check_only_if_the_signer_has_always_answer
     const UNFAMILIAR: Option<&str> = Some("only consensus messages, please");
     let (signer, wire, key) = stand_in(Model::Signatory, "http", Curve::P256);
     signer.state().forbidden = UNFAMILIAR;
-    let keys = DeviceKeys::start(Box::new(wire), [key.hash()], PATIENCE, watch::Sender::default());
+    let keys = DeviceKeys::start(
+        Box::new(wire),
+        [key.hash()],
+        PATIENCE,
+        watch::Sender::default(),
+    );
 
     for (forbidden, passes) in [
         (UNFAMILIAR, true),
-        (Some("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx is not listed in config"), false),
+        (
+            Some("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx is not listed in config"),
+            false,
+        ),
         (Some("(Azure/vault): Forbidden"), false),
         (UNFAMILIAR, true),
         (None, true),
         (UNFAMILIAR, false),
         (UNFAMILIAR, false),
     ] {
-        assert_eq!(passes_check(&keys, &signer, &key, forbidden).await, passes, "{forbidden:?}");
+        assert_eq!(
+            passes_check(&keys, &signer, &key, forbidden).await,
+            passes,
+            "{forbidden:?}"
+        );
     }
 }
 
 #[test]
 fn a_foreign_error_is_one_short_line_without_secrets() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
-    let message = format!("<html>\n<b>no</b>\x1b[2J run `reboot` {} {}", *secret, "x".repeat(9_000));
-    let error = client::ClientError::ErrorResponse { node: "http://127.0.0.1".parse().unwrap(), status: 410, message };
+    let message = format!(
+        "<html>\n<b>no</b>\x1b[2J run `reboot` {} {}",
+        *secret,
+        "x".repeat(9_000)
+    );
+    let error = client::ClientError::ErrorResponse {
+        node: "http://127.0.0.1".parse().unwrap(),
+        status: 410,
+        message,
+    };
     let text = WireError::from(error).to_string();
     assert!(
-        text.starts_with("410: no [2J run reboot ") && text.len() <= 205 && !text.contains(&secret[20..40]),
+        text.starts_with("410: no [2J run reboot ")
+            && text.len() <= 205
+            && !text.contains(&secret[20..40]),
         "{text}"
     );
 }
@@ -83,15 +132,25 @@ fn a_foreign_error_is_one_short_line_without_secrets() {
 fn position(kind: Kind, level: u32) -> Position {
     Position::new(
         tezos::ChainId::MAINNET,
-        tezos::LevelRound { level: tezos::Level::new(level).unwrap(), round: tezos::Round::new(0).unwrap() },
+        tezos::LevelRound {
+            level: tezos::Level::new(level).unwrap(),
+            round: tezos::Round::new(0).unwrap(),
+        },
         kind,
     )
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
-    let public = SecretKey::generate(Curve::Ed25519).unwrap().public_key().clone();
-    let attempt = Attempt { entry: 1, message: Digest::of(&[1]), answer: Answer::Failed };
+    let public = SecretKey::generate(Curve::Ed25519)
+        .unwrap()
+        .public_key()
+        .clone();
+    let attempt = Attempt {
+        entry: 1,
+        message: Digest::of(&[1]),
+        answer: Answer::Failed,
+    };
     let mut key = Key::default();
     key.note_failure(attempt, String::new());
     advance(Duration::from_secs(59)).await;
@@ -106,7 +165,10 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
     key.note_failure(attempt, String::new());
     key.note_check(Err(WireError::Silent(String::new())));
     key.note_check(Ok(public));
-    assert!(key.failure().is_none(), "the checks saw the outage and its end");
+    assert!(
+        key.failure().is_none(),
+        "the checks saw the outage and its end"
+    );
 }
 
 #[test]

@@ -13,7 +13,15 @@ impl Keyring {
     /// Creates a keyring with this device only. Needs a tokio runtime.
     pub fn of_device(wire: Box<dyn Wire>, keys: impl IntoIterator<Item = PublicKeyHash>) -> Self {
         let keyring = Self::default();
-        keyring.devices.set(vec![DeviceKeys::start(wire, keys, Times::DEVICE_TIMEOUT, keyring.changes.clone())]).ok();
+        keyring
+            .devices
+            .set(vec![DeviceKeys::start(
+                wire,
+                keys,
+                Times::DEVICE_TIMEOUT,
+                keyring.changes.clone(),
+            )])
+            .ok();
         keyring
     }
 
@@ -21,10 +29,15 @@ impl Keyring {
         // Tables with the same address share one queue.
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         for device in self.config.iter().filter_map(KeystoreConfig::device) {
-            all.entry((device.address.clone(), device.timeout)).or_default().extend(&device.keys);
+            all.entry((device.address.clone(), device.timeout))
+                .or_default()
+                .extend(&device.keys);
         }
-        let start = |((address, limit), keys)| DeviceKeys::start(Box::new(address), keys, limit, self.changes.clone());
-        self.devices.get_or_init(|| all.into_iter().map(start).collect());
+        let start = |((address, limit), keys)| {
+            DeviceKeys::start(Box::new(address), keys, limit, self.changes.clone())
+        };
+        self.devices
+            .get_or_init(|| all.into_iter().map(start).collect());
     }
 
     pub(super) fn devices(&self) -> impl Iterator<Item = &DeviceKeys> {
@@ -60,7 +73,10 @@ impl Keyring {
     }
 
     pub(super) fn unused_devices(&self) -> impl Iterator<Item = String> {
-        let keys = self.device_keys().into_keys().filter(|key| self.files.signer(key).is_ok());
+        let keys = self
+            .device_keys()
+            .into_keys()
+            .filter(|key| self.files.signer(key).is_ok());
         keys.map(|key| {
             format!(
                 "a key file has {key} too, so its device is not asked; move that file and a copy of its password to an \

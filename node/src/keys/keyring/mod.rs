@@ -47,7 +47,9 @@ pub struct Keyring {
 impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let keys = self.public_keys();
-        f.debug_set().entries(keys.iter().map(|key| key.hash().to_string())).finish()
+        f.debug_set()
+            .entries(keys.iter().map(|key| key.hash().to_string()))
+            .finish()
     }
 }
 
@@ -62,12 +64,22 @@ impl Keyring {
     /// Does what [`Self::load`] does, but also returns the keyring if some files cannot be opened.
     pub fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
         let (files, opened) = FileKeystore::open(config);
-        (Self { config: config.to_vec(), files, ..Self::default() }, opened)
+        (
+            Self {
+                config: config.to_vec(),
+                files,
+                ..Self::default()
+            },
+            opened,
+        )
     }
 
     /// Creates a keyring with these keystores only.
     pub fn of(stores: impl IntoIterator<Item = Arc<dyn Keystore>>) -> Self {
-        Self { stores: OnceLock::from(Vec::from_iter(stores)), ..Self::default() }
+        Self {
+            stores: OnceLock::from(Vec::from_iter(stores)),
+            ..Self::default()
+        }
     }
 
     /// Starts the keystores that open in the background. Does nothing the second time. Needs a
@@ -104,7 +116,11 @@ impl Keyring {
     ///
     /// # Errors
     /// Returns all errors of key files. Then nothing has changed.
-    pub fn reload(&self, retry_pins: bool, timeout: Duration) -> Result<KeystoreProblems, ExitError> {
+    pub fn reload(
+        &self,
+        retry_pins: bool,
+        timeout: Duration,
+    ) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
             self.files.reload(&self.config, || self.reload_records())?;
         }
@@ -129,9 +145,14 @@ impl Keyring {
         }
         self.changes.send_replace(());
         problems.warnings.extend(self.share_problems());
-        let whole = Vec::from_iter(self.whole_keys().filter(|_| !self.records.read().0.is_empty()));
+        let whole = Vec::from_iter(
+            self.whole_keys()
+                .filter(|_| !self.records.read().0.is_empty()),
+        );
         let whole = (!whole.is_empty()).then(|| status::words::and(whole));
-        problems.warnings.extend(whole.map(|keys| format!("it has the whole key of {keys}; see `quorate key check`")));
+        problems.warnings.extend(
+            whole.map(|keys| format!("it has the whole key of {keys}; see `quorate key check`")),
+        );
         Ok(problems)
     }
 
@@ -145,7 +166,10 @@ impl Keyring {
     pub fn status(&self, keys: &[PublicKeyHash], state: Option<&State>) -> Vec<KeyStatus> {
         let status = |key: &PublicKeyHash| {
             let found = self.find(key);
-            let mut deterministic = found.as_ref().ok().map(|(store, _)| store.is_deterministic());
+            let mut deterministic = found
+                .as_ref()
+                .ok()
+                .map(|(store, _)| store.is_deterministic());
             let policy = state.and_then(|state| Some(&state.keys.get(key)?.policy));
             let mut error = match policy {
                 Some(policy) => self.signer(key, policy.signatures).err(),
@@ -157,7 +181,11 @@ impl Keyring {
                 deterministic = deterministic.or(Some(true));
                 error = self.check_shared(key, policy).err();
             }
-            KeyStatus { key: *key, deterministic, error: error.map(|error| error.to_string()) }
+            KeyStatus {
+                key: *key,
+                deterministic,
+                error: error.map(|error| error.to_string()),
+            }
         };
         keys.iter().map(status).collect()
     }
@@ -166,7 +194,11 @@ impl Keyring {
     ///
     /// **Invariant:** this is the only way to a signer, so a keystore that makes different
     /// signatures never signs with a key that is set to `deterministic` ones.
-    pub fn signer(&self, key: &PublicKeyHash, mode: SignatureMode) -> Result<Arc<dyn Signer>, SignError> {
+    pub fn signer(
+        &self,
+        key: &PublicKeyHash,
+        mode: SignatureMode,
+    ) -> Result<Arc<dyn Signer>, SignError> {
         let (store, signer) = self.find(key)?;
         if mode == SignatureMode::Deterministic
             && !store.is_deterministic()
@@ -182,7 +214,10 @@ impl Keyring {
 
     /// Returns whether this node holds a key in a deterministic keystore, or holds a share of it.
     pub(crate) fn is_deterministic(&self, key: &PublicKeyHash) -> bool {
-        self.find(key).map_or_else(|_| self.is_shared(key), |(store, _)| store.is_deterministic())
+        self.find(key).map_or_else(
+            |_| self.is_shared(key),
+            |(store, _)| store.is_deterministic(),
+        )
     }
 
     fn find(&self, key: &PublicKeyHash) -> Result<(&dyn Keystore, Arc<dyn Signer>), SignError> {
@@ -198,13 +233,19 @@ impl Keyring {
         match what.is_empty() {
             true if self.votes_only() => Err(SignError::new("this node only votes")),
             true => Err(SignError::new("this node does not have the secret key")),
-            false => Err(SignError { what, restarting: problems.restarting }),
+            false => Err(SignError {
+                what,
+                restarting: problems.restarting,
+            }),
         }
     }
 
     /// Returns the public keys that this node can sign with now, alone or with other nodes.
     pub fn public_keys(&self) -> Vec<PublicKey> {
-        let keys = self.stores().flat_map(Keystore::public_keys).map(|key| (key.hash(), key));
+        let keys = self
+            .stores()
+            .flat_map(Keystore::public_keys)
+            .map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
         unique.into_values().collect()
     }
@@ -213,18 +254,28 @@ impl Keyring {
     pub fn errors(&self) -> Vec<String> {
         let stores = self.stores();
         let errors = stores.flat_map(|store| store.problems().errors);
-        errors.chain(self.unused_devices()).chain(self.share_problems()).collect()
+        errors
+            .chain(self.unused_devices())
+            .chain(self.share_problems())
+            .collect()
     }
 
     pub(crate) fn timing(&self) -> KeystoreTiming {
-        self.stores().map(Keystore::timing).fold(KeystoreTiming::default(), KeystoreTiming::merge)
+        self.stores()
+            .map(Keystore::timing)
+            .fold(KeystoreTiming::default(), KeystoreTiming::merge)
     }
 
     /// Returns the keystores in lookup order: a key file takes precedence over an HSM or a device.
     fn stores(&self) -> impl Iterator<Item = &dyn Keystore> {
         let files: &dyn Keystore = &self.files;
         let devices = self.devices().map(|device| -> &dyn Keystore { device });
-        let tokens = self.stores.get().into_iter().flatten().map(|store| -> &dyn Keystore { &**store });
+        let tokens = self
+            .stores
+            .get()
+            .into_iter()
+            .flatten()
+            .map(|store| -> &dyn Keystore { &**store });
         std::iter::once(files).chain(tokens).chain(devices)
     }
 }

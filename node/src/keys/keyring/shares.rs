@@ -19,7 +19,10 @@ use crate::keys::{SignError, share_file};
 
 /// Says why a node that trusts no request key uses no share.
 pub fn no_bakers(key: &PublicKeyHash) -> String {
-    format!("a shared key signs only what your baker has asked for; {}", trust(key))
+    format!(
+        "a shared key signs only what your baker has asked for; {}",
+        trust(key)
+    )
 }
 
 /// The command has no key from the cluster's state, because a hacked node can write that.
@@ -40,7 +43,10 @@ impl Keyring {
     /// Reads what this node remembers of shared keys, and keeps that in its data directory.
     pub fn with_records(self, config: &Config) -> Result<Self, ExitError> {
         *self.records.write() = SharedKeys::load(config)?;
-        Ok(Self { home: Some(config.clone()), ..self.with_bakers(config.signer.bakers.clone()) })
+        Ok(Self {
+            home: Some(config.clone()),
+            ..self.with_bakers(config.signer.bakers.clone())
+        })
     }
 
     pub(super) fn reload_records(&self) -> Result<(), ExitError> {
@@ -81,15 +87,30 @@ impl Keyring {
         let stored = self.remember(|records| {
             let state = replica.state();
             for (hash, split) in splits {
-                let known = records.0.get(hash).and_then(|record| record.splits.newest.as_ref());
+                let known = records
+                    .0
+                    .get(hash)
+                    .and_then(|record| record.splits.newest.as_ref());
                 let is_newer = known.is_none_or(|known| known.number < split.number);
-                if is_newer && state.keys.get(hash).is_some_and(|key| split.is_of(&key.public_key)) {
-                    records.0.entry(*hash).or_default().splits.add(Some(split.clone()));
+                if is_newer
+                    && state
+                        .keys
+                        .get(hash)
+                        .is_some_and(|key| split.is_of(&key.public_key))
+                {
+                    records
+                        .0
+                        .entry(*hash)
+                        .or_default()
+                        .splits
+                        .add(Some(split.clone()));
                 }
             }
             records.follow(&state, &self.bakers);
         });
-        stored.unwrap_or_else(|error| tracing::error!(%error, "cannot store what is known of shared keys"));
+        stored.unwrap_or_else(
+            |error| tracing::error!(%error, "cannot store what is known of shared keys"),
+        );
     }
 
     /// Adds shares that are in no file.
@@ -114,7 +135,11 @@ impl Keyring {
     /// Returns the keys that this node can sign with alone, and those in files that it has not opened.
     pub fn whole_keys(&self) -> impl Iterator<Item = PublicKeyHash> + use<> {
         let whole = run_blocking(|| Vec::from_iter(whole_key_files(&self.config))).into_iter();
-        let loaded = self.public_keys().into_iter().map(|key| key.hash()).filter(|key| self.find(key).is_ok());
+        let loaded = self
+            .public_keys()
+            .into_iter()
+            .map(|key| key.hash())
+            .filter(|key| self.find(key).is_ok());
         BTreeSet::from_iter(loaded.chain(whole.map(|(key, _)| key))).into_iter()
     }
 
@@ -130,9 +155,9 @@ impl Keyring {
         shares.retain(|share| self.node.get().is_none_or(|me| *me == share.holder()));
         match newest {
             None => Err(SignError::new("this node has no share of the key")),
-            Some(other) if shares.is_empty() => {
-                Err(SignError::new(format!("this node has only the share of node {other}")))
-            }
+            Some(other) if shares.is_empty() => Err(SignError::new(format!(
+                "this node has only the share of node {other}"
+            ))),
             Some(_) if self.bakers(key).is_empty() => Err(SignError::new(no_bakers(key))),
             Some(_) => Ok(shares),
         }
@@ -141,12 +166,18 @@ impl Keyring {
     /// Returns what this node has of a key, if any request could pass both this policy and `bakers`.
     pub fn usable_holding(&self, key: &PublicKeyHash, policy: &Policy) -> Option<Holding> {
         let authorized = &policy.authorized_keys;
-        let fits = authorized.is_empty() || authorized.iter().any(|one| self.bakers(key).contains(one));
-        self.holding(key).filter(|_| fits && self.shares(key).is_ok())
+        let fits =
+            authorized.is_empty() || authorized.iter().any(|one| self.bakers(key).contains(one));
+        self.holding(key)
+            .filter(|_| fits && self.shares(key).is_ok())
     }
 
     /// Checks that the requests which octez signs for this policy are those that the shares sign.
-    pub(super) fn check_shared(&self, key: &PublicKeyHash, policy: Option<&Policy>) -> Result<(), SignError> {
+    pub(super) fn check_shared(
+        &self,
+        key: &PublicKeyHash,
+        policy: Option<&Policy>,
+    ) -> Result<(), SignError> {
         self.shares(key)?;
         let bakers = self.bakers(key);
         if let Some(own) = bakers.iter().find(|baker| self.find(&baker.hash()).is_ok()) {
@@ -158,7 +189,9 @@ impl Keyring {
         let Some(authorized) = policy.map(|policy| &policy.authorized_keys) else {
             return Ok(());
         };
-        let options = bakers.iter().map(|baker| format!(" --authorized-key {baker}"));
+        let options = bakers
+            .iter()
+            .map(|baker| format!(" --authorized-key {baker}"));
         let edit = format!("`quorate key edit {key}{}`", options.collect::<String>());
         match authorized.iter().find(|one| !bakers.contains(one)) {
             Some(other) => Err(SignError::new(format!(
@@ -185,22 +218,49 @@ impl Keyring {
     /// Returns what this node has of all shared keys.
     pub fn holdings(&self) -> Holdings {
         let keys = self.public_keys().into_iter().map(|key| key.hash());
-        keys.filter_map(|key| Some((key, self.holding(&key)?))).collect()
+        keys.filter_map(|key| Some((key, self.holding(&key)?)))
+            .collect()
     }
 
     /// Returns the keys whose newest share here is not of their newest split.
     pub(crate) fn retired(&self) -> Vec<PublicKeyHash> {
-        let newest = |key| self.records.read().0.get(&key)?.splits.newest.as_ref().map(|split| split.id);
-        let lacks =
-            |(key, holding): &(_, Holding)| newest(*key).is_some_and(|id| holding.shares.iter().all(|it| it.id != id));
-        self.holdings().into_iter().filter(lacks).map(|(key, _)| key).collect()
+        let newest = |key| {
+            self.records
+                .read()
+                .0
+                .get(&key)?
+                .splits
+                .newest
+                .as_ref()
+                .map(|split| split.id)
+        };
+        let lacks = |(key, holding): &(_, Holding)| {
+            newest(*key).is_some_and(|id| holding.shares.iter().all(|it| it.id != id))
+        };
+        self.holdings()
+            .into_iter()
+            .filter(lacks)
+            .map(|(key, _)| key)
+            .collect()
     }
 
     /// Deletes the shares of these splits, on disk and in memory. Blocks like [`Self::reload`].
-    pub(crate) fn delete_shares(&self, ids: &BTreeSet<Digest>, timeout: Duration) -> Result<(), ExitError> {
+    pub(crate) fn delete_shares(
+        &self,
+        ids: &BTreeSet<Digest>,
+        timeout: Duration,
+    ) -> Result<(), ExitError> {
         for (key, holding) in self.holdings() {
             let old = holding.old();
-            self.remember(|records| records.0.entry(key).or_default().splits.deleted.extend(old.intersection(ids)))?;
+            self.remember(|records| {
+                records
+                    .0
+                    .entry(key)
+                    .or_default()
+                    .splits
+                    .deleted
+                    .extend(old.intersection(ids))
+            })?;
         }
         let mut dirs = self.config.iter().filter_map(KeystoreConfig::dir);
         dirs.try_for_each(|dir| share_file::delete(dir, ids))?;
@@ -232,7 +292,10 @@ mod tests {
 
     #[test]
     fn waiting_for_a_hung_write_does_not_stall_other_tasks() {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .build()
+            .unwrap();
         let keyring = Arc::new(Keyring::default());
         let _hung_write = keyring.remembering.lock();
 
@@ -242,6 +305,8 @@ mod tests {
             tokio::spawn(async move { sender.send(()) });
             waiting.remember(|_| {})
         });
-        receiver.recv_timeout(Duration::from_secs(20)).expect("the worker is blocked");
+        receiver
+            .recv_timeout(Duration::from_secs(20))
+            .expect("the worker is blocked");
     }
 }

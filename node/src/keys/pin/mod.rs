@@ -72,7 +72,12 @@ struct PinHash {
 impl PinSource {
     /// Creates a source that stores rejected PINs in the data directory.
     pub fn new(source: Option<PasswordSource>, data_dir: &Path) -> Self {
-        Self { source, read_from: Mutex::default(), dir: data_dir.join(DIR), token: Mutex::default() }
+        Self {
+            source,
+            read_from: Mutex::default(),
+            dir: data_dir.join(DIR),
+            token: Mutex::default(),
+        }
     }
 
     /// Reads the file of a token. If it exists but cannot be read, no PIN may be tried.
@@ -80,14 +85,17 @@ impl PinSource {
         let path = self.file(id, "json");
         let failed = |what: String| {
             let path = path.display();
-            format!("cannot read the rejected PINs in {path}: {what}; if the PIN is right, run `quorate key reload`")
+            format!(
+                "cannot read the rejected PINs in {path}: {what}; if the PIN is right, run `quorate key reload`"
+            )
         };
         let text = match std::fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(error.to_string())),
         };
-        let rejected: RejectedPins = serde_json::from_slice(&text).map_err(|error| failed(error.to_string()))?;
+        let rejected: RejectedPins =
+            serde_json::from_slice(&text).map_err(|error| failed(error.to_string()))?;
         match rejected.format {
             FORMAT => Ok(Some(rejected)),
             other => Err(failed(format!("it has format {other}, not {FORMAT}"))),
@@ -140,14 +148,19 @@ impl PinStore for PinSource {
         let pin = source.read().map_err(|error| error.to_string())?;
         *self.read_from.lock() = before.filter(|before| version(source).as_ref() == Some(before));
         match pin.unseen() {
-            Some(what) => Err(format!("the PIN in {source} has {what}, so it was not tried; remove that")),
+            Some(what) => Err(format!(
+                "the PIN in {source} has {what}, so it was not tried; remove that"
+            )),
             None => Ok(Pin::new(pin.as_bytes())),
         }
     }
 
     fn was_rejected(&self, token: &Token, pin: &Pin) -> Result<bool, String> {
         *self.token.lock() = Some(token.clone());
-        let files = [self.rejected(&token.id())?, self.rejected(&earlier_id(token))?];
+        let files = [
+            self.rejected(&token.id())?,
+            self.rejected(&earlier_id(token))?,
+        ];
         let mut hashes = files.iter().flatten().flat_map(|file| &file.rejected);
         Ok(hashes.any(|hash| hash.matches(pin)))
     }
@@ -158,7 +171,9 @@ impl PinStore for PinSource {
 
     fn set_worked(&self, token: &Token, worked: bool) -> Result<(), String> {
         let stored = match self.worked_file(token) {
-            Some(file) if worked => disk::create_dir(&self.dir).and_then(|()| disk::write_atomically(&file, &[])),
+            Some(file) if worked => {
+                disk::create_dir(&self.dir).and_then(|()| disk::write_atomically(&file, &[]))
+            }
             Some(file) => disk::remove(&file),
             None => Ok(()),
         };
@@ -170,7 +185,8 @@ impl PinStore for PinSource {
         if !self.dir.is_dir() {
             disk::create_dir(&self.dir).map_err(|error| failed(error.to_string()))?;
         }
-        FileLock::try_lock(&self.file(&earlier_id(token), "lock")).map_err(|error| failed(error.to_string()))
+        FileLock::try_lock(&self.file(&earlier_id(token), "lock"))
+            .map_err(|error| failed(error.to_string()))
     }
 
     fn module_lock(&self, module: &Path) -> Option<File> {
@@ -204,8 +220,11 @@ impl PinStore for PinSource {
 
     fn clear_rejected(&self) -> Result<(), String> {
         let token = self.token.lock();
-        let mut ids = token.iter().flat_map(|token| [token.id(), earlier_id(token)]);
-        ids.try_for_each(|id| disk::remove(&self.file(&id, "json"))).map_err(|error| format!("cannot delete {error}"))
+        let mut ids = token
+            .iter()
+            .flat_map(|token| [token.id(), earlier_id(token)]);
+        ids.try_for_each(|id| disk::remove(&self.file(&id, "json")))
+            .map_err(|error| format!("cannot delete {error}"))
     }
 }
 
@@ -217,7 +236,11 @@ impl PinHash {
         let mut hash = [0; 32];
         let algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
         pbkdf2::derive(algorithm, iterations, &salt, pin.as_bytes(), &mut hash);
-        Ok(Self { salt: hex::encode(salt), iterations, hash: hex::encode(hash) })
+        Ok(Self {
+            salt: hex::encode(salt),
+            iterations,
+            hash: hex::encode(hash),
+        })
     }
 
     /// Returns whether this is the hash of the PIN. An invalid hash matches every PIN, so that none

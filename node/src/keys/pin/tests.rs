@@ -28,7 +28,10 @@ fn a_pin_stays_rejected_after_a_restart_for_its_token_only() {
     assert_eq!(after.was_rejected(&one, &wrong), Ok(true));
     assert_eq!(after.was_rejected(&one, &right), Ok(false));
     assert_eq!(after.was_rejected(&other, &wrong), Ok(false));
-    let same_serial = Token { label: "other".to_owned(), ..one };
+    let same_serial = Token {
+        label: "other".to_owned(),
+        ..one
+    };
     assert_eq!(after.was_rejected(&same_serial, &wrong), Ok(false));
 }
 
@@ -36,7 +39,10 @@ fn a_pin_stays_rejected_after_a_restart_for_its_token_only() {
 #[test]
 fn a_pin_that_5d0fd31_saw_rejected_is_not_tried_again_r28() {
     let dir = tempfile::tempdir().unwrap();
-    let token = Token { manufacturer: "SoftHSM project".to_owned(), ..token("070e7fe97eb0062d") };
+    let token = Token {
+        manufacturer: "SoftHSM project".to_owned(),
+        ..token("070e7fe97eb0062d")
+    };
     let text = r#"{ "format": 1, "serial": "070e7fe97eb0062d", "manufacturer": "SoftHSM project", "refused": [{
             "salt": "bb57c20d75314a7c88bd81cf8c4da999",
             "iterations": 600000,
@@ -46,8 +52,14 @@ fn a_pin_that_5d0fd31_saw_rejected_is_not_tried_again_r28() {
     let file = folder.join("1d4feb09176aeaa88dd62848.json");
     disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
     let source = source(dir.path());
-    assert_eq!(source.was_rejected(&token, &Pin::new(b"wrong-pin")), Ok(true));
-    assert_eq!(source.was_rejected(&token, &Pin::new(b"another")), Ok(false));
+    assert_eq!(
+        source.was_rejected(&token, &Pin::new(b"wrong-pin")),
+        Ok(true)
+    );
+    assert_eq!(
+        source.was_rejected(&token, &Pin::new(b"another")),
+        Ok(false)
+    );
     source.clear_rejected().unwrap();
     assert!(!file.exists());
 }
@@ -110,7 +122,9 @@ fn a_damaged_file_allows_no_pin_and_is_named() {
 fn the_file_does_not_have_the_pin_r32() {
     let dir = tempfile::tempdir().unwrap();
     let source = source(dir.path());
-    source.reject(&token("1"), &Pin::new(b"secret-pin")).unwrap();
+    source
+        .reject(&token("1"), &Pin::new(b"secret-pin"))
+        .unwrap();
     let text = std::fs::read_to_string(source.file(&token("1").id(), "json")).unwrap();
     assert!(!text.contains("secret-pin"));
     assert!(!text.contains(&hex::encode("secret-pin")));

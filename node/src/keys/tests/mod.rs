@@ -25,7 +25,11 @@ impl TestKeys {
         let keys = Self { dir };
         fs::create_dir(keys.key_dir()).unwrap();
         set_mode(&keys.key_dir(), 0o700);
-        keys.write(&keys.password(), &format!("{PASSWORD}\nnot this line\n"), 0o600);
+        keys.write(
+            &keys.password(),
+            &format!("{PASSWORD}\nnot this line\n"),
+            0o600,
+        );
         keys
     }
 
@@ -53,7 +57,10 @@ impl TestKeys {
 
     fn sources(&self) -> Vec<KeystoreConfig> {
         let password = PasswordSource::File(self.password());
-        vec![KeystoreConfig::File { dir: self.key_dir(), password }]
+        vec![KeystoreConfig::File {
+            dir: self.key_dir(),
+            password,
+        }]
     }
 
     fn load(&self) -> Result<Keyring, ExitError> {
@@ -74,12 +81,20 @@ fn set_mode(path: &Path, mode: u32) {
 #[test]
 fn one_directory_can_have_keys_on_all_curves() {
     let keys = TestKeys::new();
-    let mut public_keys: Vec<PublicKey> = Curve::ALL.iter().map(|curve| keys.key(*curve, PASSWORD).0).collect();
+    let mut public_keys: Vec<PublicKey> = Curve::ALL
+        .iter()
+        .map(|curve| keys.key(*curve, PASSWORD).0)
+        .collect();
     let keyring = keys.load().unwrap();
     for key in &public_keys {
-        let signer = keyring.signer(&key.hash(), SignatureMode::Deterministic).unwrap();
+        let signer = keyring
+            .signer(&key.hash(), SignatureMode::Deterministic)
+            .unwrap();
         assert_eq!(signer.public_key(), key);
-        assert_eq!(keyring.status(&[key.hash()], None)[0].deterministic, Some(true));
+        assert_eq!(
+            keyring.status(&[key.hash()], None)[0].deterministic,
+            Some(true)
+        );
     }
     public_keys.sort_by_key(PublicKey::hash);
     assert_eq!(keyring.public_keys(), public_keys);
@@ -92,7 +107,11 @@ fn only_its_owner_can_access_a_key_file() {
         let (key, path) = keys.key(Curve::Ed25519, PASSWORD);
         let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode, 0o600);
-        assert!(fs::read_to_string(&path).unwrap().starts_with("encrypted:edesk"));
+        assert!(
+            fs::read_to_string(&path)
+                .unwrap()
+                .starts_with("encrypted:edesk")
+        );
         (key, path)
     };
     assert!(!path.exists());
@@ -105,7 +124,10 @@ fn a_wrong_password_gives_exit_77_and_the_file_name() {
     let (exit, text) = keys.load_error();
     assert_eq!(exit, Exit::Password);
     assert!(text.contains(&path.display().to_string()), "{text}");
-    assert!(!text.contains(PASSWORD) && !text.contains("another"), "{text}");
+    assert!(
+        !text.contains(PASSWORD) && !text.contains("another"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -205,7 +227,11 @@ fn a_failed_reload_keeps_the_loaded_keys() {
 fn a_password_is_not_printed_r32() {
     let keys = TestKeys::new();
     let password = PasswordSource::File(keys.password()).read().unwrap();
-    assert_eq!(password.as_bytes(), PASSWORD.as_bytes(), "the first line only");
+    assert_eq!(
+        password.as_bytes(),
+        PASSWORD.as_bytes(),
+        "the first line only"
+    );
     assert_eq!(format!("{password:?}"), "Password(..)");
 }
 
@@ -214,10 +240,12 @@ fn a_password_is_not_printed_r32() {
 fn a_password_is_the_same_however_it_was_saved_r34() {
     let keys = TestKeys::new();
     keys.key(Curve::Ed25519, PASSWORD);
-    let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
-    for saved in
-        [format!("\u{feff}{PASSWORD}\r\n").into_bytes(), [vec![0xff, 0xfe], utf16(&format!("{PASSWORD}\r\n"))].concat()]
-    {
+    let utf16 =
+        |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
+    for saved in [
+        format!("\u{feff}{PASSWORD}\r\n").into_bytes(),
+        [vec![0xff, 0xfe], utf16(&format!("{PASSWORD}\r\n"))].concat(),
+    ] {
         raft_store::disk::write_atomically(&keys.password(), &[&saved]).unwrap();
         keys.load().unwrap();
     }

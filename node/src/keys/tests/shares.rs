@@ -21,7 +21,10 @@ fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
         possession: whole.prove_possession(whole.public_key().as_raw()).unwrap(),
         secret: Locked::Encrypted(secret.encrypt(PASSWORD.as_bytes()).unwrap()),
     };
-    secrets.into_iter().map(|(holder, secret)| (holder, file(holder, secret))).collect()
+    secrets
+        .into_iter()
+        .map(|(holder, secret)| (holder, file(holder, secret)))
+        .collect()
 }
 
 #[test]
@@ -32,15 +35,25 @@ fn a_share_of_format_1_opens_and_is_written_the_same() {
     assert_eq!(path, keys.key_dir().join(format!("{}.share", share.key())));
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
     let holding = keys.load().unwrap().holding(&share.key()).unwrap();
-    assert_eq!(holding.shares[0].to_string(), "any 2 of nodes 1, 2 and 3 can sign");
+    assert_eq!(
+        holding.shares[0].to_string(),
+        "any 2 of nodes 1, 2 and 3 can sign"
+    );
 }
 
 #[test]
 fn a_share_of_format_2_opens_only_with_its_own_number() {
     let (keys, golden) = (TestKeys::new(), include_str!("format-2.share"));
     let share = ShareFile::parse(golden).unwrap();
-    assert_eq!(fs::read_to_string(share.store(&keys.key_dir(), None).unwrap()).unwrap(), golden);
-    assert!(ShareFile::parse(&golden.replace(r#""number": 1"#, r#""number": 9"#)).unwrap_err().contains("`split`"));
+    assert_eq!(
+        fs::read_to_string(share.store(&keys.key_dir(), None).unwrap()).unwrap(),
+        golden
+    );
+    assert!(
+        ShareFile::parse(&golden.replace(r#""number": 1"#, r#""number": 9"#))
+            .unwrap_err()
+            .contains("`split`")
+    );
 }
 
 #[test]
@@ -52,10 +65,21 @@ fn the_records_of_format_1_open_and_damaged_ones_do_not() {
     let share = ShareFile::parse(include_str!("format-2.share")).unwrap();
     assert_eq!(records.0[&share.key()].splits.newest, share.split);
     let bakers = records.bakers(&share.key(), &[]);
-    assert!(bakers.len() == 1 && golden.matches("edpk").count() == 2, "one of two is revoked");
-    for damaged in [&golden[..golden.len() / 2], &golden.replace(r#""format": 1"#, r#""format": 2"#)] {
+    assert!(
+        bakers.len() == 1 && golden.matches("edpk").count() == 2,
+        "one of two is revoked"
+    );
+    for damaged in [
+        &golden[..golden.len() / 2],
+        &golden.replace(r#""format": 1"#, r#""format": 2"#),
+    ] {
         keys.write(&file, damaged, 0o600);
-        assert!(SharedKeys::of_disk(&keys.key_dir()).unwrap_err().what.contains("is damaged"));
+        assert!(
+            SharedKeys::of_disk(&keys.key_dir())
+                .unwrap_err()
+                .what
+                .contains("is damaged")
+        );
     }
 }
 
@@ -63,16 +87,30 @@ fn the_records_of_format_1_open_and_damaged_ones_do_not() {
 fn a_reload_decrypts_only_what_has_changed() {
     let keys = TestKeys::new();
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-    let write =
-        || file::write(&keys.key_dir(), secret.public_key(), &secret.encrypt(PASSWORD.as_bytes()).unwrap()).unwrap();
+    let write = || {
+        file::write(
+            &keys.key_dir(),
+            secret.public_key(),
+            &secret.encrypt(PASSWORD.as_bytes()).unwrap(),
+        )
+        .unwrap()
+    };
     write();
     let key = ShareFile::parse(GOLDEN).unwrap().key();
-    ShareFile::parse(GOLDEN).unwrap().store(&keys.key_dir(), None).unwrap();
-    let keyring = keys.load().unwrap().with_bakers(vec![secret.public_key().clone()]);
+    ShareFile::parse(GOLDEN)
+        .unwrap()
+        .store(&keys.key_dir(), None)
+        .unwrap();
+    let keyring = keys
+        .load()
+        .unwrap()
+        .with_bakers(vec![secret.public_key().clone()]);
     let open = || {
         keyring.reload(false, Duration::ZERO).unwrap();
         (
-            keyring.signer(&secret.public_key().hash(), SignatureMode::Recorded).unwrap(),
+            keyring
+                .signer(&secret.public_key().hash(), SignatureMode::Recorded)
+                .unwrap(),
             keyring.shares(&key).unwrap().remove(0),
         )
     };
@@ -80,7 +118,9 @@ fn a_reload_decrypts_only_what_has_changed() {
     assert!(Arc::ptr_eq(&before.0, &again.0) && Arc::ptr_eq(&before.1, &again.1));
     write();
     assert!(!Arc::ptr_eq(&before.0, &open().0));
-    let KeystoreConfig::File { password, .. } = &keys.sources()[0] else { panic!("no key files") };
+    let KeystoreConfig::File { password, .. } = &keys.sources()[0] else {
+        panic!("no key files")
+    };
     keys.write(&password.path().unwrap(), "another", 0o600);
     assert_eq!(keyring.check_files().unwrap_err().exit, Exit::Password);
 }
@@ -89,7 +129,10 @@ fn a_reload_decrypts_only_what_has_changed() {
 fn a_share_with_any_changed_field_is_refused() {
     let keys = TestKeys::new();
     let golden: serde_json::Value = serde_json::from_str(GOLDEN).unwrap();
-    let path = ShareFile::parse(GOLDEN).unwrap().store(&keys.key_dir(), None).unwrap();
+    let path = ShareFile::parse(GOLDEN)
+        .unwrap()
+        .store(&keys.key_dir(), None)
+        .unwrap();
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     let encrypted = other.encrypt(PASSWORD.as_bytes()).unwrap();
     for (field, value, why) in [
@@ -98,16 +141,31 @@ fn a_share_with_any_changed_field_is_refused() {
         ("/holder", 3.into(), "not the share of its `holder`"),
         ("/holder", 0.into(), "not the share of its `holder`"),
         ("/holders/2", 4.into(), "does not match"),
-        ("/coefficients/1", other.public_key().to_string().into(), "does not match"),
-        ("/possession", other.sign(b"").to_string().into(), "proof of possession"),
-        ("/secret", encrypted.to_string().into(), "not the share of its `holder`"),
+        (
+            "/coefficients/1",
+            other.public_key().to_string().into(),
+            "does not match",
+        ),
+        (
+            "/possession",
+            other.sign(b"").to_string().into(),
+            "proof of possession",
+        ),
+        (
+            "/secret",
+            encrypted.to_string().into(),
+            "not the share of its `holder`",
+        ),
         ("/secret", other.reveal().as_str().into(), "wrong at line"),
     ] {
         let mut changed = golden.clone();
         *changed.pointer_mut(field).unwrap() = value;
         keys.write(&path, &changed.to_string(), 0o600);
         let (exit, text) = keys.load_error();
-        assert!(exit == Exit::Damaged && text.contains(why) && !text.contains("BLsk"), "{field}: {text}");
+        assert!(
+            exit == Exit::Damaged && text.contains(why) && !text.contains("BLsk"),
+            "{field}: {text}"
+        );
     }
     for end in 0..GOLDEN.trim_end().len() {
         ShareFile::parse(&GOLDEN[..end]).unwrap_err();
@@ -123,18 +181,31 @@ fn a_node_uses_a_share_only_if_it_is_its_own_and_has_bakers() {
     let shares = |node, bakers: &[PublicKey]| {
         let keyring = keys.load().unwrap().with_bakers(bakers.to_vec());
         keyring.set_node(node);
-        assert!(keyring.signer(&share.key(), SignatureMode::Recorded).is_err());
-        keyring.shares(&share.key()).map(|shares| shares.len()).map_err(|error| error.what)
+        assert!(
+            keyring
+                .signer(&share.key(), SignatureMode::Recorded)
+                .is_err()
+        );
+        keyring
+            .shares(&share.key())
+            .map(|shares| shares.len())
+            .map_err(|error| error.what)
     };
     let bakers = [baker.public_key().clone()];
     assert_eq!(shares(1, &bakers), Ok(1));
     assert_eq!(shares(1, &[]), Err(no_bakers(&share.key())));
-    assert_eq!(shares(2, &bakers), Err("this node has only the share of node 1".to_owned()));
+    assert_eq!(
+        shares(2, &bakers),
+        Err("this node has only the share of node 1".to_owned())
+    );
 }
 
 #[test]
 fn a_new_share_replaces_no_old_one() {
-    let (keys, whole) = (TestKeys::new(), SecretKey::generate(Curve::Bls12_381).unwrap());
+    let (keys, whole) = (
+        TestKeys::new(),
+        SecretKey::generate(Curve::Bls12_381).unwrap(),
+    );
     let (dir, key) = (keys.key_dir(), whole.public_key().hash());
     let shares = [(); 3].map(|()| split(&whole).remove(&1).unwrap());
     let order = || {
@@ -150,7 +221,11 @@ fn a_new_share_replaces_no_old_one() {
     shares[0].store(&dir, Some(&old)).unwrap();
     assert_eq!(order(), [0, 1]);
     // An import is killed between its two steps, and repeated.
-    raft_store::disk::rename(&dir.join(format!("{key}.share")), &dir.join(format!("{key}.old-2.share"))).unwrap();
+    raft_store::disk::rename(
+        &dir.join(format!("{key}.share")),
+        &dir.join(format!("{key}.old-2.share")),
+    )
+    .unwrap();
     assert_eq!(keys.load().unwrap().holding(&key).unwrap().shares.len(), 2);
     shares[2].store(&dir, None).unwrap();
     assert_eq!(order(), [0, 1, 2]);
@@ -158,6 +233,11 @@ fn a_new_share_replaces_no_old_one() {
     assert_eq!(order(), [1, 2, 0]);
 
     let keyring = keys.load().unwrap();
-    keyring.delete_shares(&keyring.holding(&key).unwrap().old(), Duration::ZERO).unwrap();
-    assert_eq!((order(), keyring.holding(&key).unwrap().shares.len()), (vec![0], 1));
+    keyring
+        .delete_shares(&keyring.holding(&key).unwrap().old(), Duration::ZERO)
+        .unwrap();
+    assert_eq!(
+        (order(), keyring.holding(&key).unwrap().shares.len()),
+        (vec![0], 1)
+    );
 }

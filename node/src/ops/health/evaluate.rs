@@ -60,7 +60,13 @@ impl Health {
 
 impl Check {
     /// All checks.
-    pub const ALL: [Self; 5] = [Self::Voter, Self::Serving, Self::Store, Self::Leader, Self::Keys];
+    pub const ALL: [Self; 5] = [
+        Self::Voter,
+        Self::Serving,
+        Self::Store,
+        Self::Leader,
+        Self::Keys,
+    ];
 
     /// Returns the name in `/readyz/<check>` and metrics.
     pub const fn name(self) -> &'static str {
@@ -96,7 +102,10 @@ pub struct HealthEvaluator {
 impl HealthEvaluator {
     /// Creates an evaluator for these times.
     pub fn new(times: &Times) -> Self {
-        Self { times: times.clone(), last_led: None }
+        Self {
+            times: times.clone(),
+            last_led: None,
+        }
     }
 
     /// Returns the health for the facts of this moment.
@@ -107,21 +116,38 @@ impl HealthEvaluator {
         if leader.is_some_and(|leader| !facts.view.unreachable.contains(&leader)) {
             self.last_led = Some(now);
         }
-        let can_sign = !facts.capabilities.keys_as_leader().is_empty() || facts.capabilities.can_sign.is_empty();
-        let is_in_the_way = facts.keys_enabled() == 0 && facts.rivals.iter().any(|it| it.verdict == Verdict::Elsewhere);
+        let can_sign = !facts.capabilities.keys_as_leader().is_empty()
+            || facts.capabilities.can_sign.is_empty();
+        let is_in_the_way = facts.keys_enabled() == 0
+            && facts
+                .rivals
+                .iter()
+                .any(|it| it.verdict == Verdict::Elsewhere);
         let passes = |check: &Check| match check {
-            Check::Voter => facts.view.me.is_some_and(|me| facts.view.voters.contains(&me)),
+            Check::Voter => facts
+                .view
+                .me
+                .is_some_and(|me| facts.view.voters.contains(&me)),
             Check::Serving => !facts.capabilities.draining && !facts.has_retired,
             Check::Store => facts.capabilities.disk != DiskHealth::Full && !facts.view.is_stuck(),
-            Check::Leader => {
-                self.last_led.is_some_and(|at| now.saturating_duration_since(at) < self.times.no_leader_grace)
-            }
+            Check::Leader => self
+                .last_led
+                .is_some_and(|at| now.saturating_duration_since(at) < self.times.no_leader_grace),
             Check::Keys => (role != NodeRole::Leader || can_sign) && !is_in_the_way,
         };
-        let failed: Vec<Check> = Check::ALL.into_iter().filter(|check| !passes(check)).collect();
+        let failed: Vec<Check> = Check::ALL
+            .into_iter()
+            .filter(|check| !passes(check))
+            .collect();
         // The time of grace counts for readiness only.
         let leads = role == NodeRole::Leader && failed.is_empty();
-        Health { role, leader, failed, leads, may_fail: facts.view.may_fail(&facts.capabilities, &self.times) }
+        Health {
+            role,
+            leader,
+            failed,
+            leads,
+            may_fail: facts.view.may_fail(&facts.capabilities, &self.times),
+        }
     }
 }
 

@@ -46,14 +46,28 @@ impl ClusterMetrics {
                 watermarks.map(move |(chain_and_kind, watermark)| (hash, chain_and_kind, watermark))
             });
             watermarks.map(move |(hash, (chain, kind), watermark)| {
-                let labels = vec![("key", short(hash)), ("chain", chain.to_string()), ("kind", kind.name().to_owned())];
+                let labels = vec![
+                    ("key", short(hash)),
+                    ("chain", chain.to_string()),
+                    ("kind", kind.name().to_owned()),
+                ];
                 (labels, number(&watermark.level_round))
             })
         };
         let help = "High watermark of a key, chain and kind: its level";
-        family(encoder, "watermark_level", help, samples(|at| at.level.get()))?;
+        family(
+            encoder,
+            "watermark_level",
+            help,
+            samples(|at| at.level.get()),
+        )?;
         let help = "High watermark of a key, chain and kind: its round";
-        family(encoder, "watermark_round", help, samples(|at| at.round.get()))
+        family(
+            encoder,
+            "watermark_round",
+            help,
+            samples(|at| at.round.get()),
+        )
     }
 }
 
@@ -93,9 +107,17 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
             "Index of the last entry that this node knows to be committed",
             view.committed.unwrap_or(0),
         ),
-        ("raft_applied_index", "Index of the last entry that this node has applied", view.applied.unwrap_or(0)),
+        (
+            "raft_applied_index",
+            "Index of the last entry that this node has applied",
+            view.applied.unwrap_or(0),
+        ),
         ("raft_voters", "Voters of the cluster", voters),
-        ("raft_silent_peers", "Other members that this node has not heard from for seconds", silent),
+        (
+            "raft_silent_peers",
+            "Other members that this node has not heard from for seconds",
+            silent,
+        ),
     ] {
         gauge(encoder, name, help, value)?;
     }
@@ -104,17 +126,37 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
     gauge(encoder, "raft_last_fsync_seconds", help, fsync)?;
     if let Some(age) = view.quorum_ack_at.map(|at| at.elapsed()) {
         let help = "Leader only: time since a majority last acknowledged it";
-        gauge(encoder, "raft_quorum_ack_age_seconds", help, age.as_secs_f64())?;
+        gauge(
+            encoder,
+            "raft_quorum_ack_age_seconds",
+            help,
+            age.as_secs_f64(),
+        )?;
     }
     let help = "Time since the last hello from this peer, -1 if there was none";
     let age = |peer: &PeerState| peer.age().map_or(-1.0, |age| age.as_secs_f64());
-    family(encoder, "raft_peer_hello_age_seconds", help, of_peers(view, age))?;
+    family(
+        encoder,
+        "raft_peer_hello_age_seconds",
+        help,
+        of_peers(view, age),
+    )?;
     let help = "Time from the last hello to this peer until its reply, -1 if there was none";
     let round_trip = |peer: &PeerState| peer.last_trip().map_or(-1.0, |time| time.as_secs_f64());
-    family(encoder, "raft_peer_round_trip_seconds", help, of_peers(view, round_trip))?;
+    family(
+        encoder,
+        "raft_peer_round_trip_seconds",
+        help,
+        of_peers(view, round_trip),
+    )?;
     let help = "1 if this node does not trust the peer";
     let untrusted = |peer: &PeerState| u64::from(peer.untrusted_because.is_some());
-    family(encoder, "raft_peer_untrusted", help, of_peers(view, untrusted))
+    family(
+        encoder,
+        "raft_peer_untrusted",
+        help,
+        of_peers(view, untrusted),
+    )
 }
 
 fn encode_clocks(encoder: &mut DescriptorEncoder<'_>, view: &View) -> fmt::Result {
@@ -132,26 +174,56 @@ fn encode_clocks(encoder: &mut DescriptorEncoder<'_>, view: &View) -> fmt::Resul
 fn clock_offset(peer: &PeerState, now: Duration) -> Option<f64> {
     let sent_at = peer.hello.as_ref()?.clock;
     let on_the_way = peer.last_trip().unwrap_or_default().div_f64(2.0);
-    let theirs = sent_at.saturating_add(on_the_way).saturating_add(peer.age()?);
+    let theirs = sent_at
+        .saturating_add(on_the_way)
+        .saturating_add(peer.age()?);
     Some(theirs.as_secs_f64() - now.as_secs_f64())
 }
 
-fn encode_health(encoder: &mut DescriptorEncoder<'_>, facts: &Facts, health: &Health) -> fmt::Result {
+fn encode_health(
+    encoder: &mut DescriptorEncoder<'_>,
+    facts: &Facts,
+    health: &Health,
+) -> fmt::Result {
     for (name, help, value) in [
-        ("ready", "1 if this node can serve signing requests", u64::from(health.is_ready())),
-        ("draining", "1 while this node is shutting down", u64::from(facts.capabilities.draining)),
+        (
+            "ready",
+            "1 if this node can serve signing requests",
+            u64::from(health.is_ready()),
+        ),
+        (
+            "draining",
+            "1 while this node is shutting down",
+            u64::from(facts.capabilities.draining),
+        ),
         (
             "disk_almost_full",
             "1 if the disk has less than 1 GiB left",
-            u64::from(matches!(facts.capabilities.disk, DiskHealth::AlmostFull | DiskHealth::Full)),
+            u64::from(matches!(
+                facts.capabilities.disk,
+                DiskHealth::AlmostFull | DiskHealth::Full
+            )),
         ),
-        ("votes_only", "1 if this node has no keystore", u64::from(facts.capabilities.votes_only)),
-        ("keys_enabled", "Enrolled keys that are enabled", count(facts.keys_enabled())),
-        ("keys_usable", "Enabled keys that this node can sign with", count(facts.keys_usable())),
+        (
+            "votes_only",
+            "1 if this node has no keystore",
+            u64::from(facts.capabilities.votes_only),
+        ),
+        (
+            "keys_enabled",
+            "Enrolled keys that are enabled",
+            count(facts.keys_enabled()),
+        ),
+        (
+            "keys_usable",
+            "Enabled keys that this node can sign with",
+            count(facts.keys_usable()),
+        ),
     ] {
         gauge(encoder, name, help, value)?;
     }
-    let help = "Nodes that may fail while the others keep signing, -1 if this node reaches no majority";
+    let help =
+        "Nodes that may fail while the others keep signing, -1 if this node reaches no majority";
     let may_fail = health.may_fail.and_then(|nodes| i64::try_from(nodes).ok());
     gauge(encoder, "nodes_may_fail", help, may_fail.unwrap_or(-1))?;
     let checks = Check::ALL.into_iter().map(|check| {
@@ -177,7 +249,12 @@ fn count(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
 }
 
-fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
+fn gauge(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: impl EncodeGaugeValue,
+) -> fmt::Result {
     let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(value).encode(metric)
 }

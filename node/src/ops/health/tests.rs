@@ -25,7 +25,10 @@ fn leader() -> Facts {
             quorum_ack_at: ago(20),
             ..View::default()
         },
-        capabilities: Capabilities { can_sign: [(key(), true)].into(), ..Capabilities::default() },
+        capabilities: Capabilities {
+            can_sign: [(key(), true)].into(),
+            ..Capabilities::default()
+        },
         ..Facts::default()
     }
 }
@@ -66,7 +69,10 @@ fn an_idle_cluster_of_one_node_is_ready() {
 fn a_leader_and_a_follower_are_ready() {
     assert!(health(&leader()).is_ready());
     assert!(health(&leader()).leads);
-    assert!(health(&follower()).is_ready(), "a follower is ready without a secret key");
+    assert!(
+        health(&follower()).is_ready(),
+        "a follower is ready without a secret key"
+    );
     assert!(!health(&follower()).leads);
 }
 
@@ -74,16 +80,48 @@ fn a_leader_and_a_follower_are_ready() {
 fn each_condition_of_readiness_has_a_check() {
     type Change = fn(&mut Facts);
     let rows: [(Facts, Change, Check); 10] = [
-        (leader(), |facts| facts.view.voters = [2, 3].into(), Check::Voter),
-        (leader(), |facts| facts.capabilities.draining = true, Check::Serving),
-        (leader(), |facts| facts.capabilities.disk = DiskHealth::Full, Check::Store),
+        (
+            leader(),
+            |facts| facts.view.voters = [2, 3].into(),
+            Check::Voter,
+        ),
+        (
+            leader(),
+            |facts| facts.capabilities.draining = true,
+            Check::Serving,
+        ),
+        (
+            leader(),
+            |facts| facts.capabilities.disk = DiskHealth::Full,
+            Check::Store,
+        ),
         (leader(), |facts| facts.view.leader = None, Check::Leader),
-        (leader(), |facts| facts.view.quorum_ack_at = ago(1_600), Check::Leader),
-        (leader(), |facts| facts.view.quorum_ack_at = None, Check::Leader),
+        (
+            leader(),
+            |facts| facts.view.quorum_ack_at = ago(1_600),
+            Check::Leader,
+        ),
+        (
+            leader(),
+            |facts| facts.view.quorum_ack_at = None,
+            Check::Leader,
+        ),
         (follower(), |facts| facts.view.peers.clear(), Check::Leader),
-        (follower(), |facts| of_leader(facts).hello_at = ago(2_000), Check::Leader),
-        (follower(), |facts| of_leader(facts).untrusted_because = Some("a clone".to_owned()), Check::Leader),
-        (leader(), |facts| facts.capabilities.can_sign = [(key(), false)].into(), Check::Keys),
+        (
+            follower(),
+            |facts| of_leader(facts).hello_at = ago(2_000),
+            Check::Leader,
+        ),
+        (
+            follower(),
+            |facts| of_leader(facts).untrusted_because = Some("a clone".to_owned()),
+            Check::Leader,
+        ),
+        (
+            leader(),
+            |facts| facts.capabilities.can_sign = [(key(), false)].into(),
+            Check::Keys,
+        ),
     ];
     for (mut facts, change, missed) in rows {
         change(&mut facts);
@@ -109,13 +147,29 @@ fn readiness_survives_an_election_but_no_lost_majority() {
     let mut none = follower();
     none.view.leader = None;
     assert!(evaluator.evaluate(&follower(), start).is_ready());
-    assert!(evaluator.evaluate(&none, start + Duration::from_millis(2_900)).is_ready());
-    assert!(!evaluator.evaluate(&none, start + Duration::from_millis(3_100)).is_ready());
-    assert!(evaluator.evaluate(&leader(), start + Duration::from_millis(3_200)).is_ready());
+    assert!(
+        evaluator
+            .evaluate(&none, start + Duration::from_millis(2_900))
+            .is_ready()
+    );
+    assert!(
+        !evaluator
+            .evaluate(&none, start + Duration::from_millis(3_100))
+            .is_ready()
+    );
+    assert!(
+        evaluator
+            .evaluate(&leader(), start + Duration::from_millis(3_200))
+            .is_ready()
+    );
     // The grace period applies to elections only.
     let mut draining = leader();
     draining.capabilities.draining = true;
-    assert!(!evaluator.evaluate(&draining, start + Duration::from_millis(3_300)).is_ready());
+    assert!(
+        !evaluator
+            .evaluate(&draining, start + Duration::from_millis(3_300))
+            .is_ready()
+    );
 }
 
 /// The ops listener, with facts that a test can change.
@@ -138,7 +192,13 @@ async fn probe(facts: Facts) -> Probe {
     let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), None);
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(serve_ops(listener, ops, stopped));
-    Probe { port, metrics, facts, monitor, stop }
+    Probe {
+        port,
+        metrics,
+        facts,
+        monitor,
+        stop,
+    }
 }
 
 impl Probe {
@@ -162,30 +222,61 @@ impl Probe {
     }
 
     async fn status(&self, method: &str, path: &str) -> String {
-        self.send(method, path).await.split(' ').nth(1).unwrap().to_owned()
+        self.send(method, path)
+            .await
+            .split(' ')
+            .nth(1)
+            .unwrap()
+            .to_owned()
     }
 }
 
 #[tokio::test]
 async fn probes_return_200_or_503() {
     let mut probe = probe(leader()).await;
-    for path in ["/livez", "/readyz", "/leader", "/readyz/leader", "/readyz/keys"] {
+    for path in [
+        "/livez",
+        "/readyz",
+        "/leader",
+        "/readyz/leader",
+        "/readyz/keys",
+    ] {
         let answer = probe.send("GET", path).await;
         assert!(answer.starts_with("HTTP/1.0 200 OK\r\n"), "{answer}");
         assert!(answer.contains("x-signer-role: leader\r\n"), "{answer}");
-        assert!(answer.ends_with("\r\n\r\n{\"role\":\"leader\",\"status\":\"ok\"}\n"), "{answer}");
+        assert!(
+            answer.ends_with("\r\n\r\n{\"role\":\"leader\",\"status\":\"ok\"}\n"),
+            "{answer}"
+        );
         let head = probe.send("HEAD", path).await;
-        assert!(head.starts_with("HTTP/1.0 200 OK\r\n") && head.ends_with("\r\n\r\n"), "{head}");
+        assert!(
+            head.starts_with("HTTP/1.0 200 OK\r\n") && head.ends_with("\r\n\r\n"),
+            "{head}"
+        );
     }
     probe.facts.lock().unwrap().capabilities.draining = true;
-    probe.monitor.latest.wait_for(|(health, _)| !health.is_ready()).await.unwrap();
+    probe
+        .monitor
+        .latest
+        .wait_for(|(health, _)| !health.is_ready())
+        .await
+        .unwrap();
     for path in ["/readyz", "/leader", "/readyz/serving"] {
         let answer = probe.send("GET", path).await;
         assert!(answer.starts_with("HTTP/1.0 503 "), "{answer}");
         assert!(answer.contains("retry-after: 1\r\n"), "{answer}");
     }
-    assert!(probe.send("GET", "/readyz").await.contains("\"failed\":[\"serving\"]"));
-    assert_eq!(probe.status("GET", "/livez").await, "200", "it never looks at anything else");
+    assert!(
+        probe
+            .send("GET", "/readyz")
+            .await
+            .contains("\"failed\":[\"serving\"]")
+    );
+    assert_eq!(
+        probe.status("GET", "/livez").await,
+        "200",
+        "it never looks at anything else"
+    );
     assert_eq!(probe.status("GET", "/readyz/leader").await, "200");
     drop(probe.stop);
 }
@@ -194,19 +285,41 @@ async fn probes_return_200_or_503() {
 async fn the_health_port_is_read_only() {
     let probe = probe(follower()).await;
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "PATCH"] {
-        for path in ["/livez", "/readyz", "/leader", "/metrics", "/status", "/readyz/keys"] {
+        for path in [
+            "/livez",
+            "/readyz",
+            "/leader",
+            "/metrics",
+            "/status",
+            "/readyz/keys",
+        ] {
             let answer = probe.send(method, path).await;
-            assert!(answer.starts_with("HTTP/1.0 405 "), "{method} {path}: {answer}");
+            assert!(
+                answer.starts_with("HTTP/1.0 405 "),
+                "{method} {path}: {answer}"
+            );
             assert!(answer.contains("allow: GET, HEAD\r\n"), "{answer}");
         }
     }
-    for path in ["/readyz/", "/readyz/nothing", "/livez/x", "/keys", "/readyzz"] {
+    for path in [
+        "/readyz/",
+        "/readyz/nothing",
+        "/livez/x",
+        "/keys",
+        "/readyzz",
+    ] {
         assert_eq!(probe.status("GET", path).await, "404", "{path}");
     }
     let status = probe.send("GET", "/status").await;
-    assert!(status.contains("\"role\":\"follower\"") && status.contains("\"ready\":true"), "{status}");
+    assert!(
+        status.contains("\"role\":\"follower\"") && status.contains("\"ready\":true"),
+        "{status}"
+    );
     let metrics = probe.send("GET", "/metrics").await;
-    assert!(metrics.contains("\r\ncontent-type: application/openmetrics-text"), "{metrics}");
+    assert!(
+        metrics.contains("\r\ncontent-type: application/openmetrics-text"),
+        "{metrics}"
+    );
     assert!(metrics.contains("quorate_build_info{version="), "{metrics}");
     assert!(metrics.ends_with("# EOF\n"), "{metrics}");
 }
@@ -217,20 +330,32 @@ async fn every_series_exists_before_its_first_count() {
     let before = probe.counted().await;
     let conflict = r#"quorate_refusals_total{reason="conflict"}"#;
     assert_eq!(before.get(conflict).map(String::as_str), Some("0"));
-    let not_zero = before.iter().find(|(_, value)| !["0", "0.0"].contains(&value.as_str()));
+    let not_zero = before
+        .iter()
+        .find(|(_, value)| !["0", "0.0"].contains(&value.as_str()));
     assert_eq!(not_zero, None);
 
-    let signature = tezos::SecretKey::generate(tezos::Curve::P256).unwrap().sign(b"");
-    let signed = |replayed| Reply::Signed { signature: signature.clone(), replayed };
+    let signature = tezos::SecretKey::generate(tezos::Curve::P256)
+        .unwrap()
+        .sign(b"");
+    let signed = |replayed| Reply::Signed {
+        signature: signature.clone(),
+        replayed,
+    };
     let proof = signature.clone();
     let consensus = ["block", "preattestation", "attestation"];
-    let mut replies = vec![("possession", Reply::Proven { proof }), ("operation", signed(false))];
+    let mut replies = vec![
+        ("possession", Reply::Proven { proof }),
+        ("operation", signed(false)),
+    ];
     for kind in consensus {
         replies.extend([(kind, signed(false)), (kind, signed(true))]);
     }
     for (reply, status, ..) in crate::request::reply::tests::rows() {
         probe.metrics.count_response(status);
-        let kinds = consensus.into_iter().chain(["operation", "possession", "unread"]);
+        let kinds = consensus
+            .into_iter()
+            .chain(["operation", "possession", "unread"]);
         replies.extend(kinds.map(|kind| (kind, reply.clone())));
     }
     for (kind, reply) in replies {
@@ -243,6 +368,8 @@ async fn every_series_exists_before_its_first_count() {
     }
     let after = probe.counted().await;
     assert!(after.keys().eq(before.keys()), "{before:#?}\n{after:#?}");
-    let never = after.iter().find(|(series, value)| series.contains("_refusals_") && *value == "0");
+    let never = after
+        .iter()
+        .find(|(series, value)| series.contains("_refusals_") && *value == "0");
     assert_eq!(never, None);
 }

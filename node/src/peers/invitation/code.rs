@@ -45,14 +45,18 @@ impl Code {
 /// exchanged ones, and with the number of the part.
 fn check(number: u8, digits: [u8; 4]) -> u8 {
     let double = |value: u8| (value << 1) ^ if value & 16 == 0 { 0 } else { 0b10_0101 };
-    digits.into_iter().fold(double(number), |sum, digit| double(sum ^ digit))
+    digits
+        .into_iter()
+        .fold(double(number), |sum, digit| double(sum ^ digit))
 }
 
 impl fmt::Display for Code {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = (1..).zip(self.0).map(|(number, part)| {
             let digits = part.into_iter().chain([check(number, part)]);
-            digits.filter_map(|digit| DIGITS.chars().nth(digit.into())).collect()
+            digits
+                .filter_map(|digit| DIGITS.chars().nth(digit.into()))
+                .collect()
         });
         out.write_str(&parts.collect::<Vec<String>>().join("-"))
     }
@@ -69,12 +73,21 @@ impl FromStr for Code {
 
     fn from_str(text: &str) -> Result<Self, CodeError> {
         // After a missing or an extra character, one of 32 check characters still fits. The separators show the part.
-        let written = Vec::from_iter(text.split(|c: char| !c.is_alphanumeric()).filter(|part| !part.is_empty()));
-        let mut uneven = (1..=4).zip(&written).filter(|(_, part)| part.chars().count() != 5);
+        let written = Vec::from_iter(
+            text.split(|c: char| !c.is_alphanumeric())
+                .filter(|part| !part.is_empty()),
+        );
+        let mut uneven = (1..=4)
+            .zip(&written)
+            .filter(|(_, part)| part.chars().count() != 5);
         if let (4, Some((number @ ..4, _)), None) = (written.len(), uneven.next(), uneven.next()) {
             return Err(CodeError::Part(number));
         }
-        let typed: Vec<char> = text.to_uppercase().chars().filter(|c| c.is_alphanumeric()).collect();
+        let typed: Vec<char> = text
+            .to_uppercase()
+            .chars()
+            .filter(|c| c.is_alphanumeric())
+            .collect();
         let (parts, rest) = typed.as_chunks::<5>();
         let mut code = [[0; 4]; 4];
         for ((number, part), digits) in (1..).zip(parts).zip(&mut code) {
@@ -84,7 +97,11 @@ impl FromStr for Code {
                 _ => u8::try_from(DIGITS.find(c)?).ok(),
             };
             *digits = match part.map(value) {
-                [Some(a), Some(b), Some(c), Some(d), Some(sum)] if check(number, [a, b, c, d]) == sum => [a, b, c, d],
+                [Some(a), Some(b), Some(c), Some(d), Some(sum)]
+                    if check(number, [a, b, c, d]) == sum =>
+                {
+                    [a, b, c, d]
+                }
                 _ => return Err(CodeError::Part(number)),
             };
         }
@@ -102,12 +119,21 @@ mod tests {
 
     #[test]
     fn a_missing_or_doubled_character_names_its_part() {
-        for (first, second) in (0..32).flat_map(|first| (0..32).map(move |second| (first, second))) {
+        for (first, second) in (0..32).flat_map(|first| (0..32).map(move |second| (first, second)))
+        {
             let text = Code([[first, second, 3, 9]; 4]).to_string();
             for place in (0..17).filter(|place| place % 6 != 5) {
                 let part = Err(CodeError::Part(u8::try_from(place / 6 + 1).unwrap()));
-                assert_eq!([&text[..place], &text[place + 1..]].concat().parse::<Code>(), part);
-                assert_eq!([&text[..=place], &text[place..]].concat().parse::<Code>(), part);
+                assert_eq!(
+                    [&text[..place], &text[place + 1..]]
+                        .concat()
+                        .parse::<Code>(),
+                    part
+                );
+                assert_eq!(
+                    [&text[..=place], &text[place..]].concat().parse::<Code>(),
+                    part
+                );
             }
         }
     }
@@ -121,7 +147,9 @@ mod tests {
             assert_eq!(heard.replace('-', separator).parse(), Ok(code.clone()));
         }
         let right = text.replace('-', "").into_bytes();
-        let refused = |typed: Vec<u8>| typed == right || String::from_utf8(typed).unwrap().parse::<Code>().is_err();
+        let refused = |typed: Vec<u8>| {
+            typed == right || String::from_utf8(typed).unwrap().parse::<Code>().is_err()
+        };
         for place in 0..20 {
             for digit in DIGITS.bytes() {
                 let mut typed = right.clone();

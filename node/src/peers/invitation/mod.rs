@@ -116,7 +116,11 @@ pub enum Refusal {
 impl Invitation {
     /// Returns how many guests are still expected.
     pub fn missing(&self) -> usize {
-        let places = if self.replaces.is_empty() { 2 } else { self.replaces.len() };
+        let places = if self.replaces.is_empty() {
+            2
+        } else {
+            self.replaces.len()
+        };
         places.saturating_sub(self.guests.len())
     }
 
@@ -127,7 +131,8 @@ impl Invitation {
 
     /// Adds a guest, in place of an earlier one at its address.
     pub(crate) fn admit(&mut self, guest: Guest) -> Result<(), String> {
-        self.guests.retain(|other| other.member.address != guest.member.address);
+        self.guests
+            .retain(|other| other.member.address != guest.member.address);
         if self.missing() == 0 {
             let here: Vec<_> = self.guests.iter().map(Guest::describe).collect();
             return Err(format!(
@@ -135,9 +140,14 @@ impl Invitation {
                 here.join(" and ")
             ));
         }
-        let is_same = |other: &&Guest| other.name == guest.name || other.member.fingerprint == guest.member.fingerprint;
+        let is_same = |other: &&Guest| {
+            other.name == guest.name || other.member.fingerprint == guest.member.fingerprint
+        };
         if let Some(other) = self.guests.iter().find(is_same) {
-            return Err(format!("{} has the same name or node key. Is this machine a copy of it?", other.describe()));
+            return Err(format!(
+                "{} has the same name or node key. Is this machine a copy of it?",
+                other.describe()
+            ));
         }
         self.guests.push(guest);
         Ok(())

@@ -60,7 +60,11 @@ struct Sender {
 }
 
 /// Sends `requests`, and returns the responses. Ends after the first one that fails.
-pub(super) fn send(link: Link, requests: BoxStream<'static, Request>, ttl: Duration) -> BoxStream<'static, Appended> {
+pub(super) fn send(
+    link: Link,
+    requests: BoxStream<'static, Request>,
+    ttl: Duration,
+) -> BoxStream<'static, Appended> {
     let sender = Sender {
         link,
         ttl,
@@ -113,7 +117,13 @@ impl Sender {
     /// message, overlapping requests would alternate on the disk, and every commit would wait for two fsyncs.
     fn needs_commit_delay(&self) -> bool {
         let was_slow = self.sent_at.elapsed() >= SLOW_APPEND.saturating_add(self.link.rtt());
-        let has_backlog = || self.link.log.grows_beyond(self.last).now_or_never().is_some();
+        let has_backlog = || {
+            self.link
+                .log
+                .grows_beyond(self.last)
+                .now_or_never()
+                .is_some()
+        };
         was_slow && has_backlog() && !mutant::active(Mutant::NoCommitDelay)
     }
 
@@ -143,7 +153,9 @@ impl Sender {
     /// that is not urgent.
     async fn join(&mut self, mut request: Request) -> Request {
         let (clients, vote) = (&self.link.clients, request.vote);
-        let had = clients.peers.read(self.link.target, |peer| common_prefix(peer, vote));
+        let had = clients
+            .peers
+            .read(self.link.target, |peer| common_prefix(peer, vote));
         // The first entry of this leader is still to come, so there is a next message.
         while !request.entries.is_empty() && last_of(&request) <= had {
             match timeout(READING_MAX, self.requests.next()).await {
@@ -153,7 +165,10 @@ impl Sender {
                 Err(_elapsed) => break,
             }
         }
-        let old = request.entries.iter().take_while(|entry| Some(entry.log_id) <= had);
+        let old = request
+            .entries
+            .iter()
+            .take_while(|entry| Some(entry.log_id) <= had);
         if let Some(last) = request.entries.drain(..old.count()).next_back() {
             request.prev_log_id = Some(last.log_id);
         }
@@ -196,13 +211,20 @@ impl Link {
     /// Returns whether to send a message before the previous one is acknowledged. That saves a round trip but costs the
     /// peer an extra fsync, so a slow disk is better served by one larger message.
     fn benefits_from_pipelining(&self) -> bool {
-        let fsync = self.clients.peers.read(self.target, |peer| Some(peer.extensions.latency.as_ref()?.disk));
+        let fsync = self.clients.peers.read(self.target, |peer| {
+            Some(peer.extensions.latency.as_ref()?.disk)
+        });
         let has_slow_disk = fsync.is_some_and(|fsync| fsync >= SLOW_APPEND.max(self.rtt()));
         self.rtt() >= FAR && !has_slow_disk
     }
 
     /// Sends one message. If it `is_early`, the one before it has no response yet.
-    async fn send_entries(self, request: Request, ttl: Duration, is_early: bool) -> (Appended, bool) {
+    async fn send_entries(
+        self,
+        request: Request,
+        ttl: Duration,
+        is_early: bool,
+    ) -> (Appended, bool) {
         let (before, last) = (request.prev_log_id, last_of(&request));
         let heartbeat = request.entries.is_empty().then(|| request.clone());
         let response = tokio::select! {
@@ -212,7 +234,9 @@ impl Link {
         };
         let appended = match response {
             // It has overtaken the one before it. Openraft would take that for a lost entry.
-            Ok(AppendEntriesResponse::Conflict) if is_early && !mutant::active(Mutant::EarlyConflictPassedOn) => {
+            Ok(AppendEntriesResponse::Conflict)
+                if is_early && !mutant::active(Mutant::EarlyConflictPassedOn) =>
+            {
                 Err(network_error(&io::Error::other("a message came too early")))
             }
             response => response.map(|response| response.into_stream_result(before, last)),
@@ -228,7 +252,8 @@ impl Link {
         if let Some(heartbeat) = heartbeat.filter(|_| self.rtt() > interval) {
             sleep(interval).await;
             while since.elapsed() < self.rtt() {
-                let _ignored = tokio::join!(self.append(heartbeat.clone(), interval), sleep(interval));
+                let _ignored =
+                    tokio::join!(self.append(heartbeat.clone(), interval), sleep(interval));
             }
         }
         pending().await

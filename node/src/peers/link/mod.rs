@@ -14,8 +14,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftLogReader as _, RaftNetworkFactory, RaftNetworkV2};
 use raft_store::codec::{self, Request, Response};
@@ -72,7 +72,10 @@ impl Clients {
     /// Returns a member with its present address. It may have moved since the membership was written.
     fn present(&self, id: u64, member: &Member) -> Member {
         let address = self.peers.address(id);
-        Member { address: address.unwrap_or_else(|| member.address.clone()), fingerprint: member.fingerprint }
+        Member {
+            address: address.unwrap_or_else(|| member.address.clone()),
+            fingerprint: member.fingerprint,
+        }
     }
 
     /// Returns whether nothing listens at the port of a peer any more. This is false if it is unknown.
@@ -110,7 +113,12 @@ impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Link {
-        Link { clients: self.0.clone(), log: self.1.clone(), target, member: node.clone() }
+        Link {
+            clients: self.0.clone(),
+            log: self.1.clone(),
+            target,
+            member: node.clone(),
+        }
     }
 }
 
@@ -144,11 +152,20 @@ impl Link {
         let Response::Append(response) = self.call(&Request::Append(request), ttl).await? else {
             return Err(self.wrong_response());
         };
-        tracing::trace!(peer = target, ?before, ?last, ?known, ?response, "response to an append");
+        tracing::trace!(
+            peer = target,
+            ?before,
+            ?last,
+            ?known,
+            ?response,
+            "response to an append"
+        );
         let acked = match &response {
             AppendEntriesResponse::Success => last,
             AppendEntriesResponse::PartialSuccess(upto) => *upto,
-            AppendEntriesResponse::Conflict if before <= known && !mutant::active(Mutant::LostEntryPassedOn) => {
+            AppendEntriesResponse::Conflict
+                if before <= known && !mutant::active(Mutant::LostEntryPassedOn) =>
+            {
                 let sign = "it lacks an entry that it has acknowledged";
                 if let Some(boot) = peers.read(target, PeerState::running_boot) {
                     peers.record_restore(target, boot, sign);
@@ -163,8 +180,16 @@ impl Link {
         Ok(response)
     }
 
-    async fn send(&self, kind: RequestKind, body: Vec<u8>, timeout: Duration) -> Result<Response, RPCError<Types>> {
-        let response = self.clients.call_trusted(self.target, &self.member, kind, body, timeout).await;
+    async fn send(
+        &self,
+        kind: RequestKind,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Response, RPCError<Types>> {
+        let response = self
+            .clients
+            .call_trusted(self.target, &self.member, kind, body, timeout)
+            .await;
         let response = response.map_err(|error| {
             tracing::debug!(peer = self.target, %error, "no response to a Raft message");
             RPCError::Unreachable(Unreachable::new(&error))
@@ -199,7 +224,9 @@ fn voted(peer: &PeerState, vote: Vote) -> Option<LogId> {
 /// A peer that didn't vote, or whose log has diverged, still has every entry that it reports as committed and stored.
 /// This only saves round trips: the peer checks the preceding entry of each message anyway.
 fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
-    let committed = peer.trusted_hello().and_then(|hello| hello.committed.filter(|id| Some(*id) <= hello.durable));
+    let committed = peer
+        .trusted_hello()
+        .and_then(|hello| hello.committed.filter(|id| Some(*id) <= hello.durable));
     let committed = committed.filter(|id| id.leader_id.term < vote.leader_id.term);
     voted(peer, vote).max(committed.filter(|_| !mutant::active(Mutant::SearchEndedOnlyForVoters)))
 }
@@ -233,7 +260,8 @@ impl RaftNetworkV2<Types> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let term = rpc.vote.leader_id.term;
-        let Response::Vote(response) = self.call(&Request::Vote(rpc), option.hard_ttl()).await? else {
+        let Response::Vote(response) = self.call(&Request::Vote(rpc), option.hard_ttl()).await?
+        else {
             return Err(self.wrong_response());
         };
         if let Some(last) = response.last_log_id.filter(|_| response.vote_granted) {
@@ -252,7 +280,8 @@ impl RaftNetworkV2<Types> for Link {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let Response::Vote(response) = self.call(&Request::PreVote(rpc), option.hard_ttl()).await? else {
+        let Response::Vote(response) = self.call(&Request::PreVote(rpc), option.hard_ttl()).await?
+        else {
             return Err(self.wrong_response());
         };
         Ok(response)
@@ -267,14 +296,26 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let SnapshotOf::<Types, _> { meta, snapshot } = snapshot;
         let last = meta.last_log_id;
-        let request = Request::Snapshot { vote, meta, data: Vec::new() };
-        let frame = codec::encode_form(&request).map_err(|error| StreamingError::from(network_error(&error)))?;
+        let request = Request::Snapshot {
+            vote,
+            meta,
+            data: Vec::new(),
+        };
+        let frame = codec::encode_form(&request)
+            .map_err(|error| StreamingError::from(network_error(&error)))?;
         let body = join_snapshot(&frame, &snapshot).filter(|body| body.len() <= SNAPSHOT_MAX);
         let body = body.ok_or_else(|| {
-            let text = format!("a snapshot of {} bytes, the limit is {SNAPSHOT_MAX}", snapshot.len());
+            let text = format!(
+                "a snapshot of {} bytes, the limit is {SNAPSHOT_MAX}",
+                snapshot.len()
+            );
             StreamingError::from(network_error(&io::Error::other(text)))
         })?;
-        let sent = self.send(RequestKind::Snapshot, body, option.hard_ttl().max(SNAPSHOT_TIMEOUT));
+        let sent = self.send(
+            RequestKind::Snapshot,
+            body,
+            option.hard_ttl().max(SNAPSHOT_TIMEOUT),
+        );
         tokio::select! {
             closed = cancel => Err(closed.into()),
             response = sent => {
@@ -295,7 +336,8 @@ impl RaftNetworkV2<Types> for Link {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let request = Request::TransferLeader(req);
-        let Response::TransferLeader(response) = self.call(&request, option.hard_ttl()).await? else {
+        let Response::TransferLeader(response) = self.call(&request, option.hard_ttl()).await?
+        else {
             return Err(self.wrong_response());
         };
         Ok(response)

@@ -50,7 +50,12 @@ impl NumberedHello {
     /// Decodes the extensions of a hello that has just arrived.
     pub(crate) fn decode(self) -> ReceivedHello {
         let (extensions, errors) = Extensions::decode(&self.hello.more);
-        ReceivedHello { sequence: self.sequence, hello: self.hello, extensions: Arc::new(extensions), errors }
+        ReceivedHello {
+            sequence: self.sequence,
+            hello: self.hello,
+            extensions: Arc::new(extensions),
+            errors,
+        }
     }
 }
 
@@ -88,7 +93,12 @@ impl PeerTable {
     /// Creates a table that trusts nobody yet. `records` holds what earlier boots of this node knew
     /// of the peers. A peer counts as alive for `timeout` after its last hello.
     pub fn new(records: PeerRecords, timeout: Duration) -> Self {
-        Self(Arc::new(Inner { records, timeout, peers: Mutex::default(), changes: watch::Sender::new(()) }))
+        Self(Arc::new(Inner {
+            records,
+            timeout,
+            peers: Mutex::default(),
+            changes: watch::Sender::new(()),
+        }))
     }
 
     /// Decides whether to trust the boot that sent this hello on a connection of `peer`.
@@ -120,7 +130,12 @@ impl PeerTable {
         let peer = peer.id;
         let boot = hello.boot.counter;
         for (tag, error) in new_errors {
-            tracing::warn!(peer, boot, ?tag, "ignoring a malformed part of the peer's status message: {error}");
+            tracing::warn!(
+                peer,
+                boot,
+                ?tag,
+                "ignoring a malformed part of the peer's status message: {error}"
+            );
         }
         match trust.reason() {
             Some(reason) if is_new => tracing::error!(peer, boot, "peer not trusted: {reason}"),
@@ -153,7 +168,8 @@ impl PeerTable {
         // overtaken its hello. So only another boot must have what was acknowledged.
         // An earlier boot is refused in any case. Its last hello may come late, and must not raise the record
         // above a hello of the trusted one that is still on its way.
-        let is_next = |trusted: Boot| trusted != hello.boot && trusted.counter <= hello.boot.counter;
+        let is_next =
+            |trusted: Boot| trusted != hello.boot && trusted.counter <= hello.boot.counter;
         if state.trusted.is_none_or(is_next) {
             self.record_acknowledged(state, peer.id, leadership);
             if let Some(reason) = state.lost_entry(hello, leadership) {
@@ -172,7 +188,12 @@ impl PeerTable {
 
     /// Records what a peer has acknowledged to this leader since its last hello. Without that, a
     /// disk that lost less than the time between two hellos would go unnoticed.
-    fn record_acknowledged(&self, state: &PeerState, peer: u64, leadership: Option<LeaderPosition>) {
+    fn record_acknowledged(
+        &self,
+        state: &PeerState,
+        peer: u64,
+        leadership: Option<LeaderPosition>,
+    ) {
         let (Some((vote, acked)), Some(leadership)) = (state.acked, leadership) else {
             return;
         };
@@ -189,7 +210,10 @@ impl PeerTable {
         known.committed = known.committed.max(durable);
         known.durable = known.durable.max(durable);
         if known != *hello && self.0.records.check(peer, &known).is_err() {
-            tracing::warn!(peer, "the peer acknowledged entries that contradict its hello");
+            tracing::warn!(
+                peer,
+                "the peer acknowledged entries that contradict its hello"
+            );
         }
     }
 
@@ -234,7 +258,10 @@ impl PeerTable {
         let untrusted = state.filter(|state| state.untrusted == Some(boot));
         match untrusted.and_then(|state| state.untrusted_because.as_ref()) {
             Some(reason) => Some(format!("node {peer} is not trusted: {reason}")),
-            None => Some(format!("node {peer} has sent no hello since its boot {}; send one first", boot.counter)),
+            None => Some(format!(
+                "node {peer} has sent no hello since its boot {}; send one first",
+                boot.counter
+            )),
         }
     }
 
@@ -248,14 +275,19 @@ impl PeerTable {
     /// Returns the trusted boots whose processes may run, by node.
     pub(crate) fn trusted_boots(&self) -> BTreeMap<u64, Boot> {
         let peers = self.0.peers.lock();
-        let boots = peers.iter().filter_map(|(id, state)| Some((*id, state.running_boot()?)));
+        let boots = peers
+            .iter()
+            .filter_map(|(id, state)| Some((*id, state.running_boot()?)));
         boots.collect()
     }
 
     /// Records that the process of a boot has ended, so the next boot is no second process beside it.
     pub(crate) fn record_end(&self, peer: u64, boot: Boot) {
         let mut peers = self.0.peers.lock();
-        if let Some(state) = peers.get_mut(&peer).filter(|state| state.trusted == Some(boot)) {
+        if let Some(state) = peers
+            .get_mut(&peer)
+            .filter(|state| state.trusted == Some(boot))
+        {
             state.ended_at = Some(Instant::now());
         }
         drop(peers);
@@ -265,7 +297,11 @@ impl PeerTable {
     /// Returns whether some boot of the peer is trusted, so that it makes sense to call it.
     #[must_use]
     pub fn is_trusted(&self, peer: u64) -> bool {
-        self.0.peers.lock().get(&peer).is_some_and(|state| state.trusted.is_some())
+        self.0
+            .peers
+            .lock()
+            .get(&peer)
+            .is_some_and(|state| state.trusted.is_some())
     }
 
     /// Returns where to call a peer: where it answered the last hello, or the address that it reported.
@@ -291,8 +327,10 @@ impl PeerTable {
     pub fn possible_addresses(&self, peer: u64, member: &Member) -> Vec<Address> {
         let mut possible = Vec::from_iter(self.address(peer));
         let peers = self.0.peers.lock();
-        let others =
-            peers.values().filter_map(PeerState::trusted_hello).filter_map(|hello| hello.peer_addresses.get(&peer));
+        let others = peers
+            .values()
+            .filter_map(PeerState::trusted_hello)
+            .filter_map(|hello| hello.peer_addresses.get(&peer));
         let reported = self.0.records.address(peer);
         let others = [&member.address].into_iter().chain(others);
         for address in reported.iter().chain(others) {
@@ -305,7 +343,13 @@ impl PeerTable {
 
     /// Records that a peer answered a hello at `address`, and whether it trusts this node. Returns whether
     /// it is back: the two boots trust each other, and did not before.
-    pub fn record_exchange(&self, peer: u64, address: Address, trust: PeerTrust, round_trip: Duration) -> bool {
+    pub fn record_exchange(
+        &self,
+        peer: u64,
+        address: Address,
+        trust: PeerTrust,
+        round_trip: Duration,
+    ) -> bool {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         state.record_round_trip(round_trip);
@@ -361,10 +405,15 @@ pub(super) fn end_of_log(last: Option<LogId>) -> String {
 fn check_identity(peer: Peer, cluster: [u8; 16], hello: &Hello) -> Result<(), String> {
     if hello.cluster != cluster {
         let (ours, theirs) = (hex::encode(cluster), hex::encode(hello.cluster));
-        return Err(format!("it belongs to cluster {theirs}, this node to {ours}"));
+        return Err(format!(
+            "it belongs to cluster {theirs}, this node to {ours}"
+        ));
     }
     if hello.fingerprint != peer.key {
-        return Err(format!("its hello names the key {}, but it connected with {}", hello.fingerprint, peer.key));
+        return Err(format!(
+            "its hello names the key {}, but it connected with {}",
+            hello.fingerprint, peer.key
+        ));
     }
     Ok(())
 }

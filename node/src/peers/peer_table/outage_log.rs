@@ -22,7 +22,10 @@ impl OutageLog {
         let since = self.since.get_or_insert_with(Instant::now);
         if !self.logged && since.elapsed() >= timeout.saturating_mul(TIMEOUTS) {
             self.logged = true;
-            tracing::warn!(peer, "the peer does not answer: {reason}; see `quorate cluster status`");
+            tracing::warn!(
+                peer,
+                "the peer does not answer: {reason}; see `quorate cluster status`"
+            );
         }
     }
 

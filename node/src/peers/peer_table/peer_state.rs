@@ -187,7 +187,11 @@ impl PeerState {
     /// Returns which acknowledged entry the peer has lost. A peer with this leader's vote has
     /// truncated nothing, so it must still have each of them, committed or not. (Openraft would end
     /// this leader, because it takes such a loss for a broken invariant.)
-    pub(super) fn lost_entry(&self, hello: &Hello, leadership: Option<LeaderPosition>) -> Option<String> {
+    pub(super) fn lost_entry(
+        &self,
+        hello: &Hello,
+        leadership: Option<LeaderPosition>,
+    ) -> Option<String> {
         let ((vote, acked), now) = (self.acked?, leadership?.vote);
         let lost = vote == now && hello.vote == Some(now) && hello.durable < Some(acked);
         let lost = lost && !mutant::active(Mutant::OlderDiskAccepted);
@@ -208,7 +212,9 @@ impl PeerState {
         }
         // If the same boot still sends hellos, a firewall made it look ended.
         let is_same = self.trusted.replace(boot) == Some(boot);
-        self.ended_at = self.ended_at.filter(|at| is_same && at.elapsed() < LAST_HELLO);
+        self.ended_at = self
+            .ended_at
+            .filter(|at| is_same && at.elapsed() < LAST_HELLO);
         if !is_same {
             self.malformed.clear();
         }

@@ -12,11 +12,22 @@ fn a_peer_that_moved_is_found_through_another_peer() {
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
     table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None);
-    let member = Member { address: "old:7101".parse().unwrap(), ..Member::default() };
+    let member = Member {
+        address: "old:7101".parse().unwrap(),
+        ..Member::default()
+    };
     let possible = table.possible_addresses(3, &member);
-    assert_eq!(possible, ["old:7101", "new:7101"].map(|it| it.parse().unwrap()));
+    assert_eq!(
+        possible,
+        ["old:7101", "new:7101"].map(|it| it.parse().unwrap())
+    );
     let round_trip = Duration::ZERO;
-    table.record_exchange(3, "new:7101".parse().unwrap(), PeerTrust::Trusted, round_trip);
+    table.record_exchange(
+        3,
+        "new:7101".parse().unwrap(),
+        PeerTrust::Trusted,
+        round_trip,
+    );
     assert_eq!(table.address(3).as_deref(), Some("new:7101"));
 }
 

@@ -24,7 +24,11 @@ impl NameServer {
         mount_over("/etc/nsswitch.conf", "hosts: dns\n");
 
         let socket = UdpSocket::bind("127.0.0.1:53").unwrap();
-        let server = Arc::new(Mutex::new(Self { address: Ipv4Addr::LOCALHOST, delay: Duration::ZERO, lookups: 0 }));
+        let server = Arc::new(Mutex::new(Self {
+            address: Ipv4Addr::LOCALHOST,
+            delay: Duration::ZERO,
+            lookups: 0,
+        }));
         let shared = Arc::clone(&server);
         thread::spawn(move || {
             let mut query = [0; 512];
@@ -62,7 +66,15 @@ impl NameServer {
 fn mount_over(path: &str, contents: &str) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(contents.as_bytes()).unwrap();
-    assert!(test_kit::command("mount").arg("--bind").arg(file.path()).arg(path).status().unwrap().success());
+    assert!(
+        test_kit::command("mount")
+            .arg("--bind")
+            .arg(file.path())
+            .arg(path)
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 /// Node 2, which knows node 1 by name.
@@ -75,21 +87,41 @@ struct Caller {
 impl Caller {
     /// Sends a request of a kind that opens a new connection each time.
     async fn call(&self, limit: Duration) -> Result<(), CallError> {
-        let request = PeerRequest { kind: RequestKind::Watch, message: PeerMessage { boot: BOOT, body: vec![] } };
-        self.transport.call(1, &self.peer, request, limit).await.map(drop)
+        let request = PeerRequest {
+            kind: RequestKind::Watch,
+            message: PeerMessage {
+                boot: BOOT,
+                body: vec![],
+            },
+        };
+        self.transport
+            .call(1, &self.peer, request, limit)
+            .await
+            .map(drop)
     }
 }
 
 fn with_named_peer(test: impl AsyncFnOnce(Caller)) {
     test_kit::in_private_network(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let port = port().await;
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let transport = TlsTransport::new(&port.nodes[&2], listener).unwrap();
             let address = format!("peer.test:{}", port.at.port()).parse().unwrap();
-            let peer = Member { address, fingerprint: port.nodes[&1].fingerprint() };
-            test(Caller { dns: NameServer::start(), transport, peer }).await;
+            let peer = Member {
+                address,
+                fingerprint: port.nodes[&1].fingerprint(),
+            };
+            test(Caller {
+                dns: NameServer::start(),
+                transport,
+                peer,
+            })
+            .await;
         });
     });
 }
@@ -105,7 +137,10 @@ fn callers_share_a_slow_lookup_that_outlives_their_timeouts() {
         caller.call(TIME).await.unwrap();
         assert_eq!(caller.dns.lock().unwrap().lookups, 1);
 
-        caller.call(PROMPT).await.expect("the last known address is used without waiting for DNS");
+        caller
+            .call(PROMPT)
+            .await
+            .expect("the last known address is used without waiting for DNS");
     });
 }
 
@@ -114,7 +149,10 @@ fn callers_share_a_slow_lookup_that_outlives_their_timeouts() {
 fn a_single_probe_waits_for_a_slow_lookup() {
     with_named_peer(async |caller| {
         caller.dns.lock().unwrap().delay = SLOW;
-        assert_eq!(key_at(&caller.peer.address).await, Some(caller.peer.fingerprint));
+        assert_eq!(
+            key_at(&caller.peer.address).await,
+            Some(caller.peer.fingerprint)
+        );
     });
 }
 
@@ -126,8 +164,14 @@ fn a_closed_port_is_detected_without_waiting_for_dns() {
         caller.call(TIME).await.unwrap_err();
 
         caller.dns.lock().unwrap().delay = SLOW;
-        assert_eq!(timeout(PROMPT, caller.transport.is_refused(&caller.peer)).await, Ok(true));
-        timeout(PROMPT, caller.call(TIME)).await.unwrap().unwrap_err();
+        assert_eq!(
+            timeout(PROMPT, caller.transport.is_refused(&caller.peer)).await,
+            Ok(true)
+        );
+        timeout(PROMPT, caller.call(TIME))
+            .await
+            .unwrap()
+            .unwrap_err();
     });
 }
 

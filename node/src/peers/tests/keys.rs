@@ -7,7 +7,10 @@ async fn an_unpinned_key_is_refused_and_logged_r22() {
     let port = port().await;
     let stranger = NodeKey::generate().unwrap();
     let client = port.client(&stranger, 1, port.nodes[&1].fingerprint());
-    let words = format!("the client's key {} is not pinned for any node", stranger.fingerprint());
+    let words = format!(
+        "the client's key {} is not pinned for any node",
+        stranger.fingerprint()
+    );
     port.refused(&client, "CertificateUnknown", &words).await;
 }
 
@@ -16,7 +19,8 @@ async fn a_node_without_a_cluster_refuses_every_key() {
     let port = port().await;
     port.pins.replace(Pins::new());
     let words = "but this node is in no cluster yet";
-    port.refused(&port.client_of(2), "CertificateUnknown", words).await;
+    port.refused(&port.client_of(2), "CertificateUnknown", words)
+        .await;
 }
 
 #[tokio::test]
@@ -34,7 +38,8 @@ async fn a_server_with_the_key_of_another_node_is_refused() {
     let port = port().await;
     // The address of node 3 leads to node 1.
     let client = port.client(&port.nodes[&2], 3, port.nodes[&3].fingerprint());
-    port.refused(&client, "node 3 is pinned to", "CertificateUnknown").await;
+    port.refused(&client, "node 3 is pinned to", "CertificateUnknown")
+        .await;
 }
 
 /// A client without a key. It may still offer raw public keys.
@@ -70,7 +75,12 @@ async fn a_client_without_a_key_is_refused() {
     config.client_auth_cert_resolver = Arc::new(NoKey { offer: false });
     let tcp = TcpStream::connect(port.at).await.unwrap();
     let name = ServerName::from(port.at.ip());
-    assert!(TlsConnector::from(Arc::new(config)).connect(name, tcp).await.is_err());
+    assert!(
+        TlsConnector::from(Arc::new(config))
+            .connect(name, tcp)
+            .await
+            .is_err()
+    );
     port.log.wait_for("IncorrectCertificateTypeExtension").await;
 }
 
@@ -117,10 +127,14 @@ async fn pins_change_without_a_restart() {
     port.reached.notified().await;
 
     port.pins.replace(pinned(&port.nodes, &[1, 2]));
-    let (lost, three) = timeout(TIME / 2, busy).await.expect("closed at once").unwrap();
+    let (lost, three) = timeout(TIME / 2, busy)
+        .await
+        .expect("closed at once")
+        .unwrap();
     assert!(lost.is_err(), "{lost:?}");
     port.log.wait_for("is no longer pinned for node 3").await;
-    port.refused(&three, "CertificateUnknown", "is not pinned for any node").await;
+    port.refused(&three, "CertificateUnknown", "is not pinned for any node")
+        .await;
     assert_eq!(ask(&two, WHO).await.unwrap(), "2");
 
     let four = NodeKey::generate().unwrap();
@@ -160,7 +174,13 @@ async fn a_resumed_session_of_a_removed_peer_is_closed() {
 
     port.pins.replace(pinned(&port.nodes, &[1, 3]));
     let mut resumed = port.connect(config).await;
-    assert_eq!(resumed.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
-    assert!(next(&mut resumed).await.is_err(), "the connection stays open");
+    assert_eq!(
+        resumed.get_ref().1.handshake_kind(),
+        Some(HandshakeKind::Resumed)
+    );
+    assert!(
+        next(&mut resumed).await.is_err(),
+        "the connection stays open"
+    );
     port.log.wait_for("is no longer pinned").await;
 }

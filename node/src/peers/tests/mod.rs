@@ -36,7 +36,10 @@ mod dns;
 mod keys;
 
 const TIME: Duration = Duration::from_secs(5);
-const BOOT: Boot = Boot { counter: 1, nonce: [1; 16] };
+const BOOT: Boot = Boot {
+    counter: 1,
+    nonce: [1; 16],
+};
 /// Returns the id of the peer that asks.
 const WHO: RequestKind = RequestKind::Hello;
 /// Gets no response.
@@ -73,7 +76,9 @@ impl Log {
             let text = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
             text.contains(words).then_some(()).ok_or(text)
         };
-        wait_for(&format!("{words:?} in the log"), TIME, is_logged).await.unwrap();
+        wait_for(&format!("{words:?} in the log"), TIME, is_logged)
+            .await
+            .unwrap();
     }
 }
 
@@ -95,7 +100,11 @@ impl PeerService for Service {
         Ok(())
     }
 
-    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+    fn handle(
+        &self,
+        peer: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let reached = Arc::clone(&self.reached);
         Box::pin(async move {
             if request.kind == HANG {
@@ -115,29 +124,54 @@ async fn port() -> Port {
 async fn port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Port {
     let log = Log::default();
     let sink = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || sink.clone());
+    let subscriber = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(move || sink.clone());
     let tracing = tracing::subscriber::set_default(subscriber.finish());
-    let nodes: BTreeMap<_, _> = (1..=3).map(|id| (id, NodeKey::generate().unwrap())).collect();
+    let nodes: BTreeMap<_, _> = (1..=3)
+        .map(|id| (id, NodeKey::generate().unwrap()))
+        .collect();
     let pins = PinSet::new(pinned(&nodes, &[1, 2, 3]));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     let reached = Arc::new(Notify::new());
-    let service = Arc::new(Service { reached: Arc::clone(&reached) });
+    let service = Arc::new(Service {
+        reached: Arc::clone(&reached),
+    });
     let mut tls = Acceptors::new(&OwnKey::new(&nodes[&1]).unwrap(), &pins).unwrap();
     change(Arc::make_mut(&mut tls.peers));
     let members = Addresses::default();
     tokio::spawn(serve(listener, tls, pins.clone(), members.clone(), service));
-    Port { nodes, pins, members, at, reached, log, _tracing: tracing }
+    Port {
+        nodes,
+        pins,
+        members,
+        at,
+        reached,
+        log,
+        _tracing: tracing,
+    }
 }
 
 fn pinned(nodes: &BTreeMap<u64, NodeKey>, ids: &[u64]) -> Pins {
-    ids.iter().map(|id| (nodes[id].fingerprint(), *id)).collect()
+    ids.iter()
+        .map(|id| (nodes[id].fingerprint(), *id))
+        .collect()
 }
 
 impl Port {
     fn client(&self, key: &NodeKey, node: u64, pin: Fingerprint) -> PeerClient {
-        let member = Member { address: self.at.to_string().parse().unwrap(), fingerprint: pin };
-        PeerClient::new(&OwnKey::new(key).unwrap(), node, &member, &Addresses::default()).unwrap()
+        let member = Member {
+            address: self.at.to_string().parse().unwrap(),
+            fingerprint: pin,
+        };
+        PeerClient::new(
+            &OwnKey::new(key).unwrap(),
+            node,
+            &member,
+            &Addresses::default(),
+        )
+        .unwrap()
     }
 
     fn client_of(&self, node: u64) -> PeerClient {
@@ -203,7 +237,10 @@ async fn raw_request(tls: &mut TlsStream<TcpStream>, format: u16) -> String {
 async fn ask(client: &PeerClient, kind: RequestKind) -> Result<String, String> {
     let (boot, body) = (BOOT, vec![]);
     let message = PeerMessage { boot, body };
-    let answer = client.call(PeerRequest { kind, message }, TIME).await.map_err(|error| error.to_string())?;
+    let answer = client
+        .call(PeerRequest { kind, message }, TIME)
+        .await
+        .map_err(|error| error.to_string())?;
     Ok(String::from_utf8(answer.body).unwrap())
 }
 
@@ -231,7 +268,10 @@ async fn a_message_of_another_format_gets_a_clear_error() {
     let port = port().await;
     let mut tls = port.connect(Arc::new(port.config_of(2))).await;
     let text = raw_request(&mut tls, 2).await;
-    assert!(text.contains("peer format 2") && text.contains("uses format 1"), "{text}");
+    assert!(
+        text.contains("peer format 2") && text.contains("uses format 1"),
+        "{text}"
+    );
     assert_eq!(raw_request(&mut tls, 1).await, "2", "it stays open");
 }
 

@@ -37,7 +37,9 @@ impl EditCommand<'_> {
     pub(super) fn operation(&self, name: OperationName) -> String {
         let allowed = self.enrolled.map(|enrolled| &enrolled.policy.operations);
         let operations = option("operation", allowed, [name]);
-        let has_ballots = self.enrolled.is_some_and(|enrolled| !enrolled.policy.ballots.is_empty());
+        let has_ballots = self
+            .enrolled
+            .is_some_and(|enrolled| !enrolled.policy.ballots.is_empty());
         if name != OperationName::Ballot || has_ballots {
             return self.with(&operations);
         }
@@ -52,13 +54,22 @@ impl EditCommand<'_> {
 
     /// Adds an authorized key, which the operator must fill in.
     pub(super) fn authorized_key(&self) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.authorized_keys).into_iter().flatten();
-        let allowed: String = allowed.map(|key| format!("--authorized-key {key} ")).collect();
+        let allowed = self
+            .enrolled
+            .map(|enrolled| &enrolled.policy.authorized_keys)
+            .into_iter()
+            .flatten();
+        let allowed: String = allowed
+            .map(|key| format!("--authorized-key {key} "))
+            .collect();
         self.with(&format!("{allowed}--authorized-key PUBLIC_KEY"))
     }
 
     pub(super) fn without_baker(&self, baker: PublicKeyHash) -> String {
-        let allowed = self.enrolled.into_iter().flat_map(|enrolled| &enrolled.policy.authorized_keys);
+        let allowed = self
+            .enrolled
+            .into_iter()
+            .flat_map(|enrolled| &enrolled.policy.authorized_keys);
         self.with(&authorizing(allowed.filter(|key| key.hash() != baker)))
     }
 
@@ -115,27 +126,72 @@ mod tests {
     #[test]
     fn the_command_for_a_refusal_keeps_what_is_allowed() {
         let (chain, other) = (ChainId(*b"main"), ChainId(*b"test"));
-        let client = SecretKey::generate(Curve::P256).unwrap().public_key().clone();
+        let client = SecretKey::generate(Curve::P256)
+            .unwrap()
+            .public_key()
+            .clone();
         let enrolled = enrolled_key(&client);
-        let no_ballots =
-            EnrolledKey { policy: Policy { ballots: BTreeSet::new(), ..enrolled.clone().policy }, ..enrolled.clone() };
+        let no_ballots = EnrolledKey {
+            policy: Policy {
+                ballots: BTreeSet::new(),
+                ..enrolled.clone().policy
+            },
+            ..enrolled.clone()
+        };
         let (name, stake) = (OperationName::Ballot, OperationName::Stake);
         for (key, refusal, options) in [
-            (&enrolled, Refusal::OperationNotAllowed { name: stake }, "--operation transaction,stake".to_owned()),
-            (&enrolled, Refusal::OperationNotAllowed { name }, "--operation transaction,ballot".to_owned()),
+            (
+                &enrolled,
+                Refusal::OperationNotAllowed { name: stake },
+                "--operation transaction,stake".to_owned(),
+            ),
+            (
+                &enrolled,
+                Refusal::OperationNotAllowed { name },
+                "--operation transaction,ballot".to_owned(),
+            ),
             (
                 &no_ballots,
                 Refusal::OperationNotAllowed { name },
                 "--operation transaction,ballot --ballot yay,nay,pass".to_owned(),
             ),
-            (&enrolled, Refusal::BallotNotAllowed { ballot: Ballot::Nay }, "--ballot yay,nay".to_owned()),
-            (&enrolled, Refusal::KindNotAllowed { kind: Kind::Block }, "--kind block,attestation".to_owned()),
-            (&enrolled, Refusal::ChainNotAllowed { chain }, format!("--chain {other}=7 --chain {chain}=LEVEL")),
-            (&enrolled, Refusal::NoFirstLevel { chain: other }, format!("--chain {other}=LEVEL")),
-            (&enrolled, Refusal::BadAuthentication, format!("--authorized-key {client} --authorized-key PUBLIC_KEY")),
+            (
+                &enrolled,
+                Refusal::BallotNotAllowed {
+                    ballot: Ballot::Nay,
+                },
+                "--ballot yay,nay".to_owned(),
+            ),
+            (
+                &enrolled,
+                Refusal::KindNotAllowed { kind: Kind::Block },
+                "--kind block,attestation".to_owned(),
+            ),
+            (
+                &enrolled,
+                Refusal::ChainNotAllowed { chain },
+                format!("--chain {other}=7 --chain {chain}=LEVEL"),
+            ),
+            (
+                &enrolled,
+                Refusal::NoFirstLevel { chain: other },
+                format!("--chain {other}=LEVEL"),
+            ),
+            (
+                &enrolled,
+                Refusal::BadAuthentication,
+                format!("--authorized-key {client} --authorized-key PUBLIC_KEY"),
+            ),
         ] {
-            let refused = Refused { refusal, key: client.hash(), consensus: None };
-            let text = refused.text(Known { enrolled: Some(key), ..Known::default() });
+            let refused = Refused {
+                refusal,
+                key: client.hash(),
+                consensus: None,
+            };
+            let text = refused.text(Known {
+                enrolled: Some(key),
+                ..Known::default()
+            });
             let command = format!("`quorate key edit {} {options}`", client.hash());
             assert!(text.contains(&command), "{command} is not in: {text}");
         }

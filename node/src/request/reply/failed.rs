@@ -79,7 +79,9 @@ pub enum Failed {
         entry: u64,
     },
     /// A task of this node ended without a reply, because of a bug.
-    #[error("internal error in {place}, so it is unknown whether the message was signed; it is safe to send it again")]
+    #[error(
+        "internal error in {place}, so it is unknown whether the message was signed; it is safe to send it again"
+    )]
     Internal {
         /// Where.
         #[serde(deserialize_with = "read_line")]
@@ -135,7 +137,9 @@ fn not_leader(leader: Option<u64>) -> String {
 impl From<CommitError> for Failed {
     fn from(error: CommitError) -> Self {
         match error {
-            CommitError::NotLeader { leader } | CommitError::LostLeadership { leader } => Self::NotLeader { leader },
+            CommitError::NotLeader { leader } | CommitError::LostLeadership { leader } => {
+                Self::NotLeader { leader }
+            }
             CommitError::TimedOut => Self::TimedOut,
             CommitError::Stopped { reason } => Self::Stopped { reason },
         }

@@ -68,8 +68,9 @@ impl Reply {
 
     /// Returns the HTTP response.
     pub fn http_with(&self, known: Known<'_>) -> Response<Full<Bytes>> {
-        let signed =
-            |field: &str, signature: &Signature| json(StatusCode::OK, &json!({ field: signature.to_string() }));
+        let signed = |field: &str, signature: &Signature| {
+            json(StatusCode::OK, &json!({ field: signature.to_string() }))
+        };
         let (status, _, text) = match self {
             Self::Signed { signature, .. } => return signed("signature", signature),
             Self::Proven { proof } => return signed("bls_prove_possession", proof),
@@ -87,7 +88,9 @@ impl Reply {
     /// Returns the label of the result, for logs and metrics.
     pub const fn outcome(&self) -> &'static str {
         match self {
-            Self::Signed { replayed: false, .. } => "signed",
+            Self::Signed {
+                replayed: false, ..
+            } => "signed",
             Self::Signed { replayed: true, .. } => "replayed",
             Self::Proven { .. } => "proven",
             Self::Refused(_) => "refused",
@@ -98,7 +101,8 @@ impl Reply {
 
     /// Returns the label of a refusal or failure, for logs and metrics.
     pub fn reason(&self) -> Option<&'static str> {
-        self.unsigned(Known::default()).map(|(_, reason, _)| reason.name())
+        self.unsigned(Known::default())
+            .map(|(_, reason, _)| reason.name())
     }
 
     /// Returns the status, the label and the text of a refusal or failure.
@@ -140,11 +144,17 @@ pub(crate) fn json(status: StatusCode, value: &serde_json::Value) -> Response<Fu
 }
 
 /// Creates a response with a text of this type.
-pub(crate) fn text(status: StatusCode, content_type: &'static str, text: String) -> Response<Full<Bytes>> {
+pub(crate) fn text(
+    status: StatusCode,
+    content_type: &'static str,
+    text: String,
+) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
     let content_type = HeaderValue::from_static(content_type);
-    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
     response
 }
 

@@ -31,9 +31,13 @@ impl Refused {
         let (status, label) = match &self.refusal {
             Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, Reason::Malformed),
             Refusal::UnknownKey => (StatusCode::NOT_FOUND, Reason::UnknownKey),
-            Refusal::VersionNotSupported { .. } => (StatusCode::BAD_REQUEST, Reason::UnsupportedVersion),
+            Refusal::VersionNotSupported { .. } => {
+                (StatusCode::BAD_REQUEST, Reason::UnsupportedVersion)
+            }
             Refusal::NotAuthenticated => (StatusCode::UNAUTHORIZED, Reason::NotAuthenticated),
-            Refusal::BadAuthentication | Refusal::NotFromBaker => (StatusCode::FORBIDDEN, Reason::BadAuthentication),
+            Refusal::BadAuthentication | Refusal::NotFromBaker => {
+                (StatusCode::FORBIDDEN, Reason::BadAuthentication)
+            }
             Refusal::NoAuthorizedKeys => (StatusCode::FORBIDDEN, Reason::PlainHttp),
             Refusal::Disabled => (StatusCode::CONFLICT, Reason::Disabled),
             Refusal::ChainNotAllowed { .. } => (StatusCode::FORBIDDEN, Reason::ChainNotAllowed),
@@ -50,7 +54,9 @@ impl Refused {
             Refusal::BelowWatermark { .. } => (StatusCode::CONFLICT, Reason::BelowWatermark),
             Refusal::Overtaken { .. } => (StatusCode::CONFLICT, Reason::Overtaken),
             Refusal::Conflict { .. } => (StatusCode::CONFLICT, Reason::Conflict),
-            Refusal::OtherBaker { .. } | Refusal::WaitsForBaker { .. } => (StatusCode::CONFLICT, Reason::OtherBaker),
+            Refusal::OtherBaker { .. } | Refusal::WaitsForBaker { .. } => {
+                (StatusCode::CONFLICT, Reason::OtherBaker)
+            }
             Refusal::Closed { .. } => (StatusCode::CONFLICT, Reason::Closed),
             Refusal::TooFarAhead { .. } => (StatusCode::CONFLICT, Reason::TooFarAhead),
             Refusal::AboveHead { .. } => (StatusCode::CONFLICT, Reason::AboveHead),
@@ -80,10 +86,14 @@ impl Refused {
     )]
     pub fn text(&self, known: Known<'_>) -> String {
         let key = self.key;
-        let edit = EditCommand { key, enrolled: known.enrolled };
-        let (chain, kind) = self
-            .consensus
-            .map_or_else(|| ("this chain".to_owned(), "message"), |(chain, kind, _)| (chain.to_string(), kind.name()));
+        let edit = EditCommand {
+            key,
+            enrolled: known.enrolled,
+        };
+        let (chain, kind) = self.consensus.map_or_else(
+            || ("this chain".to_owned(), "message"),
+            |(chain, kind, _)| (chain.to_string(), kind.name()),
+        );
         match &self.refusal {
             Refusal::Malformed { reason } => reason.clone(),
             Refusal::UnknownKey => format!(
@@ -125,7 +135,9 @@ impl Refused {
                  one with {}, or configure `[signer.tls]`",
                 edit.authorized_key()
             ),
-            Refusal::Disabled => format!("key {key} is disabled; run `quorate key enable {key}` to sign with it again"),
+            Refusal::Disabled => format!(
+                "key {key} is disabled; run `quorate key enable {key}` to sign with it again"
+            ),
             Refusal::ChainNotAllowed { chain } => format!(
                 "chain {chain} not allowed for key {key}; allow it, from a level above all that were \
                  signed there, with {}",
@@ -171,17 +183,26 @@ impl Refused {
             Refusal::NotBlsKey => {
                 format!("Request to prove possession is not allowed: key {key} is not a BLS key")
             }
-            Refusal::BelowFirstLevel { requested, first_level } => format!(
+            Refusal::BelowFirstLevel {
+                requested,
+                first_level,
+            } => format!(
                 "{kind} level {} below high watermark {first_level}: key {key} signs on {chain} from \
                  level {first_level} on, since another signer may have signed below; wait for that level",
                 requested.level
             ),
-            Refusal::BelowWatermark { requested, watermark } => format!(
+            Refusal::BelowWatermark {
+                requested,
+                watermark,
+            } => format!(
                 "{} for key {key} on {chain}; another baker uses this key, or this baker is \
                  behind",
                 not_above(kind, *requested, *watermark)
             ),
-            Refusal::Overtaken { requested, watermark } => format!(
+            Refusal::Overtaken {
+                requested,
+                watermark,
+            } => format!(
                 "{} for key {key} on {chain}: a later message was granted while this one was \
                  being signed",
                 not_above(kind, *requested, *watermark)
@@ -201,14 +222,21 @@ impl Refused {
                     false => String::new(),
                 }
             ),
-            Refusal::OtherBaker { level_round: LevelRound { level, round }, is_same_round } => format!(
+            Refusal::OtherBaker {
+                level_round: LevelRound { level, round },
+                is_same_round,
+            } => format!(
                 "{kind} level {level} and round {round} of key {key} {}",
                 match is_same_round {
                     true => "went to your other baker; nothing to do",
-                    false => "is too late: your other baker is further; if this repeats, check this baker's octez-node",
+                    false =>
+                        "is too late: your other baker is further; if this repeats, check this baker's octez-node",
                 }
             ),
-            Refusal::WaitsForBaker { level_round: LevelRound { level, round }, baker } => format!(
+            Refusal::WaitsForBaker {
+                level_round: LevelRound { level, round },
+                baker,
+            } => format!(
                 "{kind} level {level} and round {round} of key {key} waits for baker {baker}, which may be locked, \
                  and gets it if it asks too. Only if that one cannot be started and the chain stands still, remove it with {}",
                 edit.without_baker(*baker)
@@ -218,7 +246,11 @@ impl Refused {
                  may have signed there; see `quorate key list`",
                 not_above(kind, *level_round, *level_round)
             ),
-            Refusal::TooFarAhead { requested, watermark, limit } => format!(
+            Refusal::TooFarAhead {
+                requested,
+                watermark,
+                limit,
+            } => format!(
                 "{kind} level {} too far above high watermark {watermark} for key {key} on {chain}: \
                  at most {limit} levels at a time; if the chain really is there, see `quorate \
                  watermarks raise --help`",
@@ -237,7 +269,10 @@ impl Refused {
 /// Returns octez-signer's text for a message at or below the high watermark.
 fn not_above(kind: &str, requested: LevelRound, watermark: LevelRound) -> String {
     if requested.level < watermark.level {
-        return format!("{kind} level {} below high watermark {}", requested.level, watermark.level);
+        return format!(
+            "{kind} level {} below high watermark {}",
+            requested.level, watermark.level
+        );
     }
     format!(
         "{kind} level {} and round {} not above high watermark ({},{})",

@@ -63,7 +63,11 @@ impl AuditFile {
     pub fn open(path: &Path) -> Result<Self, ExitError> {
         Ok(Self {
             path: path.to_owned(),
-            end: Mutex::new(End { file: append_to(path)?, torn: false, failing: false }),
+            end: Mutex::new(End {
+                file: append_to(path)?,
+                torn: false,
+                failing: false,
+            }),
             lost: Counter::default(),
         })
     }
@@ -74,7 +78,10 @@ impl AuditFile {
         let writable = if path.exists() {
             OpenOptions::new().append(true).open(path).map(drop)
         } else {
-            let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+            let dir = path
+                .parent()
+                .filter(|dir| !dir.as_os_str().is_empty())
+                .unwrap_or_else(|| Path::new("."));
             access(dir, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
         };
         writable.map_err(|error| cannot_write(path, &error))
@@ -117,7 +124,12 @@ impl AuditFile {
         let mut time = String::new();
         // Only people read the time of day, so it may be missing.
         SystemTime.format_time(&mut Writer::new(&mut time)).ok();
-        let line = Line { at_us: monotonic_us(), node, event, time };
+        let line = Line {
+            at_us: monotonic_us(),
+            node,
+            event,
+            time,
+        };
         let text = serde_json::to_string(&line).map_err(io::Error::other);
         let written = text.and_then(|text| end.write(text + "\n"));
         match written {
@@ -176,5 +188,7 @@ pub fn monotonic_us() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(now.tv_nsec).unwrap_or(0);
-    seconds.saturating_mul(1_000_000).saturating_add(nanos / 1_000)
+    seconds
+        .saturating_mul(1_000_000)
+        .saturating_add(nanos / 1_000)
 }

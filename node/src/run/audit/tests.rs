@@ -25,7 +25,9 @@ impl TestDir {
     fn lines(&self) -> Vec<serde_json::Value> {
         let text = fs::read_to_string(self.file()).unwrap();
         assert!(text.is_empty() || text.ends_with('\n'), "a whole last line");
-        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        text.lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect()
     }
 }
 
@@ -123,10 +125,17 @@ fn a_moved_file_is_created_again_on_reopen() {
     let audit = AuditFile::open(&test_dir.file()).unwrap();
     released(&audit, false);
     let old = test_dir.directory.path().join("audit.jsonl.1");
-    #[expect(clippy::disallowed_methods, reason = "as logrotate moves it, without an fsync")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "as logrotate moves it, without an fsync"
+    )]
     fs::rename(test_dir.file(), &old).unwrap();
     released(&audit, false);
-    assert_eq!(fs::read_to_string(&old).unwrap().lines().count(), 2, "the old file goes on until then");
+    assert_eq!(
+        fs::read_to_string(&old).unwrap().lines().count(),
+        2,
+        "the old file goes on until then"
+    );
     audit.reopen().unwrap();
     released(&audit, false);
     assert_eq!(test_dir.lines().len(), 1);
@@ -142,7 +151,10 @@ fn the_error_names_the_file_and_what_to_do() {
         AuditFile::check(test_dir.directory.path()).unwrap_err(),
     ] {
         let text = error.to_string();
-        assert!(text.contains("audit_file") && text.contains("remove the line"), "{text}");
+        assert!(
+            text.contains("audit_file") && text.contains("remove the line"),
+            "{text}"
+        );
     }
     AuditFile::check(&test_dir.file()).unwrap();
     assert!(!test_dir.file().exists(), "checking makes nothing");

@@ -35,7 +35,9 @@ fn is_about_one_message(line: &Metadata<'_>, level: &Targets) -> bool {
 /// Leaves openraft at `warn` if the settings say only `info`. At `info`, it logs every step of an
 /// election, which is many lines a second while there is no majority.
 fn with_quiet_openraft(level: Targets) -> Targets {
-    let is_named = level.iter().any(|(target, _)| target.starts_with("openraft"));
+    let is_named = level
+        .iter()
+        .any(|(target, _)| target.starts_with("openraft"));
     match level.default_level() {
         Some(LevelFilter::INFO) if !is_named => level.with_target("openraft", LevelFilter::WARN),
         Some(_) | None => level,

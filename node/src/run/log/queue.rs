@@ -41,7 +41,10 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(super) fn start(out: impl Write + Send + 'static, is_json: bool) -> io::Result<Self> {
-        let queue = Arc::new(Queue { is_json, ..Queue::default() });
+        let queue = Arc::new(Queue {
+            is_json,
+            ..Queue::default()
+        });
         let shared = Arc::clone(&queue);
         let thread = thread::Builder::new().name("log".to_owned());
         thread.spawn(move || shared.write_to(out))?;
@@ -91,7 +94,9 @@ impl Write for &Queue {
         let cleaned = (!is_plain).then(|| tezos::printed::line(&String::from_utf8_lossy(text)));
         let mut state = self.state.lock();
         if state.lines.len() < BYTES_MAX {
-            state.lines.extend_from_slice(cleaned.as_ref().map_or(text, String::as_bytes));
+            state
+                .lines
+                .extend_from_slice(cleaned.as_ref().map_or(text, String::as_bytes));
             state.lines.push(b'\n');
             self.changed.notify_all();
         }

@@ -7,7 +7,13 @@ async fn an_undecodable_message_is_refused() {
     let (world, signer) = cluster(1, Curve::Ed25519).await;
     let mut longer = attestation(10, 1);
     longer.push(0);
-    for bytes in [longer, vec![0x04, 1], vec![0x13], vec![0xff; 50], Vec::new()] {
+    for bytes in [
+        longer,
+        vec![0x04, 1],
+        vec![0x13],
+        vec![0xff; 50],
+        Vec::new(),
+    ] {
         let reply = world.ask(1, sign_request(&signer.key(), bytes)).await;
         assert_eq!(reply.http().status(), 400, "{reply:?}");
     }
@@ -19,15 +25,22 @@ async fn unknown_keys_and_plain_http_are_refused() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let stranger = TestSigner::deterministic(Curve::Ed25519).key();
     for node in 1..=3 {
-        let reply = world.ask(node, sign_request(&stranger, attestation(10, 1))).await;
+        let reply = world
+            .ask(node, sign_request(&stranger, attestation(10, 1)))
+            .await;
         assert_eq!(refusal(&reply), Refusal::UnknownKey);
         assert_eq!(reply.http().status(), 404);
     }
     let mut plain = sign_request(&signer.key(), attestation(10, 1));
-    let SignerRequest::Sign(sign) = &mut plain else { panic!() };
+    let SignerRequest::Sign(sign) = &mut plain else {
+        panic!()
+    };
     sign.authorized_only = true;
     let reply = world.ask(2, plain).await;
-    assert_eq!((reply.http().status().as_u16(), reply.reason()), (403, Some("plain_http")));
+    assert_eq!(
+        (reply.http().status().as_u16(), reply.reason()),
+        (403, Some("plain_http"))
+    );
     assert_eq!(signer.signed(), 0);
 }
 
@@ -38,32 +51,60 @@ async fn only_authorized_clients_get_a_signature() {
     let world = World::start(3, &[signer.shared()]).await;
     let mut enrollment = world::enrollment(&signer.key(), SignatureMode::Deterministic);
     enrollment.policy.authorized_keys = vec![client.public_key().clone()];
-    world.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
+    world
+        .command(OperatorCommand::Enroll(Box::new(enrollment)))
+        .await;
 
     let message = attestation(10, 1);
     let authenticated = |by: &tezos::SecretKey, over: &[u8]| {
         let signed = tezos::authentication::authentication_message(&signer.key().hash(), over);
-        let SignerRequest::Sign(mut sign) = sign_request(&signer.key(), message.clone()) else { panic!() };
+        let SignerRequest::Sign(mut sign) = sign_request(&signer.key(), message.clone()) else {
+            panic!()
+        };
         sign.authentication = Some(by.sign(&signed).to_string());
         sign.authorized_only = true;
         SignerRequest::Sign(sign)
     };
     let status = |reply: Reply| reply.http().status().as_u16();
-    assert_eq!(status(world.ask(1, sign_request(&signer.key(), message.clone())).await), 401);
+    assert_eq!(
+        status(
+            world
+                .ask(1, sign_request(&signer.key(), message.clone()))
+                .await
+        ),
+        401
+    );
     let stranger = tezos::SecretKey::generate(Curve::Secp256k1).unwrap();
-    assert_eq!(status(world.ask(2, authenticated(&stranger, &message)).await), 403);
-    assert_eq!(status(world.ask(3, authenticated(&client, &attestation(11, 1))).await), 403);
+    assert_eq!(
+        status(world.ask(2, authenticated(&stranger, &message)).await),
+        403
+    );
+    assert_eq!(
+        status(
+            world
+                .ask(3, authenticated(&client, &attestation(11, 1)))
+                .await
+        ),
+        403
+    );
     assert_eq!(signer.signed(), 0);
-    assert_eq!(status(world.ask(2, authenticated(&client, &message)).await), 200);
+    assert_eq!(
+        status(world.ask(2, authenticated(&client, &message)).await),
+        200
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_node_refuses_a_disabled_key() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let key = signer.key().hash();
-    world.command(OperatorCommand::Disable { key, generation: 1 }).await;
+    world
+        .command(OperatorCommand::Disable { key, generation: 1 })
+        .await;
     for node in 1..=3 {
-        let reply = world.ask(node, sign_request(&signer.key(), attestation(10, 1))).await;
+        let reply = world
+            .ask(node, sign_request(&signer.key(), attestation(10, 1)))
+            .await;
         assert_eq!(refusal(&reply), Refusal::Disabled);
         assert_eq!(reply.http().status(), 409);
     }
@@ -75,7 +116,9 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
     let other = TestSigner::deterministic(Curve::Ed25519);
     let world = World::start(3, &[bls.shared(), other.shared()]).await;
     world.enroll(&bls.key(), SignatureMode::Deterministic).await;
-    world.enroll(&other.key(), SignatureMode::Deterministic).await;
+    world
+        .enroll(&other.key(), SignatureMode::Deterministic)
+        .await;
     let follower = world.follower().await;
 
     let prove = |key: &PublicKey, authorized_only| {
@@ -86,13 +129,22 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
             authorized_only,
         })
     };
-    let Reply::Proven { proof } = world.ask(follower, prove(&bls.key(), false)).await else { panic!("no proof") };
+    let Reply::Proven { proof } = world.ask(follower, prove(&bls.key(), false)).await else {
+        panic!("no proof")
+    };
     let possession = tezos::possession::ProofOfPossession::new(&bls.key(), None).unwrap();
     let message = possession.bytes();
     bls.key().verify_possession(message, &proof).unwrap();
-    for (key, authorized_only, reason) in [(&other, false, "not_bls_key"), (&bls, true, "plain_http")] {
-        let reply = world.ask(follower, prove(&key.key(), authorized_only)).await;
-        assert_eq!((reply.http().status().as_u16(), reply.reason()), (403, Some(reason)));
+    for (key, authorized_only, reason) in
+        [(&other, false, "not_bls_key"), (&bls, true, "plain_http")]
+    {
+        let reply = world
+            .ask(follower, prove(&key.key(), authorized_only))
+            .await;
+        assert_eq!(
+            (reply.http().status().as_u16(), reply.reason()),
+            (403, Some(reason))
+        );
     }
 }
 
@@ -103,7 +155,9 @@ async fn a_follower_forwards_the_authentication_of_a_proof() {
     let world = World::start(3, &[bls.shared()]).await;
     let mut enrollment = world::enrollment(&bls.key(), SignatureMode::Deterministic);
     enrollment.policy.authorized_keys = vec![client.public_key().clone()];
-    world.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
+    world
+        .command(OperatorCommand::Enroll(Box::new(enrollment)))
+        .await;
     let follower = world.follower().await;
 
     let key = bls.key().hash();

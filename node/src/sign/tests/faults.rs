@@ -15,9 +15,15 @@ async fn a_forwarded_request_is_not_forwarded_again_r21() {
     let follower = world.follower().await;
     let path = Arc::clone(&world.nodes[&follower].path);
     let asked = sign_request(&signer.key(), attestation(10, 1));
-    let forwarded = Forwarded { from: 9, remaining: Duration::from_secs(1) };
+    let forwarded = Forwarded {
+        from: 9,
+        remaining: Duration::from_secs(1),
+    };
     let reply = path.sign(asked, Some(forwarded)).await;
-    assert!(matches!(reply, Reply::Failed(Failed::NotLeader { .. })), "{reply:?}");
+    assert!(
+        matches!(reply, Reply::Failed(Failed::NotLeader { .. })),
+        "{reply:?}"
+    );
     assert_eq!(world.forwarded(), 0);
     assert_eq!(signer.signed(), 0);
 }
@@ -29,7 +35,9 @@ async fn a_request_during_an_election_is_signed_p6() {
         let leader = world.leader().await;
         let follower = world.follower().await;
         world.cut(leader);
-        let reply = world.ask(follower, sign_request(&signer.key(), attestation(level, 1))).await;
+        let reply = world
+            .ask(follower, sign_request(&signer.key(), attestation(level, 1)))
+            .await;
         signature(&reply);
         assert_ne!(world.leader().await, leader);
         world.mend(leader);
@@ -62,19 +70,31 @@ async fn a_lost_reply_is_a_failure_and_frees_no_level_r15() {
     let follower = world.follower().await;
     world.hops(Hops::ReplyLost);
     let started = Instant::now();
-    let lost = world.ask(follower, sign_request(&signer.key(), attestation(10, 1))).await;
+    let lost = world
+        .ask(follower, sign_request(&signer.key(), attestation(10, 1)))
+        .await;
     assert!(is_failure(&lost), "{lost:?}");
     assert!(started.elapsed() <= Times::default().deadline + Duration::from_millis(100));
     world.hops(Hops::Whole);
-    let other = world.ask(follower, sign_request(&signer.key(), attestation(10, 2))).await;
+    let other = world
+        .ask(follower, sign_request(&signer.key(), attestation(10, 2)))
+        .await;
     assert!(matches!(refusal(&other), Refusal::Conflict { .. }));
-    signature(&world.ask(follower, sign_request(&signer.key(), attestation(10, 1))).await);
+    signature(
+        &world
+            .ask(follower, sign_request(&signer.key(), attestation(10, 1)))
+            .await,
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn requests_fail_in_time_without_a_majority_p4() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
-    signature(&world.ask(1, sign_request(&signer.key(), attestation(10, 1))).await);
+    signature(
+        &world
+            .ask(1, sign_request(&signer.key(), attestation(10, 1)))
+            .await,
+    );
     for node in 1..=3 {
         world.cut(node);
     }
@@ -96,7 +116,11 @@ async fn requests_fail_in_time_without_a_majority_p4() {
     for node in 1..=3 {
         world.mend(node);
     }
-    signature(&world.ask(1, sign_request(&signer.key(), attestation(12, 1))).await);
+    signature(
+        &world
+            .ask(1, sign_request(&signer.key(), attestation(12, 1)))
+            .await,
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,7 +139,11 @@ async fn requests_fail_immediately_after_one_full_leader_wait() {
         let started = Instant::now();
         let at_once = world.ask(follower, asked()).await;
         assert_eq!(at_once, Reply::Failed(Failed::NoLeader { waited_ms: 0 }));
-        assert!(started.elapsed() < Duration::from_millis(5), "{:?}", started.elapsed());
+        assert!(
+            started.elapsed() < Duration::from_millis(5),
+            "{:?}",
+            started.elapsed()
+        );
 
         (1..=3).for_each(|node| world.mend(node));
         world.leader().await;
@@ -129,12 +157,23 @@ async fn a_node_that_lags_decides_nothing_r20() {
     let lagging = world.follower().await;
     world.cut(lagging);
     let other = [1, 2, 3].into_iter().find(|node| *node != lagging).unwrap();
-    signature(&world.ask(other, sign_request(&signer.key(), attestation(20, 1))).await);
-    let reply = world.ask(lagging, sign_request(&signer.key(), attestation(10, 1))).await;
+    signature(
+        &world
+            .ask(other, sign_request(&signer.key(), attestation(20, 1)))
+            .await,
+    );
+    let reply = world
+        .ask(lagging, sign_request(&signer.key(), attestation(10, 1)))
+        .await;
     assert!(is_failure(&reply), "{reply:?}");
     world.mend(lagging);
-    let reply = world.ask(lagging, sign_request(&signer.key(), attestation(10, 1))).await;
-    assert!(matches!(refusal(&reply), Refusal::BelowWatermark { .. }), "{reply:?}");
+    let reply = world
+        .ask(lagging, sign_request(&signer.key(), attestation(10, 1)))
+        .await;
+    assert!(
+        matches!(refusal(&reply), Refusal::BelowWatermark { .. }),
+        "{reply:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,9 +182,16 @@ async fn a_leader_that_was_cut_off_refuses_nothing_r13() {
     let deposed = world.leader().await;
     world.cut(deposed);
     let late = TestSigner::deterministic(Curve::Ed25519);
-    world.enroll(&late.key(), SignatureMode::Deterministic).await;
-    let reply = world.ask(deposed, sign_request(&late.key(), attestation(10, 1))).await;
-    assert!(is_failure(&reply), "a key enrolled elsewhere is not unknown: {reply:?}");
+    world
+        .enroll(&late.key(), SignatureMode::Deterministic)
+        .await;
+    let reply = world
+        .ask(deposed, sign_request(&late.key(), attestation(10, 1)))
+        .await;
+    assert!(
+        is_failure(&reply),
+        "a key enrolled elsewhere is not unknown: {reply:?}"
+    );
     assert_eq!(signer.signed(), 0);
 }
 
@@ -165,19 +211,29 @@ async fn nothing_is_signed_before_a_majority_has_fsynced_it_r5() {
     for node in world.nodes.values() {
         node.disk.hold_syncs(false);
     }
-    signature(&world.ask(leader, sign_request(&signer.key(), attestation(10, 1))).await);
+    signature(
+        &world
+            .ask(leader, sign_request(&signer.key(), attestation(10, 1)))
+            .await,
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_forwards_a_limited_number_at_a_time_r43() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
-    let limits = Limits { in_flight_per_key_max: 100, ..Limits::default() };
+    let limits = Limits {
+        in_flight_per_key_max: 100,
+        ..Limits::default()
+    };
     let world = World::start_with(3, &limits, |_node| vec![signer.shared()]).await;
-    world.enroll(&signer.key(), SignatureMode::Deterministic).await;
+    world
+        .enroll(&signer.key(), SignatureMode::Deterministic)
+        .await;
     let follower = world.follower().await;
     signer.hang().await;
 
-    let asked = (0..100).map(|_n| world.ask(follower, sign_request(&signer.key(), attestation(10, 1))));
+    let asked =
+        (0..100).map(|_n| world.ask(follower, sign_request(&signer.key(), attestation(10, 1))));
     let mut replies = std::pin::pin!(futures_util::future::join_all(asked));
     let soon = Duration::from_millis(500);
     tokio::time::timeout(soon, &mut replies).await.unwrap_err();

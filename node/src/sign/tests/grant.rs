@@ -18,7 +18,9 @@ async fn start(count: u64, curve: Curve, signatures: SignatureMode) -> (World, S
     let secret = SecretKey::generate(curve).unwrap();
     let mut enrollment = world::enrollment(secret.public_key(), signatures);
     enrollment.policy.operations = [OperationName::FailingNoop].into();
-    world.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
+    world
+        .command(OperatorCommand::Enroll(Box::new(enrollment)))
+        .await;
     (world, secret)
 }
 
@@ -43,16 +45,24 @@ fn allow(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> PolicyDecision {
 }
 
 fn allowed_consensus(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> AllowedConsensus {
-    let PolicyDecision::Consensus(allowed) = allow(replica, key, bytes) else { panic!("no allowed consensus message") };
+    let PolicyDecision::Consensus(allowed) = allow(replica, key, bytes) else {
+        panic!("no allowed consensus message")
+    };
     allowed
 }
 
 fn allowed_other(decision: PolicyDecision) -> AllowedOther {
-    let PolicyDecision::Other(allowed) = decision else { panic!("no other allowed message") };
+    let PolicyDecision::Other(allowed) = decision else {
+        panic!("no other allowed message")
+    };
     allowed
 }
 
-async fn advance(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> Result<GrantDecision, CommitError> {
+async fn advance(
+    replica: &Replica,
+    key: &PublicKey,
+    bytes: Vec<u8>,
+) -> Result<GrantDecision, CommitError> {
     let allowed = allowed_consensus(replica, key, bytes);
     replica.advance(allowed, soon()).await
 }
@@ -90,7 +100,10 @@ async fn a_grant_has_the_message_and_gets_one_signature() {
     let signature = secret.sign(&message);
     let signed = grant.into_signed(signature.clone()).unwrap();
     let released = release(replica, signed).await;
-    assert_eq!((released.signature(), released.entry()), (&signature, entry));
+    assert_eq!(
+        (released.signature(), released.entry()),
+        (&signature, entry)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,16 +143,28 @@ async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
     let granted = grant(replica, key, attestation(10, 1)).await;
     let next = allowed_consensus(replica, key, attestation(11, 1));
     let operation = allowed_other(allow(replica, key, noop()));
-    let disable = OperatorCommand::Disable { key: key.hash(), generation: 1 };
+    let disable = OperatorCommand::Disable {
+        key: key.hash(),
+        generation: 1,
+    };
     world.command(disable).await;
     let signature = secret.sign(granted.message());
     let signed = granted.into_signed(signature).unwrap();
     let released = replica.release(signed, soon()).await.unwrap();
-    assert!(matches!(released, ReleaseDecision::Refused(Refusal::Disabled)), "{released:?}");
+    assert!(
+        matches!(released, ReleaseDecision::Refused(Refusal::Disabled)),
+        "{released:?}"
+    );
     let granted = replica.advance(next, soon()).await.unwrap();
-    assert!(matches!(granted, GrantDecision::Refused(Refusal::Disabled)), "{granted:?}");
+    assert!(
+        matches!(granted, GrantDecision::Refused(Refusal::Disabled)),
+        "{granted:?}"
+    );
     let permitted = replica.permit(operation, soon()).await.unwrap();
-    assert!(matches!(permitted, PermitDecision::Refused(Refusal::Disabled)), "{permitted:?}");
+    assert!(
+        matches!(permitted, PermitDecision::Refused(Refusal::Disabled)),
+        "{permitted:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,14 +214,20 @@ async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
     let index = grant.entry().index;
     assert_eq!(replica.outstanding(), Some(index));
     let key = key.hash();
-    for command in [OperatorCommand::Disable { key, generation: 1 }, OperatorCommand::Enable { key, generation: 2 }] {
+    for command in [
+        OperatorCommand::Disable { key, generation: 1 },
+        OperatorCommand::Enable { key, generation: 2 },
+    ] {
         world.command(command).await;
     }
     let signature = secret.sign(grant.message());
     let signed = grant.into_signed(signature).unwrap();
     assert_eq!(replica.outstanding(), Some(index), "signed, not released");
     let released = release(replica, signed).await;
-    assert!(released.entry().index > index, "recorded after the commands");
+    assert!(
+        released.entry().index > index,
+        "recorded after the commands"
+    );
     assert_eq!(replica.outstanding(), Some(index), "released, not sent");
     drop(released);
     assert_eq!(replica.outstanding(), None);
@@ -276,7 +307,10 @@ async fn a_request_waits_until_the_new_leader_can_commit() {
         })
     });
     let (decision, _, _) = select_all(asked).await;
-    assert!(matches!(decision, Ok(GrantDecision::Grant(_))), "{decision:?}");
+    assert!(
+        matches!(decision, Ok(GrantDecision::Grant(_))),
+        "{decision:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,13 +322,21 @@ async fn a_key_in_memory_signs_only_if_both_copies_match_the_enrolled_key() {
         let message = attestation(10, 1);
 
         let signer = MemorySigner::new(secret).unwrap();
-        let signed = signer.sign(grant(replica, &key, message.clone()).await).await.unwrap();
-        assert!(key.verify(&message, release(replica, signed).await.signature()).is_ok());
+        let signed = signer
+            .sign(grant(replica, &key, message.clone()).await)
+            .await
+            .unwrap();
+        assert!(
+            key.verify(&message, release(replica, signed).await.signature())
+                .is_ok()
+        );
 
         let corrupted = signer.with_copy(SecretKey::generate(curve).unwrap());
         let other_key = MemorySigner::new(SecretKey::generate(curve).unwrap()).unwrap();
         for signer in [corrupted, other_key] {
-            let result = signer.sign(grant(replica, &key, message.clone()).await).await;
+            let result = signer
+                .sign(grant(replica, &key, message.clone()).await)
+                .await;
             assert_eq!(result.unwrap_err(), SignError::wrong_signature());
         }
         assert_eq!(replica.outstanding(), None);

@@ -34,7 +34,9 @@ impl<'writer> MakeWriter<'writer> for Lines {
 
 fn logged(context: &RequestContext<'_>, reply: &Reply) -> serde_json::Value {
     let lines = Lines::default();
-    let layer = tracing_subscriber::fmt::layer().json().with_writer(lines.clone());
+    let layer = tracing_subscriber::fmt::layer()
+        .json()
+        .with_writer(lines.clone());
     let subscriber = tracing_subscriber::registry().with(layer);
     tracing::subscriber::with_default(subscriber, || {
         context.log(reply, 2);
@@ -42,7 +44,10 @@ fn logged(context: &RequestContext<'_>, reply: &Reply) -> serde_json::Value {
     let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
     assert_eq!(text.lines().count(), 1, "{text}");
     let line: serde_json::Value = serde_json::from_str(&text).unwrap();
-    assert_eq!((&line["level"], &line["target"]), (&"INFO".into(), &"quorate::decision".into()));
+    assert_eq!(
+        (&line["level"], &line["target"]),
+        (&"INFO".into(), &"quorate::decision".into())
+    );
     line["fields"].clone()
 }
 
@@ -59,7 +64,10 @@ async fn each_decision_is_logged_without_its_signature_r46() {
     tokio::time::advance(Duration::from_micros(3_217)).await;
 
     let signature = secret.sign(&bytes);
-    let signed = Reply::Signed { signature: signature.clone(), replayed: false };
+    let signed = Reply::Signed {
+        signature: signature.clone(),
+        replayed: false,
+    };
     let fields = logged(&context, &signed);
     let expected = serde_json::json!({
         "message": "decision",
@@ -86,11 +94,15 @@ fn refusals_and_failures_are_logged_with_their_reason() {
     let request = sign_request(&key, attestation(10, 1));
     let mut context = RequestContext::new(&request, Sender::default(), Instant::now());
     context.is_finished = true;
-    for (reply, outcome, reason) in
-        [(context.refuse(Refusal::Disabled), "refused", "disabled"), (Failed::TimedOut.into(), "failed", "timeout")]
-    {
+    for (reply, outcome, reason) in [
+        (context.refuse(Refusal::Disabled), "refused", "disabled"),
+        (Failed::TimedOut.into(), "failed", "timeout"),
+    ] {
         let fields = logged(&context, &reply);
-        assert_eq!((&fields["outcome"], &fields["reason"]), (&outcome.into(), &reason.into()));
+        assert_eq!(
+            (&fields["outcome"], &fields["reason"]),
+            (&outcome.into(), &reason.into())
+        );
         assert!(fields.get("block_level").is_none(), "{fields}");
     }
 }

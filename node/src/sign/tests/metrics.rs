@@ -6,26 +6,66 @@ use super::*;
 async fn every_reply_is_counted_by_its_result_r45() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let (leader, follower) = (world.leader().await, world.follower().await);
-    signature(&world.ask(follower, sign_request(&signer.key(), attestation(10, 1))).await);
-    signature(&world.ask(leader, sign_request(&signer.key(), attestation(10, 1))).await);
-    refusal(&world.ask(leader, sign_request(&signer.key(), attestation(10, 2))).await);
-    refusal(&world.ask(follower, sign_request(&signer.key(), attestation(10, 3))).await);
+    signature(
+        &world
+            .ask(follower, sign_request(&signer.key(), attestation(10, 1)))
+            .await,
+    );
+    signature(
+        &world
+            .ask(leader, sign_request(&signer.key(), attestation(10, 1)))
+            .await,
+    );
+    refusal(
+        &world
+            .ask(leader, sign_request(&signer.key(), attestation(10, 2)))
+            .await,
+    );
+    refusal(
+        &world
+            .ask(follower, sign_request(&signer.key(), attestation(10, 3)))
+            .await,
+    );
     (1..=3).for_each(|node| world.cut(node));
-    world.ask(follower, sign_request(&signer.key(), attestation(11, 1))).await;
+    world
+        .ask(follower, sign_request(&signer.key(), attestation(11, 1)))
+        .await;
 
     let of = |node: u64| world.nodes[&node].metrics.text().unwrap();
     for (node, line) in [
-        (leader, r#"quorate_requests_total{kind="attestation",result="signed",path="for_peer"} 1"#),
-        (leader, r#"quorate_requests_total{kind="attestation",result="signed",path="local"} 1"#),
-        (leader, r#"quorate_requests_total{kind="attestation",result="refused",path="local"} 1"#),
+        (
+            leader,
+            r#"quorate_requests_total{kind="attestation",result="signed",path="for_peer"} 1"#,
+        ),
+        (
+            leader,
+            r#"quorate_requests_total{kind="attestation",result="signed",path="local"} 1"#,
+        ),
+        (
+            leader,
+            r#"quorate_requests_total{kind="attestation",result="refused",path="local"} 1"#,
+        ),
         (leader, r#"quorate_refusals_total{reason="conflict"} 2"#),
-        (leader, r#"quorate_stage_duration_seconds_count{stage="commit"} 4"#),
-        (follower, r#"quorate_requests_total{kind="attestation",result="signed",path="forwarded"} 1"#),
+        (
+            leader,
+            r#"quorate_stage_duration_seconds_count{stage="commit"} 4"#,
+        ),
+        (
+            follower,
+            r#"quorate_requests_total{kind="attestation",result="signed",path="forwarded"} 1"#,
+        ),
         (follower, r#"quorate_failures_total{reason="no_leader"} 1"#),
     ] {
-        assert!(of(node).lines().any(|found| found == line), "{line}\n{}", of(node));
+        assert!(
+            of(node).lines().any(|found| found == line),
+            "{line}\n{}",
+            of(node)
+        );
     }
-    assert!(of(follower).contains("quorate_refusals_total{reason=\"conflict\"} 0\n"), "the leader counted them");
+    assert!(
+        of(follower).contains("quorate_refusals_total{reason=\"conflict\"} 0\n"),
+        "the leader counted them"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,7 +73,10 @@ async fn a_request_that_waits_for_a_token_is_counted_once_r45() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let (leader, follower) = (world.leader().await, world.follower().await);
     let counted = |text: &str| {
-        let texts = world.nodes.values().map(|node| node.metrics.text().unwrap());
+        let texts = world
+            .nodes
+            .values()
+            .map(|node| node.metrics.text().unwrap());
         let lines = texts.flat_map(|all| all.lines().map(str::to_owned).collect::<Vec<_>>());
         let counts = lines.filter_map(|line| {
             let (series, count) = line.rsplit_once(' ')?;
@@ -61,7 +104,11 @@ async fn a_request_that_waits_for_a_token_is_counted_once_r45() {
 #[tokio::test(start_paused = true)]
 async fn the_metrics_show_each_high_watermark() {
     let (world, signer) = cluster(1, Curve::Ed25519).await;
-    signature(&world.ask(1, sign_request(&signer.key(), attestation(10, 1))).await);
+    signature(
+        &world
+            .ask(1, sign_request(&signer.key(), attestation(10, 1)))
+            .await,
+    );
     let source: crate::ops::health::Source = Arc::new(|| crate::ops::health::Facts {
         view: crate::cluster::View {
             me: Some(1),
@@ -72,14 +119,20 @@ async fn the_metrics_show_each_high_watermark() {
         },
         ..Default::default()
     });
-    let monitor = crate::ops::health::Monitor::start(source, &Times::default(), crate::cluster::Ticker::start());
+    let monitor = crate::ops::health::Monitor::start(
+        source,
+        &Times::default(),
+        crate::cluster::Ticker::start(),
+    );
     let node = &world.nodes[&1];
     let replica = node.path.replica().clone();
-    node.metrics.register_collector(crate::ops::health::ClusterMetrics::new(replica, monitor));
+    node.metrics
+        .register_collector(crate::ops::health::ClusterMetrics::new(replica, monitor));
     let text = node.metrics.text().unwrap();
     let short: String = signer.key().hash().to_string().chars().take(12).collect();
-    let watermark =
-        format!("quorate_watermark_level{{key=\"{short}\",chain=\"NetXdQprcVkpaWU\",kind=\"attestation\"}} 10");
+    let watermark = format!(
+        "quorate_watermark_level{{key=\"{short}\",chain=\"NetXdQprcVkpaWU\",kind=\"attestation\"}} 10"
+    );
     for line in [
         watermark.as_str(),
         "quorate_raft_is_leader 1",

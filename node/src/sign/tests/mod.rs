@@ -49,23 +49,35 @@ pub(crate) fn attestation(level: u32, payload: u8) -> Vec<u8> {
 
 pub(crate) fn sign_request(key: &PublicKey, bytes: Vec<u8>) -> SignerRequest {
     let (authentication, version) = (None, Some(3));
-    SignerRequest::Sign(SignRequest { key: key.hash(), bytes, authentication, version, authorized_only: false })
+    SignerRequest::Sign(SignRequest {
+        key: key.hash(),
+        bytes,
+        authentication,
+        version,
+        authorized_only: false,
+    })
 }
 
 pub(crate) fn signature(reply: &Reply) -> Signature {
-    let Reply::Signed { signature, .. } = reply else { panic!("no signature: {reply:?}") };
+    let Reply::Signed { signature, .. } = reply else {
+        panic!("no signature: {reply:?}")
+    };
     signature.clone()
 }
 
 pub(crate) fn refusal(reply: &Reply) -> Refusal {
-    let Reply::Refused(refused) = reply else { panic!("not refused: {reply:?}") };
+    let Reply::Refused(refused) = reply else {
+        panic!("not refused: {reply:?}")
+    };
     refused.refusal.clone()
 }
 
 async fn cluster(count: u64, curve: Curve) -> (World, TestSigner) {
     let signer = TestSigner::deterministic(curve);
     let world = World::start(count, &[signer.shared()]).await;
-    world.enroll(&signer.key(), SignatureMode::Deterministic).await;
+    world
+        .enroll(&signer.key(), SignatureMode::Deterministic)
+        .await;
     (world, signer)
 }
 
@@ -75,12 +87,18 @@ async fn every_node_returns_the_same_signature_p3() {
     let message = attestation(10, 1);
     let mut signatures = Vec::new();
     for node in [1, 2, 3, 1] {
-        let reply = world.ask(node, sign_request(&signer.key(), message.clone())).await;
+        let reply = world
+            .ask(node, sign_request(&signer.key(), message.clone()))
+            .await;
         signatures.push(signature(&reply));
     }
     signer.key().verify(&message, &signatures[0]).unwrap();
     assert!(signatures.iter().all(|other| *other == signatures[0]));
-    assert_eq!(world.forwarded(), 2 + usize::from(world.leader().await != 1), "one hop each");
+    assert_eq!(
+        world.forwarded(),
+        2 + usize::from(world.leader().await != 1),
+        "one hop each"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,10 +106,18 @@ async fn a_forwarded_refusal_stays_a_refusal_r21() {
     let (world, signer) = cluster(3, Curve::P256).await;
     let follower = world.follower().await;
     let key = signer.key();
-    signature(&world.ask(follower, sign_request(&key, attestation(10, 1))).await);
-    let conflict = world.ask(follower, sign_request(&key, attestation(10, 2))).await;
+    signature(
+        &world
+            .ask(follower, sign_request(&key, attestation(10, 1)))
+            .await,
+    );
+    let conflict = world
+        .ask(follower, sign_request(&key, attestation(10, 2)))
+        .await;
     assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
-    let below = world.ask(follower, sign_request(&key, attestation(9, 1))).await;
+    let below = world
+        .ask(follower, sign_request(&key, attestation(9, 1)))
+        .await;
     assert!(matches!(refusal(&below), Refusal::BelowWatermark { .. }));
     assert_eq!(signer.signed(), 1);
 }
@@ -105,10 +131,19 @@ async fn one_of_many_conflicting_messages_is_signed_r3() {
             world.ask(u64::from(n % 3) + 1, request)
         });
         let replies = futures_util::future::join_all(asked).await;
-        let signed = replies.iter().filter(|reply| matches!(reply, Reply::Signed { .. })).count();
+        let signed = replies
+            .iter()
+            .filter(|reply| matches!(reply, Reply::Signed { .. }))
+            .count();
         assert_eq!(signed, 1, "level {level}");
-        for reply in replies.iter().filter(|reply| !matches!(reply, Reply::Signed { .. })) {
-            assert!(matches!(refusal(reply), Refusal::Conflict { .. }), "{reply:?}");
+        for reply in replies
+            .iter()
+            .filter(|reply| !matches!(reply, Reply::Signed { .. }))
+        {
+            assert!(
+                matches!(refusal(reply), Refusal::Conflict { .. }),
+                "{reply:?}"
+            );
         }
     }
     assert_eq!(signer.signed(), 10);
@@ -122,47 +157,98 @@ async fn a_baker_that_hangs_up_does_not_stop_its_request_r23() {
     for (level, node) in [(10, leader), (11, follower)] {
         signer.hang().await;
         let asked = world.ask(node, sign_request(&signer.key(), attestation(level, 1)));
-        tokio::time::timeout(Duration::from_millis(500), asked).await.unwrap_err();
+        tokio::time::timeout(Duration::from_millis(500), asked)
+            .await
+            .unwrap_err();
         let path = &world.nodes[&leader].path;
-        assert_eq!(*path.admission().in_progress().borrow(), 1, "the work goes on");
+        assert_eq!(
+            *path.admission().in_progress().borrow(),
+            1,
+            "the work goes on"
+        );
         let before = signer.signed();
         signer.resume();
-        path.admission().in_progress().wait_for(|count| *count == 0).await.unwrap();
-        assert_eq!(signer.signed(), before + 1, "the grant was signed though nobody waits");
-        let conflict = world.ask(node, sign_request(&signer.key(), attestation(level, 2))).await;
+        path.admission()
+            .in_progress()
+            .wait_for(|count| *count == 0)
+            .await
+            .unwrap();
+        assert_eq!(
+            signer.signed(),
+            before + 1,
+            "the grant was signed though nobody waits"
+        );
+        let conflict = world
+            .ask(node, sign_request(&signer.key(), attestation(level, 2)))
+            .await;
         assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_key_does_not_block_other_keys_r43() {
-    let (hung, well) = (TestSigner::deterministic(Curve::Ed25519), TestSigner::deterministic(Curve::P256));
-    let limits = Limits { in_flight_max: 6, in_flight_per_key_max: 4, ..Limits::default() };
+    let (hung, well) = (
+        TestSigner::deterministic(Curve::Ed25519),
+        TestSigner::deterministic(Curve::P256),
+    );
+    let limits = Limits {
+        in_flight_max: 6,
+        in_flight_per_key_max: 4,
+        ..Limits::default()
+    };
     let signers = vec![hung.shared(), well.shared()];
     let world = World::start_with(1, &limits, |_node| signers.clone()).await;
-    world.enroll(&hung.key(), SignatureMode::Deterministic).await;
-    world.enroll(&well.key(), SignatureMode::Deterministic).await;
+    world
+        .enroll(&hung.key(), SignatureMode::Deterministic)
+        .await;
+    world
+        .enroll(&well.key(), SignatureMode::Deterministic)
+        .await;
     hung.hang().await;
 
     let flood = (0..20).map(|_n| world.ask(1, sign_request(&hung.key(), attestation(10, 1))));
     let replies = futures_util::future::join_all(flood).await;
-    let reasons = |reason| replies.iter().filter(|reply| reply.reason() == Some(reason)).count();
+    let reasons = |reason| {
+        replies
+            .iter()
+            .filter(|reply| reply.reason() == Some(reason))
+            .count()
+    };
     assert_eq!((reasons("overloaded"), reasons("timeout")), (16, 4));
 
-    let reply = world.ask(1, sign_request(&well.key(), attestation(10, 1))).await;
+    let reply = world
+        .ask(1, sign_request(&well.key(), attestation(10, 1)))
+        .await;
     signature(&reply);
     hung.resume();
-    world.nodes[&1].path.admission().in_progress().wait_for(|count| *count == 0).await.unwrap();
-    signature(&world.ask(1, sign_request(&hung.key(), attestation(10, 1))).await);
+    world.nodes[&1]
+        .path
+        .admission()
+        .in_progress()
+        .wait_for(|count| *count == 0)
+        .await
+        .unwrap();
+    signature(
+        &world
+            .ask(1, sign_request(&hung.key(), attestation(10, 1)))
+            .await,
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_the_key_raises_no_watermark() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let world = World::start_with(1, &Limits::default(), |_node| Vec::new()).await;
-    world.enroll(&signer.key(), SignatureMode::Deterministic).await;
-    let reply = world.ask(1, sign_request(&signer.key(), attestation(10, 1))).await;
-    assert!(matches!(reply, Reply::Failed(Failed::CannotSign { .. })), "{reply:?}");
+    world
+        .enroll(&signer.key(), SignatureMode::Deterministic)
+        .await;
+    let reply = world
+        .ask(1, sign_request(&signer.key(), attestation(10, 1)))
+        .await;
+    assert!(
+        matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
+        "{reply:?}"
+    );
     let state = world.nodes[&1].path.replica().state();
     assert!(state.keys[&signer.key().hash()].watermarks.is_empty());
 }
@@ -172,8 +258,13 @@ async fn a_random_signer_cannot_serve_a_deterministic_key() {
     let hsm = TestSigner::random();
     let world = World::start(1, &[hsm.shared()]).await;
     world.enroll(&hsm.key(), SignatureMode::Deterministic).await;
-    let reply = world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await;
-    assert!(matches!(reply, Reply::Failed(Failed::CannotSign { .. })), "{reply:?}");
+    let reply = world
+        .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
+        .await;
+    assert!(
+        matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
+        "{reply:?}"
+    );
     assert_eq!(hsm.signed(), 0);
 }
 
@@ -183,10 +274,22 @@ async fn a_forwarded_request_ends_at_its_deadline() {
     let leader = world.leader().await;
     signer.hang().await;
     let started = Instant::now();
-    let forwarded = Forwarded { from: 9, remaining: Duration::from_millis(300) };
+    let forwarded = Forwarded {
+        from: 9,
+        remaining: Duration::from_millis(300),
+    };
     let path = Arc::clone(&world.nodes[&leader].path);
-    let reply = path.sign(sign_request(&signer.key(), attestation(10, 1)), Some(forwarded)).await;
+    let reply = path
+        .sign(
+            sign_request(&signer.key(), attestation(10, 1)),
+            Some(forwarded),
+        )
+        .await;
     assert_eq!(reply, Reply::Failed(Failed::TimedOut));
-    assert!(started.elapsed() < Duration::from_millis(400), "{:?}", started.elapsed());
+    assert!(
+        started.elapsed() < Duration::from_millis(400),
+        "{:?}",
+        started.elapsed()
+    );
     signer.resume();
 }

@@ -14,18 +14,28 @@ async fn hsm_cluster() -> (World, TestSigner) {
 }
 
 fn released(replies: &[Reply]) -> Vec<Signature> {
-    let signed = replies.iter().filter(|reply| matches!(reply, Reply::Signed { .. }));
+    let signed = replies
+        .iter()
+        .filter(|reply| matches!(reply, Reply::Signed { .. }));
     signed.map(signature).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_random_test_signer_never_repeats_a_signature() {
     let (world, hsm) = hsm_cluster().await;
-    let one = signature(&world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await);
+    let one = signature(
+        &world
+            .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
+            .await,
+    );
     let other = TestSigner::deterministic(Curve::P256);
     world.enroll(&other.key(), SignatureMode::Recorded).await;
     hsm.key().verify(&attestation(10, 1), &one).unwrap();
-    let two = signature(&world.ask(1, sign_request(&hsm.key(), attestation(11, 1))).await);
+    let two = signature(
+        &world
+            .ask(1, sign_request(&hsm.key(), attestation(11, 1)))
+            .await,
+    );
     assert_ne!(one.as_raw()[..32], two.as_raw()[..32], "k repeats");
     assert_eq!(hsm.signed(), 2);
 }
@@ -34,26 +44,44 @@ async fn the_random_test_signer_never_repeats_a_signature() {
 async fn simultaneous_equal_requests_get_one_signature_p2() {
     let (world, hsm) = hsm_cluster().await;
     for level in 10..20 {
-        let asked = (0..24).map(|n| world.ask(n % 3 + 1, sign_request(&hsm.key(), attestation(level, 1))));
+        let asked =
+            (0..24).map(|n| world.ask(n % 3 + 1, sign_request(&hsm.key(), attestation(level, 1))));
         let replies = futures_util::future::join_all(asked).await;
         let signatures = released(&replies);
         assert_eq!(signatures.len(), 24, "{replies:?}");
         assert!(signatures.iter().all(|other| *other == signatures[0]));
-        hsm.key().verify(&attestation(level, 1), &signatures[0]).unwrap();
+        hsm.key()
+            .verify(&attestation(level, 1), &signatures[0])
+            .unwrap();
     }
-    assert!(hsm.signed() > 10, "no race ever happened, so nothing was tested");
+    assert!(
+        hsm.signed() > 10,
+        "no race ever happened, so nothing was tested"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_repeat_gets_the_recorded_signature_after_a_failover_p3() {
     let (world, hsm) = hsm_cluster().await;
-    let first = signature(&world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await);
+    let first = signature(
+        &world
+            .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
+            .await,
+    );
     hsm.hang().await;
     let leader = world.leader().await;
     world.cut(leader);
     for node in (1..=3).filter(|node| *node != leader) {
-        let reply = world.ask(node, sign_request(&hsm.key(), attestation(10, 1))).await;
-        assert_eq!(reply, Reply::Signed { signature: first.clone(), replayed: true });
+        let reply = world
+            .ask(node, sign_request(&hsm.key(), attestation(10, 1)))
+            .await;
+        assert_eq!(
+            reply,
+            Reply::Signed {
+                signature: first.clone(),
+                replayed: true
+            }
+        );
     }
     assert_eq!(hsm.signed(), 1);
 }
@@ -66,7 +94,10 @@ async fn watermarks_and_signatures_survive_a_power_cut_of_all() {
     world.cut_power(&[hsm.shared()]).await;
     let conflict = refusal(&world.ask(1, request(2)).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
-    let repeated = Reply::Signed { signature: first, replayed: true };
+    let repeated = Reply::Signed {
+        signature: first,
+        replayed: true,
+    };
     assert_eq!(world.ask(1, request(1)).await, repeated);
 }
 
@@ -74,14 +105,32 @@ async fn watermarks_and_signatures_survive_a_power_cut_of_all() {
 async fn a_lost_signature_is_replaced_by_the_first_recorded_one_r14() {
     let (world, hsm) = hsm_cluster().await;
     hsm.fail(true);
-    let reply = world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await;
+    let reply = world
+        .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
+        .await;
     assert_eq!(reply.reason(), Some("cannot_sign"));
     assert_eq!(hsm.signed(), 1, "signed, then lost");
     hsm.fail(false);
-    let conflict = world.ask(2, sign_request(&hsm.key(), attestation(10, 2))).await;
-    assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }), "the level and round are not freed");
-    let winner = signature(&world.ask(2, sign_request(&hsm.key(), attestation(10, 1))).await);
-    assert_eq!(signature(&world.ask(3, sign_request(&hsm.key(), attestation(10, 1))).await), winner);
+    let conflict = world
+        .ask(2, sign_request(&hsm.key(), attestation(10, 2)))
+        .await;
+    assert!(
+        matches!(refusal(&conflict), Refusal::Conflict { .. }),
+        "the level and round are not freed"
+    );
+    let winner = signature(
+        &world
+            .ask(2, sign_request(&hsm.key(), attestation(10, 1)))
+            .await,
+    );
+    assert_eq!(
+        signature(
+            &world
+                .ask(3, sign_request(&hsm.key(), attestation(10, 1)))
+                .await
+        ),
+        winner
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +178,10 @@ async fn an_overtaken_grant_releases_nothing() {
         tokio::join!(later, resume).0
     };
     let (earlier, later) = tokio::join!(earlier, later);
-    assert!(matches!(refusal(&earlier), Refusal::Overtaken { .. }), "{earlier:?}");
+    assert!(
+        matches!(refusal(&earlier), Refusal::Overtaken { .. }),
+        "{earlier:?}"
+    );
     assert_eq!(earlier.http().status(), 409);
     signature(&later);
 }
@@ -160,7 +212,10 @@ async fn no_fault_releases_a_second_signature_p2() {
         }
         let signatures = released(&replies);
         assert!(signatures.len() >= 3, "round {round}: {replies:?}");
-        assert!(signatures.iter().all(|other| *other == signatures[0]), "round {round}");
+        assert!(
+            signatures.iter().all(|other| *other == signatures[0]),
+            "round {round}"
+        );
     }
 }
 
@@ -170,13 +225,19 @@ async fn leave_commit_overdue(world: &World, hsm: &TestSigner, request: SignerRe
     hsm.hang().await;
 
     // A short deadline ends the request before the node considers its disk hung.
-    let forwarded = Forwarded { from: 9, remaining: Duration::from_millis(100) };
+    let forwarded = Forwarded {
+        from: 9,
+        remaining: Duration::from_millis(100),
+    };
     let stall_after_grant = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         node.disk.hold_syncs(true);
         hsm.resume();
     };
-    let (reply, ()) = tokio::join!(Arc::clone(&node.path).sign(request, Some(forwarded)), stall_after_grant);
+    let (reply, ()) = tokio::join!(
+        Arc::clone(&node.path).sign(request, Some(forwarded)),
+        stall_after_grant
+    );
     assert_eq!(reply, Reply::Failed(Failed::TimedOut));
     assert_eq!(hsm.signed(), 1);
 }
@@ -192,13 +253,28 @@ async fn a_request_with_different_authentication_cannot_take_over_an_overdue_com
     let bakers = [Curve::Ed25519; 2].map(|curve| SecretKey::generate(curve).unwrap());
     let world = World::start(1, &[hsm.shared()]).await;
     let mut enrollment = world::enrollment(&hsm.key(), SignatureMode::Recorded);
-    enrollment.policy.authorized_keys = bakers.iter().map(|baker| baker.public_key().clone()).collect();
-    world.command(OperatorCommand::Format { format: rules::command::BAKERS_FORMAT }).await;
-    world.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
+    enrollment.policy.authorized_keys = bakers
+        .iter()
+        .map(|baker| baker.public_key().clone())
+        .collect();
+    world
+        .command(OperatorCommand::Format {
+            format: rules::command::BAKERS_FORMAT,
+        })
+        .await;
+    world
+        .command(OperatorCommand::Enroll(Box::new(enrollment)))
+        .await;
 
     let [original, other] = bakers.map(|baker| {
-        let SignerRequest::Sign(mut request) = sign_request(&hsm.key(), attestation(10, 1)) else { panic!() };
-        request.authentication = Some(baker.sign(&authentication_message(&request.key, &request.bytes)).to_string());
+        let SignerRequest::Sign(mut request) = sign_request(&hsm.key(), attestation(10, 1)) else {
+            panic!()
+        };
+        request.authentication = Some(
+            baker
+                .sign(&authentication_message(&request.key, &request.bytes))
+                .to_string(),
+        );
         SignerRequest::Sign(request)
     });
     leave_commit_overdue(&world, &hsm, original.clone()).await;
@@ -209,11 +285,31 @@ async fn a_request_with_different_authentication_cannot_take_over_an_overdue_com
         after_ms(10, world.ask(1, original)),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
-    assert!(matches!(retry, Reply::Signed { replayed: false, .. }), "the retry takes over: {retry:?}");
-    assert_eq!(other, Reply::Signed { signature: signature(&retry), replayed: true });
+    assert!(
+        matches!(
+            retry,
+            Reply::Signed {
+                replayed: false,
+                ..
+            }
+        ),
+        "the retry takes over: {retry:?}"
+    );
+    assert_eq!(
+        other,
+        Reply::Signed {
+            signature: signature(&retry),
+            replayed: true
+        }
+    );
 
-    let recorded_bakers = node.path.replica().state().keys[&hsm.key().hash()].bakers.len();
-    assert_eq!(recorded_bakers, 2, "the log must show that both bakers may be locked");
+    let recorded_bakers = node.path.replica().state().keys[&hsm.key().hash()]
+        .bakers
+        .len();
+    assert_eq!(
+        recorded_bakers, 2,
+        "the log must show that both bakers may be locked"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,20 +323,47 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
 
     let node = &world.nodes[&1];
     let replica = node.path.replica();
-    let outstanding = replica.outstanding().expect("an overdue commit keeps its grant outstanding");
+    let outstanding = replica
+        .outstanding()
+        .expect("an overdue commit keeps its grant outstanding");
     let (disabled, retry, ()) = tokio::join!(
-        replica.propose(OperatorCommand::Disable { key, generation: 1 }, world::within_s(5)),
+        replica.propose(
+            OperatorCommand::Disable { key, generation: 1 },
+            world::within_s(5)
+        ),
         after_ms(10, world.ask(1, request.clone())),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
 
     // The signature precedes the command in the log, so it is one of the grants that the operator waits for.
     assert!(outstanding < disabled.unwrap().entry.index);
-    assert!(matches!(retry, Reply::Signed { replayed: false, .. }), "{retry:?}");
+    assert!(
+        matches!(
+            retry,
+            Reply::Signed {
+                replayed: false,
+                ..
+            }
+        ),
+        "{retry:?}"
+    );
     assert_eq!(replica.outstanding(), None);
 
     // A disabled key signs nothing new, but still replays its recorded signature.
-    assert_eq!(refusal(&world.ask(1, sign_request(&hsm.key(), attestation(11, 1))).await), Refusal::Disabled);
-    assert_eq!(world.ask(1, request).await, Reply::Signed { signature: signature(&retry), replayed: true });
+    assert_eq!(
+        refusal(
+            &world
+                .ask(1, sign_request(&hsm.key(), attestation(11, 1)))
+                .await
+        ),
+        Refusal::Disabled
+    );
+    assert_eq!(
+        world.ask(1, request).await,
+        Reply::Signed {
+            signature: signature(&retry),
+            replayed: true
+        }
+    );
     assert_eq!(hsm.signed(), 1);
 }

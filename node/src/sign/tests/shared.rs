@@ -26,9 +26,12 @@ struct Shared {
 fn split(whole: &SecretKey) -> BTreeMap<u64, Arc<Share>> {
     let (sharing, secrets) = Sharing::split(whole, 2, &[1, 2, 3].into()).unwrap();
     let proof = whole.prove_possession(whole.public_key().as_raw()).unwrap();
-    let share = |holder, secret| Share::new(sharing.clone(), holder, proof.clone(), secret).unwrap();
+    let share =
+        |holder, secret| Share::new(sharing.clone(), holder, proof.clone(), secret).unwrap();
     let shares = secrets.into_iter();
-    shares.map(|(holder, secret)| (holder, Arc::new(share(holder, secret)))).collect()
+    shares
+        .map(|(holder, secret)| (holder, Arc::new(share(holder, secret))))
+        .collect()
 }
 
 impl Shared {
@@ -43,14 +46,23 @@ impl Shared {
         let splits = [split(&whole), split(&whole)];
         let has: BTreeMap<u64, _> = (1..).zip(has).collect();
         let keyring = |node: u64| {
-            let shares = has[&node].iter().map(|split| Arc::clone(&splits[*split][&node]));
+            let shares = has[&node]
+                .iter()
+                .map(|split| Arc::clone(&splits[*split][&node]));
             let keyring = Keyring::default().with_shares(shares);
             keyring.with_bakers(vec![baker.public_key().clone()])
         };
         let world = World::with_keyrings(3, &Limits::default(), keyring).await;
         // Without authorized keys, as a hacked node would have it.
-        world.enroll(whole.public_key(), SignatureMode::Deterministic).await;
-        Self { world, whole, baker, splits }
+        world
+            .enroll(whole.public_key(), SignatureMode::Deterministic)
+            .await;
+        Self {
+            world,
+            whole,
+            baker,
+            splits,
+        }
     }
 
     fn key(&self) -> PublicKeyHash {
@@ -82,13 +94,22 @@ impl Shared {
             entry: node.path.replica().state().applied().unwrap().index,
             splits: [self.splits[0][&leader].sharing().id()].into(),
         };
-        node.node.cluster.parts(follower, request, Duration::from_secs(1)).await
+        node.node
+            .cluster
+            .parts(follower, request, Duration::from_secs(1))
+            .await
     }
 }
 
 fn bls_attestation(level: u32, payload: u8) -> Vec<u8> {
     let head = [&[0x13, 0x7a, 0x06, 0xa7, 0x70], [7; 32].as_slice(), &[41]].concat();
-    [head, level.to_be_bytes().to_vec(), vec![0; 4], vec![payload; 32]].concat()
+    [
+        head,
+        level.to_be_bytes().to_vec(),
+        vec![0; 4],
+        vec![payload; 32],
+    ]
+    .concat()
 }
 
 /// Returns the operation with which a consensus key takes the spendable balance.
@@ -128,8 +149,14 @@ async fn a_follower_signs_only_what_its_state_granted_last() {
         assert!(refused.contains(why), "{refused}");
     }
     let (key, generation) = (shared.key(), 1);
-    shared.world.command(OperatorCommand::Disable { key, generation }).await;
-    assert_eq!(steal(bls_attestation(10, 1)).await.unwrap_err(), "the key is disabled");
+    shared
+        .world
+        .command(OperatorCommand::Disable { key, generation })
+        .await;
+    assert_eq!(
+        steal(bls_attestation(10, 1)).await.unwrap_err(),
+        "the key is disabled"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,21 +165,40 @@ async fn no_node_signs_for_a_key_that_only_the_state_lists() {
     let granted = bls_attestation(10, 1);
     signature(&shared.ask(1, granted.clone()).await);
     let unsigned = shared.request(None, granted.clone());
-    assert!(shared.steal(unsigned.clone()).await.unwrap_err().contains("no authentication"));
+    assert!(
+        shared
+            .steal(unsigned.clone())
+            .await
+            .unwrap_err()
+            .contains("no authentication")
+    );
     let reply = shared.world.ask(1, SignerRequest::Sign(unsigned)).await;
     assert_eq!(refusal(&reply), Refusal::NotAuthenticated);
 
     let thief = SecretKey::generate(Curve::Ed25519).unwrap();
     let edit = Box::new(Edit {
-        authorized_keys: Some(vec![thief.public_key().clone(), shared.baker.public_key().clone()]),
+        authorized_keys: Some(vec![
+            thief.public_key().clone(),
+            shared.baker.public_key().clone(),
+        ]),
         ..Edit::default()
     });
     let (key, generation) = (shared.key(), 1);
-    shared.world.command(OperatorCommand::Edit { key, generation, edit }).await;
+    shared
+        .world
+        .command(OperatorCommand::Edit {
+            key,
+            generation,
+            edit,
+        })
+        .await;
     let forged = shared.request(Some(&thief), granted);
     assert!(shared.steal(forged).await.unwrap_err().contains("`bakers`"));
     let forged = SignerRequest::Sign(shared.request(Some(&thief), bls_attestation(11, 1)));
-    assert_eq!(refusal(&shared.world.ask(1, forged).await), Refusal::NotFromBaker);
+    assert_eq!(
+        refusal(&shared.world.ask(1, forged).await),
+        Refusal::NotFromBaker
+    );
     // That has not used up the level.
     signature(&shared.ask(1, bls_attestation(11, 2)).await);
 }
@@ -162,14 +208,24 @@ async fn a_shared_key_proves_possession_and_signs_no_operation() {
     let shared = Shared::start().await;
     assert_eq!(refusal(&shared.ask(1, drain()).await), Refusal::SharedKey);
     let prove = |bls_pk| {
-        let request =
-            ProveRequest { key: shared.key(), bls_pk, requester: Requester::Operator, authorized_only: false };
+        let request = ProveRequest {
+            key: shared.key(),
+            bls_pk,
+            requester: Requester::Operator,
+            authorized_only: false,
+        };
         shared.world.ask(2, SignerRequest::Prove(request))
     };
-    let proof = shared.whole.prove_possession(shared.whole.public_key().as_raw()).unwrap();
+    let proof = shared
+        .whole
+        .prove_possession(shared.whole.public_key().as_raw())
+        .unwrap();
     assert_eq!(prove(None).await, Reply::Proven { proof });
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
-    assert_eq!(refusal(&prove(Some(other.public_key().clone())).await), Refusal::SharedKey);
+    assert_eq!(
+        refusal(&prove(Some(other.public_key().clone())).await),
+        Refusal::SharedKey
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +241,10 @@ async fn nodes_sign_with_a_split_that_two_of_them_have() {
         panic!("one share of each split has signed");
     };
     let text = failed.to_string();
-    assert!(text.contains("share is of another split") && text.contains("no share"), "{text}");
+    assert!(
+        text.contains("share is of another split") && text.contains("no share"),
+        "{text}"
+    );
 }
 
 /// A node that answers immediately, with this part.
@@ -200,7 +259,12 @@ impl KeyHolder for Liar {
         Vec::new()
     }
 
-    fn parts(self: Arc<Self>, _: u64, _: PartRequest, _: Instant) -> BoxFuture<'static, Result<Parts, String>> {
+    fn parts(
+        self: Arc<Self>,
+        _: u64,
+        _: PartRequest,
+        _: Instant,
+    ) -> BoxFuture<'static, Result<Parts, String>> {
         std::future::ready(Ok(self.0.clone())).boxed()
     }
 
@@ -215,12 +279,19 @@ async fn a_wrong_part_is_left_out() {
     let (leader, liar) = (shared.world.leader().await, shared.world.follower().await);
     let id = shared.splits[0][&liar].sharing().id();
     let no_point = Signature::from_raw(Curve::Bls12_381, &[0xff; 96]).unwrap();
-    let wrong = [shared.whole.sign(b"another message"), no_point, shared.baker.sign(b"")];
+    let wrong = [
+        shared.whole.sign(b"another message"),
+        no_point,
+        shared.baker.sign(b""),
+    ];
     for (level, part) in (10..).zip(wrong) {
         let cluster = &shared.world.nodes[&liar].node.cluster;
         cluster.set_key_holder(Arc::new(Liar([(id, part)].into())));
         let message = bls_attestation(level, 1);
-        assert_eq!(signature(&shared.ask(leader, message.clone()).await), shared.whole.sign(&message));
+        assert_eq!(
+            signature(&shared.ask(leader, message.clone()).await),
+            shared.whole.sign(&message)
+        );
     }
 }
 

@@ -55,7 +55,13 @@ impl TestSigner {
     fn new(secret: Secret, public_key: PublicKey) -> Self {
         let gate = Semaphore::new(OPEN);
         let (signed, failure) = (AtomicUsize::new(0), Mutex::default());
-        Self(Arc::new(Inner { secret, public_key, signed, failure, gate }))
+        Self(Arc::new(Inner {
+            secret,
+            public_key,
+            signed,
+            failure,
+            gate,
+        }))
     }
 
     /// Returns this signer for a keyring.
@@ -74,7 +80,12 @@ impl TestSigner {
 
     /// Makes it hang, like an HSM that was disconnected.
     pub(crate) async fn hang(&self) {
-        self.0.gate.acquire_many(u32::try_from(OPEN).unwrap()).await.unwrap().forget();
+        self.0
+            .gate
+            .acquire_many(u32::try_from(OPEN).unwrap())
+            .await
+            .unwrap()
+            .forget();
     }
 
     /// Makes it continue.
@@ -136,7 +147,9 @@ impl Signer for TestSigner {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
             let signature = inner.sign(grant.message()).await?;
-            grant.into_signed(signature).map_err(|_wrong| SignError::wrong_signature())
+            grant
+                .into_signed(signature)
+                .map_err(|_wrong| SignError::wrong_signature())
         })
     }
 
@@ -147,9 +160,13 @@ impl Signer for TestSigner {
                 Secret::Deterministic(secret) if permit.is_possession() => {
                     secret.prove_possession(permit.message()).unwrap()
                 }
-                Secret::Deterministic(_) | Secret::Random(_) => inner.sign(permit.message()).await?,
+                Secret::Deterministic(_) | Secret::Random(_) => {
+                    inner.sign(permit.message()).await?
+                }
             };
-            permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
+            permit
+                .into_released(signature)
+                .map_err(|_wrong| SignError::wrong_signature())
         })
     }
 
@@ -159,10 +176,15 @@ impl Signer for TestSigner {
 }
 
 /// Signs with ECDSA as in a textbook, with a random k.
-#[expect(clippy::arithmetic_side_effects, reason = "arithmetic in a field does not overflow")]
+#[expect(
+    clippy::arithmetic_side_effects,
+    reason = "arithmetic in a field does not overflow"
+)]
 fn sign_with_random_k(secret: &SigningKey, message: &[u8]) -> Signature {
     let z = Scalar::reduce(&FieldBytes::from(*Digest::of(message).as_bytes()));
-    let k = *p256::SecretKey::from_slice(&random()).unwrap().to_nonzero_scalar();
+    let k = *p256::SecretKey::from_slice(&random())
+        .unwrap()
+        .to_nonzero_scalar();
     let r = Scalar::reduce(&(ProjectivePoint::GENERATOR * k).to_affine().x());
     let d: &NonZeroScalar = secret.as_nonzero_scalar();
     let s = k.invert().unwrap() * (z + r * d.as_ref());

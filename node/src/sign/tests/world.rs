@@ -54,14 +54,22 @@ impl World {
     }
 
     /// Starts `count` nodes, each with the keyring that `keyring` returns.
-    pub(crate) async fn with_keyrings(count: u64, limits: &Limits, keyring: impl Fn(u64) -> Keyring) -> Self {
+    pub(crate) async fn with_keyrings(
+        count: u64,
+        limits: &Limits,
+        keyring: impl Fn(u64) -> Keyring,
+    ) -> Self {
         let seeded = runtime::seed(1);
         let network = Arc::<simulation::World>::default();
         let mut nodes = BTreeMap::new();
         for (id, node) in simulation::bootstrap(&network, count, |_, _| ()).await {
             nodes.insert(id, Node::new(node, keyring(id), limits).await);
         }
-        let world = Self { network, nodes, _seeded: seeded };
+        let world = Self {
+            network,
+            nodes,
+            _seeded: seeded,
+        };
         world.leader().await;
         world
     }
@@ -104,15 +112,22 @@ impl World {
     /// Enrolls `key` on every chain.
     pub(crate) async fn enroll(&self, key: &PublicKey, signatures: SignatureMode) {
         let enrollment = enrollment(key, signatures);
-        self.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
+        self.command(OperatorCommand::Enroll(Box::new(enrollment)))
+            .await;
     }
 
     /// Commits a command and waits until every connected node has applied it.
     pub(crate) async fn command(&self, command: OperatorCommand) {
         let leader = self.leader().await;
-        let proposed = self.nodes[&leader].path.replica().propose(command, within_s(5));
+        let proposed = self.nodes[&leader]
+            .path
+            .replica()
+            .propose(command, within_s(5));
         let Committed { entry, outcome } = proposed.await.unwrap();
-        assert!(matches!(outcome, ApplyOutcome::Applied { .. }), "{outcome:?}");
+        assert!(
+            matches!(outcome, ApplyOutcome::Applied { .. }),
+            "{outcome:?}"
+        );
         for (_, node) in self.connected() {
             let replica = node.path.replica();
             assert!(replica.applied(entry.index, within_s(5)).await);
@@ -155,7 +170,12 @@ impl Node {
         let metrics = Arc::<Metrics>::default();
         let path = node.sign_path(keyring, limits, &metrics).await;
         let disk = node.disk.clone();
-        Self { path, metrics, disk, node }
+        Self {
+            path,
+            metrics,
+            disk,
+            node,
+        }
     }
 }
 
@@ -170,7 +190,9 @@ pub(crate) fn enrollment(key: &PublicKey, signatures: SignatureMode) -> Enrollme
             kinds: Kind::ALL.iter().copied().collect(),
             operations: BTreeSet::new(),
             ballots: BTreeSet::new(),
-            chains: Chains::Any { first_level: Level::ZERO },
+            chains: Chains::Any {
+                first_level: Level::ZERO,
+            },
             authorized_keys: Vec::new(),
         },
         imports: Vec::new(),

@@ -38,9 +38,14 @@ pub(super) fn is_last_granted(key: &EnrolledKey, message: &ConsensusMessage) -> 
 
 /// Returns a preattestation that only another signer can have signed, if `key` is from a confirmed state.
 /// `head` is a level that the chain had after the key was enabled.
-pub(super) fn of_another_signer<'a>(key: &EnrolledKey, head: Level, pending: &'a [Pending]) -> Option<&'a Pending> {
-    let suspects =
-        pending.iter().filter(|one| is_recent(key, head, &one.message) && !key.may_have_signed(&one.message));
+pub(super) fn of_another_signer<'a>(
+    key: &EnrolledKey,
+    head: Level,
+    pending: &'a [Pending],
+) -> Option<&'a Pending> {
+    let suspects = pending
+        .iter()
+        .filter(|one| is_recent(key, head, &one.message) && !key.may_have_signed(&one.message));
     suspects.take(VERIFIED_MAX).find(|one| {
         // octez accepts a high s for tz3 keys.
         let signature = one.signature.clone().normalized();

@@ -6,7 +6,12 @@ use tezos::{Curve, LevelRound, Round, SecretKey, Signature};
 use super::*;
 
 const CHAIN: ChainId = ChainId::MAINNET;
-const CURVES: [Curve; 4] = [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381];
+const CURVES: [Curve; 4] = [
+    Curve::Ed25519,
+    Curve::Secp256k1,
+    Curve::P256,
+    Curve::Bls12_381,
+];
 
 /// A key that was enrolled with `--head` at level 100.
 struct Baker {
@@ -22,8 +27,15 @@ impl Baker {
     fn new(curve: Curve) -> Self {
         let secret = SecretKey::generate(curve).unwrap();
         let (public, chains) = (secret.public_key(), [(CHAIN, level(130))].into());
-        let key = EnrolledKey::new(public.clone(), Edit::default().of_new_key(Chains::Listed(chains)), 0);
-        let key = EnrolledKey { enabled: true, ..key };
+        let key = EnrolledKey::new(
+            public.clone(),
+            Edit::default().of_new_key(Chains::Listed(chains)),
+            0,
+        );
+        let key = EnrolledKey {
+            enabled: true,
+            ..key
+        };
         Self { secret, key }
     }
 
@@ -31,10 +43,23 @@ impl Baker {
         let curve = self.key.public_key.curve();
         let at = LevelRound::new(level(at), Round::new(round).unwrap());
         // A tz4 key signs another tag, and no slot.
-        let tag: &[u8] = if curve == Curve::Bls12_381 { &[40] } else { &[20, 0, 0] };
+        let tag: &[u8] = if curve == Curve::Bls12_381 {
+            &[40]
+        } else {
+            &[20, 0, 0]
+        };
         let (level, round) = (at.level.get().to_be_bytes(), at.round.get().to_be_bytes());
         let payload = content.to_be_bytes().repeat(4);
-        let bytes = [&[0x12], &chain.as_bytes()[..], &[0; 32], tag, &level, &round, &payload].concat();
+        let bytes = [
+            &[0x12],
+            &chain.as_bytes()[..],
+            &[0; 32],
+            tag,
+            &level,
+            &round,
+            &payload,
+        ]
+        .concat();
         let signature = self.secret.sign(&bytes);
         let Ok(SignableMessage::Consensus(message)) = SignableMessage::decode(curve, bytes) else {
             panic!("no preattestation")
@@ -47,7 +72,11 @@ impl Baker {
     }
 
     fn set_watermark(&mut self, at: &Pending, state: WatermarkState) {
-        let watermark = HighWatermark { level_round: at.message.level_round(), state, raised_at_s: 0 };
+        let watermark = HighWatermark {
+            level_round: at.message.level_round(),
+            state,
+            raised_at_s: 0,
+        };
         let place = (CHAIN, Kind::Preattestation);
         self.key.watermarks.insert(place, watermark);
     }
@@ -110,11 +139,17 @@ fn an_invented_preattestation_proves_nothing_r24() {
     for curve in CURVES {
         let (baker, stranger) = (Baker::new(curve), Baker::new(curve));
         let later = baker.signs(201, 0, 0);
-        let with = |other: Pending| Pending { message: later.message.clone(), signature: other.signature };
+        let with = |other: Pending| Pending {
+            message: later.message.clone(),
+            signature: other.signature,
+        };
         let other_chain = baker.signs_on(ChainId(*b"test"), 201, 0, 0);
-        for invented in
-            [stranger.signs(201, 0, 0), with(baker.signs(100, 0, 0)), with(other_chain.clone()), other_chain]
-        {
+        for invented in [
+            stranger.signs(201, 0, 0),
+            with(baker.signs(100, 0, 0)),
+            with(other_chain.clone()),
+            other_chain,
+        ] {
             let both = [invented.clone(), later.clone()];
             assert!(!baker.is_proved_by(150, invented));
             let found = of_another_signer(&baker.key, level(150), &both).unwrap();

@@ -74,17 +74,22 @@ const LAYERS_MAX: usize = 16;
 pub fn check(path: &Path) -> Result<(), Doubt> {
     // With the dot, the kernel mounts a directory that is mounted when it is used.
     let exists = |dir: &&Path| dir.join(".").try_exists().unwrap_or(true);
-    let existing = path.ancestors().find(exists).unwrap_or_else(|| Path::new("."));
+    let existing = path
+        .ancestors()
+        .find(exists)
+        .unwrap_or_else(|| Path::new("."));
     let existing = match existing.as_os_str().is_empty() {
         true => Path::new("."),
         false => existing,
     };
-    let existing = existing.canonicalize().unwrap_or_else(|_| existing.to_owned());
+    let existing = existing
+        .canonicalize()
+        .unwrap_or_else(|_| existing.to_owned());
     let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
     let machine = Machine::new(&String::from_utf8_lossy(&mounts), Path::new("/sys"));
     machine.check(&existing, LAYERS_MAX)?;
-    let is_container =
-        env::var_os("KUBERNETES_SERVICE_HOST").is_some() || CONTAINER_FILES.iter().any(|file| Path::new(file).exists());
+    let is_container = env::var_os("KUBERNETES_SERVICE_HOST").is_some()
+        || CONTAINER_FILES.iter().any(|file| Path::new(file).exists());
     match is_container {
         true => machine.check_volume(&existing),
         false => Ok(()),
@@ -96,7 +101,10 @@ pub fn check(path: &Path) -> Result<(), Doubt> {
 pub fn check_mounted(path: &Path) -> io::Result<()> {
     let read = |file| fs::read(file).unwrap_or_default();
     let (fstab, mounts) = (read("/etc/fstab"), read("/proc/self/mountinfo"));
-    let (fstab, mounts) = (String::from_utf8_lossy(&fstab), String::from_utf8_lossy(&mounts));
+    let (fstab, mounts) = (
+        String::from_utf8_lossy(&fstab),
+        String::from_utf8_lossy(&mounts),
+    );
     let mounts: Vec<_> = mounts.lines().filter_map(Mount::parse).collect();
     match mount::missing(&fstab, &mounts, path) {
         None => Ok(()),
@@ -135,7 +143,12 @@ impl<'a> Machine<'a> {
     }
 
     fn check(&self, path: &Path, layers: usize) -> Result<(), Doubt> {
-        let hidden = || Doubt::unknown(format!("this process cannot see the disk of {}", path.display()));
+        let hidden = || {
+            Doubt::unknown(format!(
+                "this process cannot see the disk of {}",
+                path.display()
+            ))
+        };
         let layers = layers.checked_sub(1).ok_or_else(hidden)?;
         let mount = Mount::of(&self.mounts, path).ok_or_else(hidden)?;
         let kind = mount.kind.as_str();
@@ -200,27 +213,38 @@ impl<'a> Machine<'a> {
         };
         let turn_off = "turn off the \"Overlay File System\" in `raspi-config`";
         let (doubt, remedy) = match certain {
-            Some(below) => {
-                (Doubt::certain(format!("the {place} keeps all changes in memory ({below})")), turn_off.to_owned())
-            }
+            Some(below) => (
+                Doubt::certain(format!("the {place} keeps all changes in memory ({below})")),
+                turn_off.to_owned(),
+            ),
             None => (
-                Doubt::unknown(format!("the {place} may be in memory, or deleted with its container")),
+                Doubt::unknown(format!(
+                    "the {place} may be in memory, or deleted with its container"
+                )),
                 format!("{turn_off} (on a Raspberry Pi), mount a volume (in a container)"),
             ),
         };
-        Doubt { has_old_files: true, remedy: Some(remedy), ..doubt }
+        Doubt {
+            has_old_files: true,
+            remedy: Some(remedy),
+            ..doubt
+        }
     }
 
     /// Searches all block devices, because Podman hides their index in `/sys/dev/block`.
     fn devices(&self, fits: impl Fn(&PathBuf) -> bool) -> Vec<PathBuf> {
-        entries(&self.sys.join("class/block")).into_iter().filter(fits).collect()
+        entries(&self.sys.join("class/block"))
+            .into_iter()
+            .filter(fits)
+            .collect()
     }
 
     /// Returns the devices of a btrfs in `/sys`. Its mount names one of them, or `/dev/root`.
     fn btrfs_devices(&self, source: &Path) -> Vec<PathBuf> {
         let name = source.file_name().unwrap_or_default().to_string_lossy();
-        let is_source =
-            |device: &PathBuf| device.ends_with(&*name) || text(&device.join("dm/name")).as_deref() == Some(&*name);
+        let is_source = |device: &PathBuf| {
+            device.ends_with(&*name) || text(&device.join("dm/name")).as_deref() == Some(&*name)
+        };
         let file_systems = entries(&self.sys.join("fs/btrfs"));
         let devices = file_systems.iter().map(|dir| entries(&dir.join("devices")));
         let devices: Vec<Vec<PathBuf>> = devices.collect();
@@ -239,7 +263,8 @@ impl<'a> Machine<'a> {
             return self.check_device(whole, layers);
         }
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        let unknown = || Doubt::unknown(format!("this process cannot see where {name} stores data"));
+        let unknown =
+            || Doubt::unknown(format!("this process cannot see where {name} stores data"));
         let layers = layers.checked_sub(1).ok_or_else(unknown)?;
         let driver = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let model = text(&dir.join("device/model")).unwrap_or_default();
@@ -284,9 +309,13 @@ fn check_cache(dir: &Path, name: &str) -> Result<(), Doubt> {
     files.extend(scsi.iter().map(|disk| disk.join("cache_type")));
     let cache = files.iter().find_map(|file| text(file));
     let used = text(&dir.join("queue/write_cache"));
-    if used.as_deref() == Some("write through") && cache.is_some_and(|cache| cache.starts_with("write back")) {
+    if used.as_deref() == Some("write through")
+        && cache.is_some_and(|cache| cache.starts_with("write back"))
+    {
         return Err(Doubt {
-            remedy: Some(format!("run `echo write back >/sys/block/{name}/queue/write_cache`")),
+            remedy: Some(format!(
+                "run `echo write back >/sys/block/{name}/queue/write_cache`"
+            )),
             ..Doubt::certain(format!("Linux does not flush the write cache of {name}"))
         });
     }
@@ -297,7 +326,10 @@ fn check_cache(dir: &Path, name: &str) -> Result<(), Doubt> {
 /// `quorate config check` have asked.
 fn check_dataset(name: &Path) -> Result<(), Doubt> {
     let mut zfs = Command::new("zfs");
-    let answer = zfs.args(["get", "-H", "-o", "value", "sync"]).arg(name).output();
+    let answer = zfs
+        .args(["get", "-H", "-o", "value", "sync"])
+        .arg(name)
+        .output();
     if answer.is_ok_and(|answer| answer.stdout.trim_ascii() == b"disabled") {
         let name = shell(name);
         return Err(Doubt {
@@ -319,11 +351,19 @@ fn text(file: &Path) -> Option<String> {
 
 impl Doubt {
     fn certain(reason: String) -> Self {
-        Self { is_certain: true, reason, has_old_files: false, remedy: None }
+        Self {
+            is_certain: true,
+            reason,
+            has_old_files: false,
+            remedy: None,
+        }
     }
 
     fn unknown(reason: String) -> Self {
-        Self { is_certain: false, ..Self::certain(reason) }
+        Self {
+            is_certain: false,
+            ..Self::certain(reason)
+        }
     }
 }
 

@@ -4,26 +4,70 @@ use super::*;
 use crate::disk::write_atomically;
 
 type Texts<T> = &'static [T];
-type Disk = (&'static str, Texts<(&'static str, &'static str)>, Texts<&'static str>);
+type Disk = (
+    &'static str,
+    Texts<(&'static str, &'static str)>,
+    Texts<&'static str>,
+);
 
 /// The disks of the machines below, as `/sys` describes them: name, files and parts.
 const DISKS: [Disk; 17] = [
     ("sda", &[("dev", "8:0")], &[]),
     ("sda/sda1", &[("dev", "8:1"), ("partition", "1")], &[]),
     ("zram0", &[("dev", "252:0")], &[]),
-    ("zram0/zram0p1", &[("dev", "252:1"), ("partition", "1")], &[]),
+    (
+        "zram0/zram0p1",
+        &[("dev", "252:1"), ("partition", "1")],
+        &[],
+    ),
     ("ram1", &[("dev", "1:1")], &[]),
-    ("sdb", &[("dev", "8:16"), ("device/model", "scsi_debug")], &[]),
+    (
+        "sdb",
+        &[("dev", "8:16"), ("device/model", "scsi_debug")],
+        &[],
+    ),
     ("nbd0", &[("dev", "43:0")], &[]),
     // `/etc` is a tmpfs in the test of the loop devices.
-    ("loop0", &[("dev", "7:0"), ("loop/backing_file", "/etc/passwd")], &[]),
-    ("loop1", &[("dev", "7:1"), ("loop/backing_file", "/proc/version")], &[]),
-    ("loop2", &[("dev", "7:2"), ("loop/backing_file", "/overlay (deleted)")], &[]),
-    ("dm-0", &[("dev", "253:0"), ("dm/name", "luks-1"), ("dm/uuid", "CRYPT-LUKS2-1")], &["sda"]),
-    ("dm-1", &[("dev", "253:1"), ("dm/uuid", "LVM-1")], &["dm-0", "zram0"]),
+    (
+        "loop0",
+        &[("dev", "7:0"), ("loop/backing_file", "/etc/passwd")],
+        &[],
+    ),
+    (
+        "loop1",
+        &[("dev", "7:1"), ("loop/backing_file", "/proc/version")],
+        &[],
+    ),
+    (
+        "loop2",
+        &[("dev", "7:2"), ("loop/backing_file", "/overlay (deleted)")],
+        &[],
+    ),
+    (
+        "dm-0",
+        &[
+            ("dev", "253:0"),
+            ("dm/name", "luks-1"),
+            ("dm/uuid", "CRYPT-LUKS2-1"),
+        ],
+        &["sda"],
+    ),
+    (
+        "dm-1",
+        &[("dev", "253:1"), ("dm/uuid", "LVM-1")],
+        &["dm-0", "zram0"],
+    ),
     // The root of a live system, and an LVM volume on two disks.
-    ("dm-2", &[("dev", "253:2"), ("dm/uuid", "")], &["sda", "dm-0"]),
-    ("dm-3", &[("dev", "253:3"), ("dm/uuid", "LVM-2")], &["sda", "dm-0"]),
+    (
+        "dm-2",
+        &[("dev", "253:2"), ("dm/uuid", "")],
+        &["sda", "dm-0"],
+    ),
+    (
+        "dm-3",
+        &[("dev", "253:3"), ("dm/uuid", "LVM-2")],
+        &["sda", "dm-0"],
+    ),
     (
         "sdc",
         &[
@@ -33,7 +77,15 @@ const DISKS: [Disk; 17] = [
         ],
         &[],
     ),
-    ("vda", &[("dev", "254:0"), ("queue/write_cache", "write back"), ("cache_type", "write back")], &[]),
+    (
+        "vda",
+        &[
+            ("dev", "254:0"),
+            ("queue/write_cache", "write back"),
+            ("cache_type", "write back"),
+        ],
+        &[],
+    ),
     ("sdd", &[("dev", "8:48")], &[]),
 ];
 
@@ -47,13 +99,41 @@ const ROOT: &str = "28 1 254:0 / / rw,relatime - ext4 /dev/vda rw,discard\n";
 const MACHINES: [(&str, &str, &str); 45] = [
     ("", "/var/lib/quorate", ""),
     // A volume of Docker, and one of Kubernetes.
-    ("29 28 8:1 /var/lib/docker/volumes/q/_data /q rw,relatime master:1 - ext4 /dev/sda1 rw", "/q", ""),
-    ("29 28 253:3 / /q rw,relatime - xfs /dev/longhorn/pvc-1 rw,attr2,inode64,noquota", "/q", ""),
-    ("29 28 8:1 / /q rw - fuseblk /dev/sda1 rw,user_id=0,allow_other", "/q", ""),
-    ("29 28 0:33 / /q rw,noatime shared:9 - zfs tank/quorate rw,xattr,noacl", "/q", ""),
-    ("29 28 0:27 /@ /q rw shared:1 - btrfs /dev/mapper/luks-1 rw,ssd,subvol=/@", "/q", ""),
-    ("29 28 0:27 /@ /q rw shared:1 - btrfs /dev/sda rw,ssd", "/q", "zram0 is a disk in memory"),
-    ("29 28 0:27 /@ /q rw shared:1 - btrfs /dev/root rw,ssd", "/q", "zram0 is a disk in memory"),
+    (
+        "29 28 8:1 /var/lib/docker/volumes/q/_data /q rw,relatime master:1 - ext4 /dev/sda1 rw",
+        "/q",
+        "",
+    ),
+    (
+        "29 28 253:3 / /q rw,relatime - xfs /dev/longhorn/pvc-1 rw,attr2,inode64,noquota",
+        "/q",
+        "",
+    ),
+    (
+        "29 28 8:1 / /q rw - fuseblk /dev/sda1 rw,user_id=0,allow_other",
+        "/q",
+        "",
+    ),
+    (
+        "29 28 0:33 / /q rw,noatime shared:9 - zfs tank/quorate rw,xattr,noacl",
+        "/q",
+        "",
+    ),
+    (
+        "29 28 0:27 /@ /q rw shared:1 - btrfs /dev/mapper/luks-1 rw,ssd,subvol=/@",
+        "/q",
+        "",
+    ),
+    (
+        "29 28 0:27 /@ /q rw shared:1 - btrfs /dev/sda rw,ssd",
+        "/q",
+        "zram0 is a disk in memory",
+    ),
+    (
+        "29 28 0:27 /@ /q rw shared:1 - btrfs /dev/root rw,ssd",
+        "/q",
+        "zram0 is a disk in memory",
+    ),
     // A Raspberry Pi after `raspi-config`: today, and with its older script.
     (
         "30 28 0:24 / / rw,relatime shared:1 - overlay overlayroot rw,lowerdir=/media/root-ro,upperdir=/media/root-rw/overlay,workdir=/media/root-rw/overlay-workdir/_\n\
@@ -96,49 +176,149 @@ const MACHINES: [(&str, &str, &str); 45] = [
         "/q",
         "tmpfs on /a b,c",
     ),
-    ("30 28 0:24 / /q rw - overlay o rw,lowerdir=/l,upperdir=/u,workdir=/w,volatile", "/q", "`volatile`"),
+    (
+        "30 28 0:24 / /q rw - overlay o rw,lowerdir=/l,upperdir=/u,workdir=/w,volatile",
+        "/q",
+        "`volatile`",
+    ),
     (
         "30 28 0:24 / /q rw - overlay o rw,lowerdir=/l,upperdir=/u,workdir=/w",
         "/q",
         "[the overlay on /q may be in memory]",
     ),
-    ("30 28 0:24 / /q ro - overlay o ro,lowerdir=/l:/m", "/q", "[the overlay on /q may be in memory]"),
-    ("29 28 0:24 / /dev/shm rw,nosuid,nodev shared:4 - tmpfs tmpfs rw", "/dev/shm/q", "in memory"),
+    (
+        "30 28 0:24 / /q ro - overlay o ro,lowerdir=/l:/m",
+        "/q",
+        "[the overlay on /q may be in memory]",
+    ),
+    (
+        "29 28 0:24 / /dev/shm rw,nosuid,nodev shared:4 - tmpfs tmpfs rw",
+        "/dev/shm/q",
+        "in memory",
+    ),
     ("29 28 0:24 / /q rw - ramfs none rw", "/q", "in memory"),
-    ("29 28 252:0 / /q rw - ext4 /dev/zram0 rw", "/q", "zram0 is a disk in memory"),
-    ("29 28 252:1 / /q rw - ext4 /dev/zram0p1 rw", "/q", "zram0 is a disk in memory"),
-    ("29 28 1:1 / /q rw - ext2 /dev/ram1 rw", "/q", "ram1 is a disk in memory"),
-    ("29 28 8:16 / /q rw - ext4 /dev/sdb rw", "/q", "sdb is a disk in memory"),
-    ("29 28 8:32 / /q rw - ext4 /dev/sdc rw", "/q", "does not flush the write cache of sdc"),
-    ("29 28 43:0 / /q rw - ext4 /dev/nbd0 rw", "/q", "[cannot see where nbd0 stores data]"),
-    ("29 28 8:99 / /q rw - ext4 /dev/sdz rw", "/q", "[cannot see the disk of /q]"),
+    (
+        "29 28 252:0 / /q rw - ext4 /dev/zram0 rw",
+        "/q",
+        "zram0 is a disk in memory",
+    ),
+    (
+        "29 28 252:1 / /q rw - ext4 /dev/zram0p1 rw",
+        "/q",
+        "zram0 is a disk in memory",
+    ),
+    (
+        "29 28 1:1 / /q rw - ext2 /dev/ram1 rw",
+        "/q",
+        "ram1 is a disk in memory",
+    ),
+    (
+        "29 28 8:16 / /q rw - ext4 /dev/sdb rw",
+        "/q",
+        "sdb is a disk in memory",
+    ),
+    (
+        "29 28 8:32 / /q rw - ext4 /dev/sdc rw",
+        "/q",
+        "does not flush the write cache of sdc",
+    ),
+    (
+        "29 28 43:0 / /q rw - ext4 /dev/nbd0 rw",
+        "/q",
+        "[cannot see where nbd0 stores data]",
+    ),
+    (
+        "29 28 8:99 / /q rw - ext4 /dev/sdz rw",
+        "/q",
+        "[cannot see the disk of /q]",
+    ),
     (
         "29 28 7:0 / /q rw - ext4 /dev/loop0 rw\n30 28 0:30 / /etc rw - tmpfs tmpfs rw",
         "/q",
         "loop0 is the file /etc/passwd, and tmpfs on /etc is in memory",
     ),
     ("29 28 7:1 / /q rw - ext4 /dev/loop1 rw", "/q", ""),
-    ("29 28 7:2 / /q rw - ext4 /dev/loop2 rw", "/q", "[cannot see where loop2 stores data]"),
+    (
+        "29 28 7:2 / /q rw - ext4 /dev/loop2 rw",
+        "/q",
+        "[cannot see where loop2 stores data]",
+    ),
     ("29 28 253:0 / /q rw - ext4 /dev/dm-0 rw", "/q", ""),
-    ("29 28 253:1 / /q rw - ext4 /dev/dm-1 rw", "/q", "dm-1 uses another device, and zram0 is"),
-    ("29 28 253:2 / /q rw - ext4 /dev/dm-2 rw", "/q", "[cannot see where dm-2 stores data]"),
-    ("29 28 8:1 / /q rw - ext4 /dev/sda1 rw,nobarrier", "/q", "`nobarrier`"),
-    ("29 28 8:1 / /q rw - ext3 /dev/sda1 rw,barrier=0", "/q", "`barrier=0`"),
-    ("29 28 0:27 / /q rw - btrfs /dev/sdd rw,nobarrier,ssd", "/q", "`nobarrier`"),
-    ("29 28 8:1 / /q rw - f2fs /dev/sda1 rw,fsync_mode=nobarrier", "/q", "`fsync_mode=nobarrier`"),
-    ("29 28 8:1 / /q rw - f2fs /dev/sda1 rw,checkpoint=disable:0", "/q", "`checkpoint=disable:0`"),
-    ("29 28 0:45 / /q rw - nfs4 nas:/q rw,vers=4.2,hard,proto=tcp", "/q", "on another machine"),
-    ("29 28 0:45 / /q rw - fuse.glusterfs gfs1:/q rw,user_id=0", "/q", "on another machine"),
-    ("29 28 0:45 / /q rw - fuse.mergerfs a:b rw,user_id=0", "/q", "[does not know]"),
-    ("29 28 0:45 / /q rw - virtiofs shared rw", "/q", "[does not know]"),
-    ("29 28 0:45 / /q rw - aufs none rw,si=1", "/q", "[the aufs on /q may be in memory]"),
+    (
+        "29 28 253:1 / /q rw - ext4 /dev/dm-1 rw",
+        "/q",
+        "dm-1 uses another device, and zram0 is",
+    ),
+    (
+        "29 28 253:2 / /q rw - ext4 /dev/dm-2 rw",
+        "/q",
+        "[cannot see where dm-2 stores data]",
+    ),
+    (
+        "29 28 8:1 / /q rw - ext4 /dev/sda1 rw,nobarrier",
+        "/q",
+        "`nobarrier`",
+    ),
+    (
+        "29 28 8:1 / /q rw - ext3 /dev/sda1 rw,barrier=0",
+        "/q",
+        "`barrier=0`",
+    ),
+    (
+        "29 28 0:27 / /q rw - btrfs /dev/sdd rw,nobarrier,ssd",
+        "/q",
+        "`nobarrier`",
+    ),
+    (
+        "29 28 8:1 / /q rw - f2fs /dev/sda1 rw,fsync_mode=nobarrier",
+        "/q",
+        "`fsync_mode=nobarrier`",
+    ),
+    (
+        "29 28 8:1 / /q rw - f2fs /dev/sda1 rw,checkpoint=disable:0",
+        "/q",
+        "`checkpoint=disable:0`",
+    ),
+    (
+        "29 28 0:45 / /q rw - nfs4 nas:/q rw,vers=4.2,hard,proto=tcp",
+        "/q",
+        "on another machine",
+    ),
+    (
+        "29 28 0:45 / /q rw - fuse.glusterfs gfs1:/q rw,user_id=0",
+        "/q",
+        "on another machine",
+    ),
+    (
+        "29 28 0:45 / /q rw - fuse.mergerfs a:b rw,user_id=0",
+        "/q",
+        "[does not know]",
+    ),
+    (
+        "29 28 0:45 / /q rw - virtiofs shared rw",
+        "/q",
+        "[does not know]",
+    ),
+    (
+        "29 28 0:45 / /q rw - aufs none rw,si=1",
+        "/q",
+        "[the aufs on /q may be in memory]",
+    ),
     (
         "29 28 0:50 / /q rw - ecryptfs /e/.Private rw,ecryptfs_sig=1\n30 28 0:30 / /e rw - tmpfs t rw",
         "/q",
         "tmpfs on /e is in memory",
     ),
-    ("29 28 0:50 / /q rw - ecryptfs /home/.Private rw,ecryptfs_sig=1", "/q", ""),
-    ("30 28 0:30 / /mnt rw - tmpfs t rw\n31 30 8:1 / /mnt/q rw - ext4 /dev/sda1 rw", "/mnt/q/data", ""),
+    (
+        "29 28 0:50 / /q rw - ecryptfs /home/.Private rw,ecryptfs_sig=1",
+        "/q",
+        "",
+    ),
+    (
+        "30 28 0:30 / /mnt rw - tmpfs t rw\n31 30 8:1 / /mnt/q rw - ext4 /dev/sda1 rw",
+        "/mnt/q/data",
+        "",
+    ),
 ];
 
 /// Creates the files of `/sys` that describe [`DISKS`] and [`BTRFS`]. As with Podman, `dev/block` has none.
@@ -179,7 +359,9 @@ fn places_that_forget_files_are_refused() {
         match found {
             Ok(()) => assert_eq!(expected, "", "{mounts}"),
             Err(doubt) => assert!(
-                !reason.is_empty() && doubt.reason.contains(reason) && doubt.is_certain == overruled.is_none(),
+                !reason.is_empty()
+                    && doubt.reason.contains(reason)
+                    && doubt.is_certain == overruled.is_none(),
                 "{mounts}: {doubt:?}"
             ),
         }

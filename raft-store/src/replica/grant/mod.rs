@@ -1,6 +1,9 @@
 //! Grants and permits. Only this file creates them, each in one place, and only from an entry that
 //! this node has committed.
-#![expect(clippy::wildcard_enum_match_arm, reason = "an unexpected outcome permits and releases nothing")]
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "an unexpected outcome permits and releases nothing"
+)]
 
 mod part;
 
@@ -150,7 +153,12 @@ pub(super) fn decide(
     let ticket = ticket.committed(committed.entry);
     match committed.outcome {
         ApplyOutcome::Granted { digest, signatures } if digest == consensus.digest() => {
-            Ok(GrantDecision::Grant(Grant { key, consensus, signatures, ticket }))
+            Ok(GrantDecision::Grant(Grant {
+                key,
+                consensus,
+                signatures,
+                ticket,
+            }))
         }
         ApplyOutcome::Replayed { digest, signature } if digest == consensus.digest() => {
             release_recorded(&key, &consensus, signature, ticket).map(GrantDecision::Replay)
@@ -170,7 +178,11 @@ pub(super) fn decide_other(
     let ticket = ticket.committed(committed.entry);
     match committed.outcome {
         ApplyOutcome::Permitted { digest } if digest == subject.digest() => {
-            Ok(PermitDecision::Permit(Permit { key, subject, ticket }))
+            Ok(PermitDecision::Permit(Permit {
+                key,
+                subject,
+                ticket,
+            }))
         }
         ApplyOutcome::Refused(refusal) => Ok(PermitDecision::Refused(refusal)),
         other => Err(unexpected(committed.entry, &other)),
@@ -186,8 +198,13 @@ impl Grant {
         let signature = signature.normalized();
         self.audit(&signature);
         match self.key.verify(self.message(), &signature) {
-            Ok(_verified) => Ok(Signed { grant: self, signature }),
-            Err(_mismatch) => Err(SignatureError { key: self.key.hash() }),
+            Ok(_verified) => Ok(Signed {
+                grant: self,
+                signature,
+            }),
+            Err(_mismatch) => Err(SignatureError {
+                key: self.key.hash(),
+            }),
         }
     }
 
@@ -198,20 +215,33 @@ impl Grant {
     ///
     /// # Errors
     /// Returns an error if the signatures differ or `signer` is not the enrolled key.
-    pub fn into_compared(self, signer: &PublicKey, signatures: [Signature; 2]) -> Result<Signed, SignatureError> {
+    pub fn into_compared(
+        self,
+        signer: &PublicKey,
+        signatures: [Signature; 2],
+    ) -> Result<Signed, SignatureError> {
         let [signature, second] = signatures;
         // A mismatch stays out of the audit log: a faulty signature and the correct one can
         // together reveal the secret key.
         if *signer != self.key || signature != second {
-            return Err(SignatureError { key: self.key.hash() });
+            return Err(SignatureError {
+                key: self.key.hash(),
+            });
         }
 
         self.audit(&signature);
-        Ok(Signed { grant: self, signature })
+        Ok(Signed {
+            grant: self,
+            signature,
+        })
     }
 
     fn audit(&self, signature: &Signature) {
-        self.ticket.auditor().emit(|| AuditEvent::Signed { key: self.key.hash(), bytes: self.message(), signature });
+        self.ticket.auditor().emit(|| AuditEvent::Signed {
+            key: self.key.hash(),
+            bytes: self.message(),
+            signature,
+        });
     }
 
     /// Returns the bytes to sign. BLS signs them, the other curves sign their BLAKE2b-256 hash.
@@ -260,8 +290,13 @@ impl Permit {
             false => self.key.verify(self.message(), &signature),
         };
         match verified {
-            Ok(_verified) => Ok(Released { signature, ticket: self.ticket }),
-            Err(_mismatch) => Err(SignatureError { key: self.key.hash() }),
+            Ok(_verified) => Ok(Released {
+                signature,
+                ticket: self.ticket,
+            }),
+            Err(_mismatch) => Err(SignatureError {
+                key: self.key.hash(),
+            }),
         }
     }
 
@@ -302,18 +337,31 @@ impl Signed {
 
     /// Releases the signature of a key for which every node produces the same one.
     pub(super) fn released(self) -> Released {
-        Released { signature: self.signature, ticket: self.grant.ticket }
+        Released {
+            signature: self.signature,
+            ticket: self.grant.ticket,
+        }
     }
 
     /// Decides from the committed *Record* of this. It releases the signature that was recorded
     /// first, and drops this one if that is another.
     pub(super) fn decide(self, committed: Committed) -> Result<ReleaseDecision, CommitError> {
-        let Self { grant, signature: own } = self;
-        let Grant { key, consensus, ticket, .. } = grant;
+        let Self {
+            grant,
+            signature: own,
+        } = self;
+        let Grant {
+            key,
+            consensus,
+            ticket,
+            ..
+        } = grant;
         let ticket = ticket.recorded(committed.entry);
         match committed.outcome {
             // It was verified before it was recorded.
-            ApplyOutcome::Recorded { digest, signature } if digest == consensus.digest() && signature == own => {
+            ApplyOutcome::Recorded { digest, signature }
+                if digest == consensus.digest() && signature == own =>
+            {
                 Ok(ReleaseDecision::Released(Released { signature, ticket }))
             }
             ApplyOutcome::Recorded { digest, signature } if digest == consensus.digest() => {
@@ -348,13 +396,18 @@ fn release_recorded(
     match key.verify(consensus.bytes(), &signature) {
         Ok(_verified) => Ok(Released { signature, ticket }),
         Err(error) => Err(CommitError::Stopped {
-            reason: format!("the signature recorded for {} is damaged: {error}", key.hash()),
+            reason: format!(
+                "the signature recorded for {} is damaged: {error}",
+                key.hash()
+            ),
         }),
     }
 }
 
 fn unexpected(entry: EntryId, outcome: &ApplyOutcome) -> CommitError {
-    CommitError::Stopped { reason: format!("entry {entry} has an unexpected outcome: {outcome:?}") }
+    CommitError::Stopped {
+        reason: format!("entry {entry} has an unexpected outcome: {outcome:?}"),
+    }
 }
 
 /// Shows neither the message nor the signature.

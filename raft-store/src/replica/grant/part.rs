@@ -59,11 +59,9 @@ impl Replica {
         let text = authentication.unwrap_or_default();
         let is_of_baker = match mutant::active(Mutant::BakersFromState) {
             false => policy::signer_of(bakers, &signed, text).is_some(),
-            true => self
-                .state()
-                .keys
-                .get(&key.hash())
-                .is_some_and(|key| policy::signer_of(&key.policy.authorized_keys, &signed, text).is_some()),
+            true => self.state().keys.get(&key.hash()).is_some_and(|key| {
+                policy::signer_of(&key.policy.authorized_keys, &signed, text).is_some()
+            }),
         };
         if !is_of_baker && !mutant::active(Mutant::BakerNotChecked) {
             return Err(match authentication {
@@ -72,7 +70,9 @@ impl Replica {
             });
         }
         let message = SignableMessage::decode(key.curve(), bytes.to_vec());
-        let message = message.map_err(|error| Refusal::Malformed { reason: error.to_string() })?;
+        let message = message.map_err(|error| Refusal::Malformed {
+            reason: error.to_string(),
+        })?;
         let key = key.clone();
         Ok(BakerRequest { key, message })
     }
@@ -87,13 +87,21 @@ impl Replica {
             SignableMessage::Consensus(consensus) => {
                 match rules::check_granted(&self.state(), &Advance::new(&request.key, consensus)) {
                     Err(_) if mutant::active(Mutant::PartNotGranted) => {}
-                    Err(Refusal::NeverGranted { .. }) if mutant::active(Mutant::PartBeforeApplied) => {}
+                    Err(Refusal::NeverGranted { .. })
+                        if mutant::active(Mutant::PartBeforeApplied) => {}
                     checked => checked?,
                 }
             }
         }
-        self.auditor().emit(|| AuditEvent::Part { key: request.key.hash(), bytes: request.message.bytes(), asked_by });
-        Ok(PartGrant { request, _ticket: ticket })
+        self.auditor().emit(|| AuditEvent::Part {
+            key: request.key.hash(),
+            bytes: request.message.bytes(),
+            asked_by,
+        });
+        Ok(PartGrant {
+            request,
+            _ticket: ticket,
+        })
     }
 
     /// Checks that the message of a grant is still the last one that this node's state has granted.
@@ -116,13 +124,20 @@ impl PartGrant {
 
 impl Grant {
     /// Adds up the parts of a signature, and attaches the sum if it verifies with the enrolled key.
-    pub fn combine(self, sharing: &Sharing, parts: &BTreeMap<u64, Signature>) -> Result<Signed, Box<Self>> {
+    pub fn combine(
+        self,
+        sharing: &Sharing,
+        parts: &BTreeMap<u64, Signature>,
+    ) -> Result<Signed, Box<Self>> {
         let sum = sharing.combine(parts);
         let Some(signature) = sum.filter(|sum| self.key.verify(self.message(), sum).is_ok()) else {
             return Err(Box::new(self));
         };
         self.audit(&signature);
-        Ok(Signed { grant: self, signature })
+        Ok(Signed {
+            grant: self,
+            signature,
+        })
     }
 }
 

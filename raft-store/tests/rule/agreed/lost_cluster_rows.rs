@@ -44,12 +44,19 @@ fn the_state_hash_matches_a_snapshot_after_closing_levels_on_two_chains() {
     let (_, mut original) = with(vec![
         Action::Command(OperatorCommand::Format { format: 2 }),
         enroll(enrollment),
-        Action::Command(OperatorCommand::LostCluster { id: ID, add: Box::new(lost_cluster()), signed }),
+        Action::Command(OperatorCommand::LostCluster {
+            id: ID,
+            add: Box::new(lost_cluster()),
+            signed,
+        }),
     ]);
 
     let (meta, bytes) = snapshot(&mut original);
     let (_, mut restored) = with(Vec::new());
     install(&mut restored, &meta, &bytes).unwrap();
     assert_eq!(*restored.reader().state(), *original.reader().state());
-    assert_eq!(restored.reader().state().hash(), original.reader().state().hash());
+    assert_eq!(
+        restored.reader().state().hash(),
+        original.reader().state().hash()
+    );
 }

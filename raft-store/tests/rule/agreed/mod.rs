@@ -32,8 +32,14 @@ fn at(index: u64) -> LogId {
 }
 
 fn entry(index: u64, action: Action) -> Entry {
-    let payload = EntryPayload::Normal(Proposal { at_s: 1_700_000_000 + index, action });
-    Entry { log_id: at(index), payload }
+    let payload = EntryPayload::Normal(Proposal {
+        at_s: 1_700_000_000 + index,
+        action,
+    });
+    Entry {
+        log_id: at(index),
+        payload,
+    }
 }
 
 fn enroll(enrollment: Enrollment) -> Action {
@@ -50,14 +56,19 @@ fn apply(machine: &mut StateMachine, entries: &[Entry]) -> io::Result<()> {
 pub(crate) fn with(actions: Vec<Action>) -> (MemoryDisk, StateMachine) {
     let disk = MemoryDisk::new();
     let mut machine = StateMachine::open(disk.open_store().unwrap()).unwrap();
-    let entries: Vec<_> = (1..).zip(actions).map(|(index, action)| entry(index, action)).collect();
+    let entries: Vec<_> = (1..)
+        .zip(actions)
+        .map(|(index, action)| entry(index, action))
+        .collect();
     apply(&mut machine, &entries).unwrap();
     (disk, machine)
 }
 
 pub(crate) fn snapshot(machine: &mut StateMachine) -> (SnapshotMeta, Vec<u8>) {
     let built = async { machine.get_snapshot_builder().await.build_snapshot().await };
-    let snapshot = futures_util::FutureExt::now_or_never(built).unwrap().unwrap();
+    let snapshot = futures_util::FutureExt::now_or_never(built)
+        .unwrap()
+        .unwrap();
     (snapshot.meta, snapshot.snapshot)
 }
 
@@ -70,11 +81,18 @@ pub(crate) fn rows(machine: &mut StateMachine) -> Vec<(Vec<u8>, Vec<u8>)> {
         frames.push(frame);
         rest = after;
     }
-    let rows = frames[1..].iter().map(|frame| codec::decode(frame).unwrap());
-    rows.map(|(name, value): (ByteBuf, ByteBuf)| (name.into_vec(), value.into_vec())).collect()
+    let rows = frames[1..]
+        .iter()
+        .map(|frame| codec::decode(frame).unwrap());
+    rows.map(|(name, value): (ByteBuf, ByteBuf)| (name.into_vec(), value.into_vec()))
+        .collect()
 }
 
-pub(crate) fn install(machine: &mut StateMachine, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn install(
+    machine: &mut StateMachine,
+    meta: &SnapshotMeta,
+    bytes: &[u8],
+) -> io::Result<()> {
     futures_util::FutureExt::now_or_never(machine.install_snapshot(meta, bytes.to_vec())).unwrap()
 }
 
@@ -169,13 +187,23 @@ fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
     match step {
         Step::Ask(action) => Some(action.clone()),
         Step::Finish { skip, noise } => {
-            let advances = log.iter().filter_map(|entry| proposal(entry).action.advance().cloned());
+            let advances = log
+                .iter()
+                .filter_map(|entry| proposal(entry).action.advance().cloned());
             let advances: Vec<Advance> = advances.collect();
-            let advance = advances.len().checked_sub(1 + skip).map(|at| advances[at].clone())?;
+            let advance = advances
+                .len()
+                .checked_sub(1 + skip)
+                .map(|at| advances[at].clone())?;
             let signature = signature(*noise);
-            Some(Action::Record(rules::command::Record { advance, signature }))
+            Some(Action::Record(rules::command::Record {
+                advance,
+                signature,
+            }))
         }
-        Step::Command { stale, what } => Some(Action::Command(what.at(generation.saturating_sub(u64::from(*stale))))),
+        Step::Command { stale, what } => Some(Action::Command(
+            what.at(generation.saturating_sub(u64::from(*stale))),
+        )),
         Step::Pass { .. } => None,
     }
 }
@@ -186,7 +214,9 @@ fn an_entry_of_a_later_format_stops_the_node_r36() {
     let format = FORMAT + 1;
     let later = entry(2, Action::Command(OperatorCommand::Format { format }));
     let after = entry(3, Action::Advance(block(level_round(5, 0), message(1))));
-    let error = apply(&mut machine, &[later, after]).unwrap_err().to_string();
+    let error = apply(&mut machine, &[later, after])
+        .unwrap_err()
+        .to_string();
     let expected = format!("allows format {format}, and this version reads up to {FORMAT}");
     assert!(error.contains(&expected), "{error}");
     assert_eq!(applied(&machine), 1);

@@ -16,9 +16,14 @@ fn open_earlier(rows: Vec<Row>) -> Result<State, String> {
     let raw = || DB::open_cf(&Options::default(), &path, ["meta", "log", "state"]).unwrap();
     let db = raw();
     let put = |family, key: &[u8], value: Vec<u8>| {
-        db.put_cf(db.cf_handle(family).unwrap(), key, value).unwrap();
+        db.put_cf(db.cf_handle(family).unwrap(), key, value)
+            .unwrap();
     };
-    put("meta", b"vote", codec::encode_form(&Vote::new(1, 1)).unwrap());
+    put(
+        "meta",
+        b"vote",
+        codec::encode_form(&Vote::new(1, 1)).unwrap(),
+    );
     put("meta", b"purged", codec::encode_form(&at(2)).unwrap());
     put("state", b"applied", codec::encode_form(&at(2)).unwrap());
     for (name, value) in rows {
@@ -29,18 +34,29 @@ fn open_earlier(rows: Vec<Row>) -> Result<State, String> {
     open().map_err(|error| error.to_string())?;
     let db = raw();
     let state = db.cf_handle("state").unwrap();
-    assert_eq!(db.iterator_cf(state, rocksdb::IteratorMode::Start).count(), 0);
+    assert_eq!(
+        db.iterator_cf(state, rocksdb::IteratorMode::Start).count(),
+        0
+    );
     drop(db);
     Ok(open().unwrap().reader().state().clone())
 }
 
 #[test]
 fn a_missing_or_damaged_row_is_refused_r8() {
-    let actions = vec![enroll(enrollment()), Action::Advance(block(level_round(5, 0), message(1)))];
+    let actions = vec![
+        enroll(enrollment()),
+        Action::Advance(block(level_round(5, 0), message(1))),
+    ];
     let (_, mut machine) = with(actions);
     let rows = rows(&mut machine);
-    let [cluster, hash, key, watermark] = rows.as_slice() else { panic!("{rows:?}") };
-    assert_eq!(open_earlier(rows.clone()).unwrap(), *machine.reader().state());
+    let [cluster, hash, key, watermark] = rows.as_slice() else {
+        panic!("{rows:?}")
+    };
+    assert_eq!(
+        open_earlier(rows.clone()).unwrap(),
+        *machine.reader().state()
+    );
     let flipped = |(name, value): &Row| {
         let mut value = value.clone();
         *value.last_mut().unwrap() ^= 1;
@@ -53,15 +69,51 @@ fn a_missing_or_damaged_row_is_refused_r8() {
     };
     for (case, rows, text) in [
         ("nothing", vec![], "all rows are missing"),
-        ("no cluster", vec![hash.clone(), key.clone(), watermark.clone()], "do not match their hash"),
-        ("no hash", vec![cluster.clone(), key.clone(), watermark.clone()], "do not match their hash"),
-        ("no watermark", vec![cluster.clone(), hash.clone(), key.clone()], "do not match their hash"),
-        ("no key", vec![cluster.clone(), watermark.clone()], "the row of key"),
-        ("key damaged", vec![cluster.clone(), flipped(key), watermark.clone()], "checksum mismatch"),
-        ("watermark damaged", vec![cluster.clone(), key.clone(), flipped(watermark)], "checksum mismatch"),
-        ("another key", vec![cluster.clone(), renamed(key, 0)], "has another key"),
-        ("no such kind", vec![cluster.clone(), key.clone(), renamed(watermark, 9)], "is unknown"),
-        ("unknown", vec![cluster.clone(), (b"zebra".to_vec(), vec![])], "is unknown"),
+        (
+            "no cluster",
+            vec![hash.clone(), key.clone(), watermark.clone()],
+            "do not match their hash",
+        ),
+        (
+            "no hash",
+            vec![cluster.clone(), key.clone(), watermark.clone()],
+            "do not match their hash",
+        ),
+        (
+            "no watermark",
+            vec![cluster.clone(), hash.clone(), key.clone()],
+            "do not match their hash",
+        ),
+        (
+            "no key",
+            vec![cluster.clone(), watermark.clone()],
+            "the row of key",
+        ),
+        (
+            "key damaged",
+            vec![cluster.clone(), flipped(key), watermark.clone()],
+            "checksum mismatch",
+        ),
+        (
+            "watermark damaged",
+            vec![cluster.clone(), key.clone(), flipped(watermark)],
+            "checksum mismatch",
+        ),
+        (
+            "another key",
+            vec![cluster.clone(), renamed(key, 0)],
+            "has another key",
+        ),
+        (
+            "no such kind",
+            vec![cluster.clone(), key.clone(), renamed(watermark, 9)],
+            "is unknown",
+        ),
+        (
+            "unknown",
+            vec![cluster.clone(), (b"zebra".to_vec(), vec![])],
+            "is unknown",
+        ),
     ] {
         let error = open_earlier(rows).expect_err(case);
         assert!(error.contains(text), "{case}: {error}");
@@ -76,14 +128,23 @@ fn the_bytes_of_a_row_never_change_r34() {
         signature: signature(5),
     });
     let (_, mut machine) = with(vec![
-        enroll(Enrollment { imports: vec![import(2, Some(1))], ..enrollment() }),
+        enroll(Enrollment {
+            imports: vec![import(2, Some(1))],
+            ..enrollment()
+        }),
         Action::Advance(block(level_round(5, 0), message(1))),
         with_signature,
     ]);
-    let node = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([1; 32]) };
+    let node = Member {
+        address: "n1:7101".parse().unwrap(),
+        fingerprint: Fingerprint([1; 32]),
+    };
     let nodes = std::collections::BTreeMap::from([(1, node)]);
     let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
-    let first_node = Entry { log_id: at(4), payload: EntryPayload::Membership(membership) };
+    let first_node = Entry {
+        log_id: at(4),
+        payload: EntryPayload::Membership(membership),
+    };
     apply(&mut machine, &[first_node]).unwrap();
     let mut found = String::new();
     for (name, value) in rows(&mut machine) {

@@ -80,11 +80,18 @@ fn refused(result: Result<DataDir, DataDirError>, code: u8, texts: &[&str]) {
 }
 
 fn binding(me: u64, own: Fingerprint) -> ClusterBinding {
-    let member = |fingerprint| Member { address: "n:7101".parse().unwrap(), fingerprint };
+    let member = |fingerprint| Member {
+        address: "n:7101".parse().unwrap(),
+        fingerprint,
+    };
     let others = [1, 2, 3].map(|id| (id, member(Fingerprint([id.try_into().unwrap(); 32]))));
     let mut members: BTreeMap<u64, Member> = others.into();
     members.insert(me, member(own));
-    ClusterBinding { cluster_id: [7; 16], members, me }
+    ClusterBinding {
+        cluster_id: [7; 16],
+        members,
+        me,
+    }
 }
 
 fn hello_of(dir: &DataDir) -> Hello {
@@ -171,12 +178,21 @@ fn an_incomplete_directory_is_completed_by_init() {
         let test_dir = TestDir::made();
         for name in &order[made..] {
             let path = test_dir.file(name);
-            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
+            if path.is_dir() {
+                fs::remove_dir_all(path)
+            } else {
+                fs::remove_file(path)
+            }
+            .unwrap();
         }
         fs::write(test_dir.file("creating"), "").unwrap();
         refused(test_dir.open(), 66, &["interrupted", "quorate init"]);
         DataDir::create(&test_dir.path).unwrap();
-        test_dir.open().unwrap().open_store(&Auditor::default()).unwrap();
+        test_dir
+            .open()
+            .unwrap()
+            .open_store(&Auditor::default())
+            .unwrap();
     }
 }
 
@@ -209,12 +225,24 @@ fn a_node_is_bound_to_one_cluster() {
     assert!(matches!(wrong, DataDirError::NotAMember { .. }), "{wrong}");
     dir.bind(binding(1, own)).unwrap();
     dir.bind(binding(1, own)).unwrap();
-    for other in [ClusterBinding { cluster_id: [9; 16], ..binding(1, own) }, binding(2, own)] {
+    for other in [
+        ClusterBinding {
+            cluster_id: [9; 16],
+            ..binding(1, own)
+        },
+        binding(2, own),
+    ] {
         let error = dir.bind(other).unwrap_err();
-        assert!(matches!(error, DataDirError::OtherCluster { .. }), "{error}");
+        assert!(
+            matches!(error, DataDirError::OtherCluster { .. }),
+            "{error}"
+        );
     }
     drop(dir);
-    assert_eq!(test_dir.open().unwrap().cluster(), ClusterState::Bound(binding(1, own)));
+    assert_eq!(
+        test_dir.open().unwrap().cluster(),
+        ClusterState::Bound(binding(1, own))
+    );
 }
 
 #[test]
@@ -233,12 +261,19 @@ fn a_missing_file_is_refused_r8() {
     for name in ["boot", "rollback-guard", "peers"] {
         let test_dir = TestDir::made();
         fs::remove_file(test_dir.file(name)).unwrap();
-        refused(test_dir.open(), 65, &[test_dir.file(name).to_str().unwrap(), "missing"]);
+        refused(
+            test_dir.open(),
+            65,
+            &[test_dir.file(name).to_str().unwrap(), "missing"],
+        );
     }
     let test_dir = TestDir::made();
     fs::remove_dir_all(test_dir.file("db")).unwrap();
     let dir = test_dir.open().unwrap();
-    assert_eq!(dir.open_store(&Auditor::default()).unwrap_err().exit_code(), 65);
+    assert_eq!(
+        dir.open_store(&Auditor::default()).unwrap_err().exit_code(),
+        65
+    );
 }
 
 #[test]
@@ -270,12 +305,16 @@ async fn peer_records_survive_a_restart_r11() {
     let dir = test_dir.open().unwrap();
     let store = dir.open_store(&Auditor::default()).unwrap();
     drop(peer.open().unwrap());
-    dir.peer_records().check(2, &hello_of(&peer.open().unwrap())).unwrap();
+    dir.peer_records()
+        .check(2, &hello_of(&peer.open().unwrap()))
+        .unwrap();
     drop((store, dir));
 
     fs::remove_dir_all(&peer.path).unwrap();
     copy(&peer.beside("old"), &peer.path);
     let dir = test_dir.open().unwrap();
-    let result = dir.peer_records().check(2, &hello_of(&peer.open().unwrap()));
+    let result = dir
+        .peer_records()
+        .check(2, &hello_of(&peer.open().unwrap()));
     assert_eq!(result, Err(PeerCheckError::OlderBoot { before: 2, now: 1 }));
 }

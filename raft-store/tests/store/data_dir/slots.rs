@@ -30,7 +30,9 @@ fn wait_for_file(path: &Path, is_ready: impl Fn(&[u8]) -> bool) {
 /// Changes peer 2's address, and waits until it's in the guard file.
 fn move_peer(dir: &DataDir, host: &str) {
     dir.peer_records().set_address(2, &address(host));
-    wait_for_file(&dir.path().join(GUARD), |bytes| contains(bytes, host.as_bytes()));
+    wait_for_file(&dir.path().join(GUARD), |bytes| {
+        contains(bytes, host.as_bytes())
+    });
 }
 
 /// Returns what a crash of the running node would leave.
@@ -88,7 +90,8 @@ fn slots_grow_with_the_peer_records() {
     let test_dir = TestDir::made();
     let dir = start(&test_dir);
     for peer in 3..400 {
-        dir.peer_records().set_address(peer, &address("former-member.example"));
+        dir.peer_records()
+            .set_address(peer, &address("former-member.example"));
     }
 
     for host in ["paris", "berlin", "tokyo"] {
@@ -124,7 +127,10 @@ async fn mirror_detects_a_directory_restored_after_a_crash_r11() {
     log.save_vote(&vote(1, 1)).await.unwrap();
     wait_for_file(&mirror, |bytes| bytes != before);
 
-    let error = DataDir::open(&restored.path, Some(&mirror)).unwrap().open_store(&Auditor::default()).unwrap_err();
+    let error = DataDir::open(&restored.path, Some(&mirror))
+        .unwrap()
+        .open_store(&Auditor::default())
+        .unwrap_err();
     assert!(matches!(error, DataDirError::RolledBack { .. }), "{error}");
 }
 
@@ -146,7 +152,13 @@ async fn format_1_is_readable_only_after_a_clean_shutdown_and_is_then_current_r3
     dir.close();
     for path in &files {
         let guard = read_as_0_7_0(path).unwrap();
-        assert_eq!((guard.vote, guard.synced), (Some(vote(4, 1)), log.durable().written));
+        assert_eq!(
+            (guard.vote, guard.synced),
+            (Some(vote(4, 1)), log.durable().written)
+        );
     }
-    assert!(contains(&fs::read(test_dir.file("peers")).unwrap(), b"paris"));
+    assert!(contains(
+        &fs::read(test_dir.file("peers")).unwrap(),
+        b"paris"
+    ));
 }

@@ -16,7 +16,10 @@ use rules::command::{Action, OperatorCommand, Proposal};
 use rules::member::Member;
 
 pub(crate) fn id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: term.into(), index }
+    LogId {
+        leader_id: term.into(),
+        index,
+    }
 }
 
 pub(crate) fn vote(term: u64, node: u64) -> Vote {
@@ -26,7 +29,13 @@ pub(crate) fn vote(term: u64, node: u64) -> Vote {
 /// Returns an entry that can be recognized by its index.
 pub(crate) fn entry(term: u64, index: u64) -> Entry {
     let action = Action::Command(OperatorCommand::Format { format: 1 });
-    Entry::new(id(term, index), EntryPayload::Normal(Proposal { at_s: index, action }))
+    Entry::new(
+        id(term, index),
+        EntryPayload::Normal(Proposal {
+            at_s: index,
+            action,
+        }),
+    )
 }
 
 const MEMBER_BYTES: usize = 256;
@@ -34,16 +43,28 @@ const MEMBER_BYTES: usize = 256;
 /// Returns an entry with more than this number of bytes. A few megabytes make RocksDB start a new
 /// write-ahead log.
 pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
-    let member =
-        Member { address: format!("{}:1", "x".repeat(MEMBER_BYTES - 36)).parse().unwrap(), ..Member::default() };
-    let members = (index..).take(bytes.div_ceil(MEMBER_BYTES).max(1)).map(|id| (id, member.clone()));
+    let member = Member {
+        address: format!("{}:1", "x".repeat(MEMBER_BYTES - 36))
+            .parse()
+            .unwrap(),
+        ..Member::default()
+    };
+    let members = (index..)
+        .take(bytes.div_ceil(MEMBER_BYTES).max(1))
+        .map(|id| (id, member.clone()));
     let membership = Membership::new(vec![[index].into()], members.collect::<BTreeMap<_, _>>());
-    Entry::new(id(term, index), EntryPayload::Membership(membership.unwrap()))
+    Entry::new(
+        id(term, index),
+        EntryPayload::Membership(membership.unwrap()),
+    )
 }
 
 /// Returns the description of a snapshot up to an entry.
 pub(crate) fn meta(term: u64, index: u64) -> SnapshotMeta {
-    SnapshotMeta { last_log_id: Some(id(term, index)), ..SnapshotMeta::default() }
+    SnapshotMeta {
+        last_log_id: Some(id(term, index)),
+        ..SnapshotMeta::default()
+    }
 }
 
 /// A temporary directory with an empty database.
@@ -90,7 +111,9 @@ pub(crate) async fn indexes(log: &mut Log) -> Vec<u64> {
     for found in &entries {
         let (term, index) = (found.log_id.leader_id.term, found.log_id.index);
         let written = match &found.payload {
-            EntryPayload::Membership(large) => large_entry(term, index, large.nodes().count() * MEMBER_BYTES),
+            EntryPayload::Membership(large) => {
+                large_entry(term, index, large.nodes().count() * MEMBER_BYTES)
+            }
             EntryPayload::Blank | EntryPayload::Normal(_) => entry(term, index),
         };
         assert!(found.payload == written.payload, "entry {index}");
@@ -99,8 +122,13 @@ pub(crate) async fn indexes(log: &mut Log) -> Vec<u64> {
 }
 
 /// Starts an append, and returns a future for its completion.
-pub(crate) async fn start_append(log: &mut Log, index: u64) -> OneshotReceiverOf<Types, Result<(), std::io::Error>> {
+pub(crate) async fn start_append(
+    log: &mut Log,
+    index: u64,
+) -> OneshotReceiverOf<Types, Result<(), std::io::Error>> {
     let (sender, receiver) = Types::oneshot();
-    log.append([entry(1, index)], IOFlushed::<Types>::signal(sender)).await.unwrap();
+    log.append([entry(1, index)], IOFlushed::<Types>::signal(sender))
+        .await
+        .unwrap();
     receiver
 }

@@ -57,7 +57,12 @@ impl Killed {
         append(&mut log, 1, GUARDED, entries).await;
         let path = keep.path().join("node");
         copy(&whole, &path);
-        Self { _keep: keep, path, guarded, synced }
+        Self {
+            _keep: keep,
+            path,
+            guarded,
+            synced,
+        }
     }
 
     fn length(&self) -> usize {
@@ -101,7 +106,9 @@ async fn append_large(log: &mut Log, bytes: usize) {
 fn newest_log(path: &Path) -> PathBuf {
     let names = fs::read_dir(path.join("db")).unwrap();
     let logs = names.map(|entry| entry.unwrap().path());
-    logs.filter(|path| path.extension().is_some_and(|end| end == "log")).max().unwrap()
+    logs.filter(|path| path.extension().is_some_and(|end| end == "log"))
+        .max()
+        .unwrap()
 }
 
 /// Checks that opening fails twice with exit code 65 and the name of the log, and changes no byte.
@@ -118,7 +125,10 @@ fn refused_twice(killed: &Killed, texts: &[&str]) {
             assert!(text.contains(part), "{part:?} is not in {text:?}");
         }
         errors.push(text);
-        assert!(killed.bytes() == before, "a refused data directory was changed");
+        assert!(
+            killed.bytes() == before,
+            "a refused data directory was changed"
+        );
         assert!(!killed.path.join("db.checked").exists());
     }
     errors.dedup();
@@ -144,12 +154,18 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
         let readable = usize::try_from(torn.readable).unwrap();
         assert!((guarded..=at).contains(&readable), "{torn:?}");
-        assert_eq!(torn.readable + torn.dropped, fs::metadata(newest_log(&killed.path)).unwrap().len());
+        assert_eq!(
+            torn.readable + torn.dropped,
+            fs::metadata(newest_log(&killed.path)).unwrap().len()
+        );
         assert!(torn.written >= killed.synced, "{torn:?}");
         let left = indexes(&mut log).await;
         let count = u64::try_from(left.len()).unwrap();
         assert_eq!(left, (0..count).collect::<Vec<_>>(), "a prefix");
-        assert!((GUARDED..120).contains(&count), "{count} entries are left, the guard covers {GUARDED}");
+        assert!(
+            (GUARDED..120).contains(&count),
+            "{count} entries are left, the guard covers {GUARDED}"
+        );
         assert_eq!(log.read_vote().await.unwrap(), Some(vote(2, 1)));
 
         // The node continues from there, and finds no damage later.
@@ -168,7 +184,11 @@ async fn a_hole_before_the_guard_is_refused_r8() {
     for at in [0, 1, 700, killed.guarded - SECTOR, killed.guarded - 1] {
         killed.hole(at);
         let texts = ["unreadable from byte", "the guard has"];
-        let texts = if at < 19 { &["unreadable from its first record"][..] } else { &texts };
+        let texts = if at < 19 {
+            &["unreadable from its first record"][..]
+        } else {
+            &texts
+        };
         refused_twice(&killed, texts);
         fs::write(newest_log(&killed.path), &sound).unwrap();
     }
@@ -244,7 +264,12 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     write(BLOCK - from).await;
     write(100).await;
     log.save_vote(&vote(2, 1)).await.unwrap();
-    let killed = Killed { path: keep.path().join("killed"), _keep: keep, guarded, synced: 0 };
+    let killed = Killed {
+        path: keep.path().join("killed"),
+        _keep: keep,
+        guarded,
+        synced: 0,
+    };
     copy(&path, &killed.path);
     let emptied = newest_log(&killed.path);
     let mut bytes = fs::read(&emptied).unwrap();
@@ -281,7 +306,10 @@ async fn other_damage_beside_a_torn_log_is_refused_r8() {
             let text = error.to_string();
             assert!(!text.contains("db.checked"), "{text}");
             assert!(text.contains(killed.path.to_str().unwrap()), "{text}");
-            assert!(killed.bytes() == before, "a refused data directory was changed");
+            assert!(
+                killed.bytes() == before,
+                "a refused data directory was changed"
+            );
         }
         fs::write(&path, sound).unwrap();
     }

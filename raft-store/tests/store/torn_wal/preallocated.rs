@@ -44,7 +44,10 @@ async fn appends_do_not_grow_the_file_even_after_it_fills_up_or_rotates() {
 #[tokio::test]
 async fn unused_space_after_a_crash_is_not_a_torn_log_r8() {
     let killed = Killed::after(120).await;
-    assert!(file_length(&newest_log(&killed.path)) > killed.length(), "the log isn't preallocated");
+    assert!(
+        file_length(&newest_log(&killed.path)) > killed.length(),
+        "the log isn't preallocated"
+    );
 
     let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(log.torn(), None);

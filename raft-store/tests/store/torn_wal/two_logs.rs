@@ -24,14 +24,22 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     let in_killed = |log: &Path| killed.join("db").join(log.file_name().unwrap());
     let newer = newest_log(&path);
     fs::copy(&newer, in_killed(&newer)).unwrap();
-    let killed = Killed { path: killed.clone(), _keep: keep, guarded: 0, synced: 0 };
+    let killed = Killed {
+        path: killed.clone(),
+        _keep: keep,
+        guarded: 0,
+        synced: 0,
+    };
     let written = wal::records(&older);
     let entries = 10 + ends.len();
     let whole = ends.pop().unwrap();
     assert!(ends.len() > 1 && whole == written.len());
     for end in ends {
         fs::write(in_killed(&older), &written[..end]).unwrap();
-        let missing = format!("{}: writes are missing after byte {end}", in_killed(&older).display());
+        let missing = format!(
+            "{}: writes are missing after byte {end}",
+            in_killed(&older).display()
+        );
         refused_twice(&killed, &[&missing]);
 
         // In a preallocated log, the same loss leaves zeros.

@@ -3,15 +3,15 @@
 mod imports;
 
 use rules::command::{
-    AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, FORMAT, IMPORTS_MAX, ImportedWatermark, LimitedItem,
-    OperatorCommand, Refusal,
+    AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, FORMAT, IMPORTS_MAX, ImportedWatermark,
+    LimitedItem, OperatorCommand, Refusal,
 };
 use rules::state::{CHAINS_MAX, Chains, KEYS_MAX, KeyRole, Policy, SignatureMode};
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::requests::{
-    Agreed, MOST, OTHER_CHAIN, bls_key, closed, enrollment, granted, hash, import, key, level, level_round, recorded,
-    refused,
+    Agreed, MOST, OTHER_CHAIN, bls_key, closed, enrollment, granted, hash, import, key, level,
+    level_round, recorded, refused,
 };
 
 #[test]
@@ -19,10 +19,21 @@ fn a_command_for_another_generation_is_refused() {
     let mut agreed = Agreed::with(enrollment());
     let late = OperatorCommand::Enroll(Box::new(enrollment()));
     let generation = |expected, actual| refused(Refusal::Generation { expected, actual });
-    assert_eq!(agreed.command(late.clone()), generation(0, 1), "a repeated enrollment");
+    assert_eq!(
+        agreed.command(late.clone()),
+        generation(0, 1),
+        "a repeated enrollment"
+    );
     assert_eq!(agreed.disable(), ApplyOutcome::Applied { generation: 2 });
-    assert_eq!(agreed.command(late), generation(0, 2), "a late enrollment undoes no disable");
-    let late = OperatorCommand::Enable { key: hash(), generation: 1 };
+    assert_eq!(
+        agreed.command(late),
+        generation(0, 2),
+        "a late enrollment undoes no disable"
+    );
+    let late = OperatorCommand::Enable {
+        key: hash(),
+        generation: 1,
+    };
     assert_eq!(agreed.command(late), generation(1, 2));
     assert_eq!(agreed.ask((1, 0), 1), refused(Refusal::Disabled));
 }
@@ -45,11 +56,23 @@ fn a_refused_command_changes_nothing() {
 #[test]
 fn a_known_key_is_enrolled_again_only_while_it_is_disabled() {
     let mut agreed = Agreed::with(enrollment());
-    assert_eq!(agreed.enroll_again(enrollment()), refused(Refusal::AlreadyEnrolled));
-    let importing = Enrollment { imports: vec![import(10, None)], ..enrollment() };
-    assert_eq!(agreed.enroll_again(importing.clone()), refused(Refusal::ImportIntoEnabled));
+    assert_eq!(
+        agreed.enroll_again(enrollment()),
+        refused(Refusal::AlreadyEnrolled)
+    );
+    let importing = Enrollment {
+        imports: vec![import(10, None)],
+        ..enrollment()
+    };
+    assert_eq!(
+        agreed.enroll_again(importing.clone()),
+        refused(Refusal::ImportIntoEnabled)
+    );
     agreed.disable();
-    assert_eq!(agreed.enroll_again(importing), ApplyOutcome::Applied { generation: 3 });
+    assert_eq!(
+        agreed.enroll_again(importing),
+        ApplyOutcome::Applied { generation: 3 }
+    );
     assert_eq!(agreed.ask((11, 0), 1), granted(1), "it is in service again");
 }
 
@@ -62,49 +85,101 @@ fn a_disabled_key_keeps_its_watermarks() {
     agreed.disable();
     agreed.enroll_again(enrollment());
     assert_eq!(agreed.watermark(Kind::Block).cloned(), watermark);
-    let conflict = refused(Refusal::Conflict { level_round: level_round(10, 0) });
+    let conflict = refused(Refusal::Conflict {
+        level_round: level_round(10, 0),
+    });
     assert_eq!(agreed.ask((10, 0), 2), conflict);
 }
 
 #[test]
 fn a_new_signature_mode_closes_the_next_level() {
     let mut agreed = Agreed::with(Enrollment {
-        policy: Policy { signatures: SignatureMode::Deterministic, ..enrollment().policy },
+        policy: Policy {
+            signatures: SignatureMode::Deterministic,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     agreed.ask((10, 3), 1);
     let mode = Some(SignatureMode::Recorded);
-    agreed.edit(Edit { signatures: mode, ..Edit::default() });
+    agreed.edit(Edit {
+        signatures: mode,
+        ..Edit::default()
+    });
     let (requested, watermark) = (level_round(10, 3), level_round(11, 0));
-    assert_eq!(agreed.watermark(Kind::Block), Some(&closed(watermark, agreed.now)));
-    assert_eq!(agreed.ask((10, 3), 1), refused(Refusal::BelowWatermark { requested, watermark }), "not granted again");
-    assert_eq!(agreed.record((10, 3), 1, 7), refused(Refusal::Overtaken { requested, watermark }));
-    assert_eq!(agreed.ask((11, 0), 1), refused(Refusal::Closed { level_round: watermark }));
+    assert_eq!(
+        agreed.watermark(Kind::Block),
+        Some(&closed(watermark, agreed.now))
+    );
+    assert_eq!(
+        agreed.ask((10, 3), 1),
+        refused(Refusal::BelowWatermark {
+            requested,
+            watermark
+        }),
+        "not granted again"
+    );
+    assert_eq!(
+        agreed.record((10, 3), 1, 7),
+        refused(Refusal::Overtaken {
+            requested,
+            watermark
+        })
+    );
+    assert_eq!(
+        agreed.ask((11, 0), 1),
+        refused(Refusal::Closed {
+            level_round: watermark
+        })
+    );
     assert_eq!(agreed.ask((11, 1), 1), granted(1));
     assert_eq!(agreed.record((11, 1), 1, 7), recorded(1, 7));
     let before = agreed.state.keys[&hash()].watermarks.clone();
-    agreed.edit(Edit { signatures: mode, ..Edit::default() });
-    assert_eq!(agreed.state.keys[&hash()].watermarks, before, "the same mode closes nothing");
+    agreed.edit(Edit {
+        signatures: mode,
+        ..Edit::default()
+    });
+    assert_eq!(
+        agreed.state.keys[&hash()].watermarks,
+        before,
+        "the same mode closes nothing"
+    );
 }
 
 #[test]
 fn enrolling_in_another_mode_closes_the_next_level() {
     let mut agreed = Agreed::with(Enrollment {
-        policy: Policy { signatures: SignatureMode::Deterministic, ..enrollment().policy },
+        policy: Policy {
+            signatures: SignatureMode::Deterministic,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     agreed.ask((10, 0), 1);
     agreed.disable();
     agreed.enroll_again(enrollment());
-    assert_eq!(agreed.ask((11, 0), 1), refused(Refusal::Closed { level_round: level_round(11, 0) }));
+    assert_eq!(
+        agreed.ask((11, 0), 1),
+        refused(Refusal::Closed {
+            level_round: level_round(11, 0)
+        })
+    );
 }
 
 #[test]
 fn the_signature_mode_stays_at_the_highest_level_r35() {
     let mut agreed = Agreed::with(enrollment());
     agreed.ask((MOST, 0), 1);
-    let edit = Edit { signatures: Some(SignatureMode::Deterministic), ..Edit::default() };
-    assert_eq!(agreed.edit(edit), refused(Refusal::NoLevelAbove { watermark: level_round(MOST, 0) }));
+    let edit = Edit {
+        signatures: Some(SignatureMode::Deterministic),
+        ..Edit::default()
+    };
+    assert_eq!(
+        agreed.edit(edit),
+        refused(Refusal::NoLevelAbove {
+            watermark: level_round(MOST, 0)
+        })
+    );
 }
 
 #[test]
@@ -112,12 +187,23 @@ fn a_raised_watermark_allows_the_next_level() {
     let mut agreed = Agreed::with(enrollment());
     agreed.ask((10, 0), 1);
     let limit = 1000;
-    let jump = Refusal::TooFarAhead { requested: level_round(90_000, 0), watermark: level(10), limit };
+    let jump = Refusal::TooFarAhead {
+        requested: level_round(90_000, 0),
+        watermark: level(10),
+        limit,
+    };
     assert_eq!(agreed.ask((90_000, 0), 2), refused(jump));
-    assert_eq!(agreed.raise(None, 89_999), ApplyOutcome::Applied { generation: 2 });
+    assert_eq!(
+        agreed.raise(None, 89_999),
+        ApplyOutcome::Applied { generation: 2 }
+    );
     assert_eq!(agreed.ask((90_000, 0), 2), granted(2));
     for kind in [Kind::Preattestation, Kind::Attestation] {
-        assert_eq!(agreed.watermark(kind), Some(&closed(level_round(89_999, MOST), agreed.now)), "{kind}");
+        assert_eq!(
+            agreed.watermark(kind),
+            Some(&closed(level_round(89_999, MOST), agreed.now)),
+            "{kind}"
+        );
     }
 }
 
@@ -125,13 +211,32 @@ fn a_raised_watermark_allows_the_next_level() {
 fn one_kind_can_be_raised_and_nothing_can_be_lowered() {
     let mut agreed = Agreed::with(enrollment());
     agreed.ask((10, 0), 1);
-    assert_eq!(agreed.raise(Some(Kind::Block), 9), refused(Refusal::AlreadyHigher { watermark: level_round(10, 0) }));
-    assert_eq!(agreed.raise(Some(Kind::Attestation), 50), ApplyOutcome::Applied { generation: 2 });
-    assert_eq!(agreed.watermark(Kind::Block).map(|watermark| watermark.level_round), Some(level_round(10, 0)));
-    assert_eq!(agreed.watermark(Kind::Preattestation), None);
-    assert_eq!(agreed.raise(None, 9), ApplyOutcome::Applied { generation: 3 }, "one kind has no watermark yet");
     assert_eq!(
-        agreed.watermark(Kind::Block).map(|watermark| watermark.level_round),
+        agreed.raise(Some(Kind::Block), 9),
+        refused(Refusal::AlreadyHigher {
+            watermark: level_round(10, 0)
+        })
+    );
+    assert_eq!(
+        agreed.raise(Some(Kind::Attestation), 50),
+        ApplyOutcome::Applied { generation: 2 }
+    );
+    assert_eq!(
+        agreed
+            .watermark(Kind::Block)
+            .map(|watermark| watermark.level_round),
+        Some(level_round(10, 0))
+    );
+    assert_eq!(agreed.watermark(Kind::Preattestation), None);
+    assert_eq!(
+        agreed.raise(None, 9),
+        ApplyOutcome::Applied { generation: 3 },
+        "one kind has no watermark yet"
+    );
+    assert_eq!(
+        agreed
+            .watermark(Kind::Block)
+            .map(|watermark| watermark.level_round),
         Some(level_round(10, 0)),
         "none falls"
     );
@@ -141,14 +246,21 @@ fn one_kind_can_be_raised_and_nothing_can_be_lowered() {
 fn a_companion_key_must_be_bls_and_sign_only_attestations() {
     let companion = |public_key, kinds: &[Kind]| {
         let enrollment = Enrollment {
-            policy: Policy { role: KeyRole::Companion, kinds: kinds.iter().copied().collect(), ..enrollment().policy },
+            policy: Policy {
+                role: KeyRole::Companion,
+                kinds: kinds.iter().copied().collect(),
+                ..enrollment().policy
+            },
             public_key,
             ..enrollment()
         };
         Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
     };
     let (vote, block) = (Kind::Attestation, Kind::Block);
-    assert_eq!(companion(bls_key(), &[vote]), ApplyOutcome::Applied { generation: 1 });
+    assert_eq!(
+        companion(bls_key(), &[vote]),
+        ApplyOutcome::Applied { generation: 1 }
+    );
     let no = refused(Refusal::CompanionPolicy);
     assert_eq!(companion(bls_key(), &[vote, block]), no);
     assert_eq!(companion(key(), &[vote]), no);
@@ -156,18 +268,41 @@ fn a_companion_key_must_be_bls_and_sign_only_attestations() {
 
 #[test]
 fn the_size_of_a_command_is_limited() {
-    let too_many = |what, limit| refused(Refusal::TooMany { item: what, count: limit + 1, limit });
-    let enroll = |enrollment| Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)));
+    let too_many = |what, limit| {
+        refused(Refusal::TooMany {
+            item: what,
+            count: limit + 1,
+            limit,
+        })
+    };
+    let enroll =
+        |enrollment| Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)));
     let authorized = vec![key(); AUTHORIZED_KEYS_MAX + 1];
-    let answer =
-        enroll(Enrollment { policy: Policy { authorized_keys: authorized, ..enrollment().policy }, ..enrollment() });
-    assert_eq!(answer, too_many(LimitedItem::AuthorizedKeys, AUTHORIZED_KEYS_MAX));
+    let answer = enroll(Enrollment {
+        policy: Policy {
+            authorized_keys: authorized,
+            ..enrollment().policy
+        },
+        ..enrollment()
+    });
+    assert_eq!(
+        answer,
+        too_many(LimitedItem::AuthorizedKeys, AUTHORIZED_KEYS_MAX)
+    );
     let imports = vec![import(1, None); IMPORTS_MAX + 1];
-    let answer = enroll(Enrollment { imports, ..enrollment() });
+    let answer = enroll(Enrollment {
+        imports,
+        ..enrollment()
+    });
     assert_eq!(answer, too_many(LimitedItem::Imports, IMPORTS_MAX));
     let mut agreed = Agreed::empty();
-    let one_more =
-        || Enrollment { public_key: SecretKey::generate(Curve::Ed25519).unwrap().public_key().clone(), ..enrollment() };
+    let one_more = || Enrollment {
+        public_key: SecretKey::generate(Curve::Ed25519)
+            .unwrap()
+            .public_key()
+            .clone(),
+        ..enrollment()
+    };
     for _ in 0..KEYS_MAX {
         agreed.command(OperatorCommand::Enroll(Box::new(one_more())));
     }
@@ -178,7 +313,10 @@ fn the_size_of_a_command_is_limited() {
 #[test]
 fn the_agreed_format_only_rises() {
     let mut agreed = Agreed::empty();
-    assert_eq!(agreed.command(OperatorCommand::Format { format: FORMAT }), ApplyOutcome::Applied { generation: 0 });
+    assert_eq!(
+        agreed.command(OperatorCommand::Format { format: FORMAT }),
+        ApplyOutcome::Applied { generation: 0 }
+    );
     agreed.command(OperatorCommand::Format { format: 0 });
     assert_eq!(agreed.state.format, FORMAT);
     assert_eq!(Round::MAX.get(), MOST);
@@ -187,7 +325,9 @@ fn the_agreed_format_only_rises() {
 #[test]
 fn the_number_of_listed_chains_is_limited() {
     let enroll = |count| {
-        let chains = (0_u32..).take(count).map(|number| (ChainId(number.to_be_bytes()), level(1)));
+        let chains = (0_u32..)
+            .take(count)
+            .map(|number| (ChainId(number.to_be_bytes()), level(1)));
         let mut enrollment = enrollment();
         enrollment.policy.chains = Chains::Listed(chains.collect());
         Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
@@ -195,5 +335,12 @@ fn the_number_of_listed_chains_is_limited() {
     assert_eq!(enroll(CHAINS_MAX), ApplyOutcome::Applied { generation: 1 });
 
     let count = CHAINS_MAX + 1;
-    assert_eq!(enroll(count), refused(Refusal::TooMany { item: LimitedItem::Chains, count, limit: CHAINS_MAX }));
+    assert_eq!(
+        enroll(count),
+        refused(Refusal::TooMany {
+            item: LimitedItem::Chains,
+            count,
+            limit: CHAINS_MAX
+        })
+    );
 }

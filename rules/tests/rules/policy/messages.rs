@@ -19,23 +19,57 @@ fn an_allowed_operation_carries_the_requested_key_bytes_and_contents() {
     assert_eq!(key, baker.key);
     assert_eq!(subject.message(), ballot(0));
     assert_eq!(subject.digest(), Digest::of(&ballot(0)));
-    let contents = PermitSubject::Operation { names: [OperationName::Ballot].into(), ballots: [Ballot::Yay].into() };
+    let contents = PermitSubject::Operation {
+        names: [OperationName::Ballot].into(),
+        ballots: [Ballot::Yay].into(),
+    };
     assert_eq!(subject.permitted(), contents);
 }
 
 #[test]
 fn a_key_may_have_signed_only_what_its_watermark_covers() {
     let decoded = SignableMessage::decode(Curve::Ed25519, attestation(Curve::Ed25519, 0x13, 21));
-    let Ok(SignableMessage::Consensus(vote)) = decoded else { panic!("{decoded:?}") };
+    let Ok(SignableMessage::Consensus(vote)) = decoded else {
+        panic!("{decoded:?}")
+    };
     let same = Advance::new(&requests::key(), &vote);
     let may_have_signed = |agreed: &Agreed| agreed.state.keys[&same.key].may_have_signed(&vote);
 
     for (case, grant, expected) in [
         ("the same message", same.clone(), true),
-        ("a later round", Advance { level_round: level_round(10, 1), digest: message(1), ..same }, true),
-        ("an earlier level", Advance { level_round: level_round(9, 0), ..same }, false),
-        ("another message", Advance { digest: message(1), ..same }, false),
-        ("another kind", Advance { kind: Kind::Block, ..same }, false),
+        (
+            "a later round",
+            Advance {
+                level_round: level_round(10, 1),
+                digest: message(1),
+                ..same
+            },
+            true,
+        ),
+        (
+            "an earlier level",
+            Advance {
+                level_round: level_round(9, 0),
+                ..same
+            },
+            false,
+        ),
+        (
+            "another message",
+            Advance {
+                digest: message(1),
+                ..same
+            },
+            false,
+        ),
+        (
+            "another kind",
+            Advance {
+                kind: Kind::Block,
+                ..same
+            },
+            false,
+        ),
     ] {
         let mut agreed = Agreed::with(enrollment());
         agreed.advance(grant);
@@ -43,7 +77,14 @@ fn a_key_may_have_signed_only_what_its_watermark_covers() {
     }
 
     for (level, expected) in [(9, false), (10, true), (11, true)] {
-        let agreed = Agreed::with(Enrollment { imports: vec![requests::import(level, Some(0))], ..enrollment() });
-        assert_eq!(may_have_signed(&agreed), expected, "after importing level {level}");
+        let agreed = Agreed::with(Enrollment {
+            imports: vec![requests::import(level, Some(0))],
+            ..enrollment()
+        });
+        assert_eq!(
+            may_have_signed(&agreed),
+            expected,
+            "after importing level {level}"
+        );
     }
 }

@@ -14,7 +14,10 @@ use crate::requests::{self, Agreed, CHAIN, OTHER_CHAIN, level_round, listed, mes
 /// Returns a baker's key that may sign from level 1 on.
 fn enrollment() -> Enrollment {
     Enrollment {
-        policy: Policy { chains: listed(&[(CHAIN, 1)]), ..requests::enrollment().policy },
+        policy: Policy {
+            chains: listed(&[(CHAIN, 1)]),
+            ..requests::enrollment().policy
+        },
         ..requests::enrollment()
     }
 }
@@ -52,8 +55,14 @@ struct Baker {
 impl Baker {
     fn new(secret: &SecretKey, enrollment: Enrollment) -> Self {
         let key = secret.public_key().clone();
-        let enrollment = Enrollment { public_key: key.clone(), ..enrollment };
-        Self { agreed: Agreed::with(enrollment), key }
+        let enrollment = Enrollment {
+            public_key: key.clone(),
+            ..enrollment
+        };
+        Self {
+            agreed: Agreed::with(enrollment),
+            key,
+        }
     }
 
     fn request(&self, bytes: Vec<u8>) -> Request {
@@ -78,7 +87,12 @@ impl Baker {
     }
 
     fn prove(&self, bls_pk: Option<&PublicKey>, requester: Requester) -> Option<Refusal> {
-        let request = ProveRequest { key: self.key.hash(), bls_pk: bls_pk.cloned(), requester, authorized_only: false };
+        let request = ProveRequest {
+            key: self.key.hash(),
+            bls_pk: bls_pk.cloned(),
+            requester,
+            authorized_only: false,
+        };
         refusal(policy::allow_possession(&self.agreed.state, &request))
     }
 }
@@ -98,7 +112,10 @@ fn tz1() -> SecretKey {
 fn a_key_that_is_not_enrolled_is_unknown() {
     let (baker, stranger) = (Baker::new(&tz1(), enrollment()), tz1());
     let request = baker.request(attestation(Curve::Ed25519, 0x13, 21));
-    let request = Request { key: stranger.public_key().hash(), ..request };
+    let request = Request {
+        key: stranger.public_key().hash(),
+        ..request
+    };
     assert_eq!(baker.refused(&request), Refusal::UnknownKey);
 }
 
@@ -107,9 +124,15 @@ fn a_listed_chain_without_a_first_level_is_refused() {
     let mut baker = Baker::new(&tz1(), requests::enrollment());
     let vote = || attestation(Curve::Ed25519, 0x13, 21);
     let chain = CHAIN;
-    assert_eq!(baker.refused(&baker.request(vote())), Refusal::NoFirstLevel { chain });
+    assert_eq!(
+        baker.refused(&baker.request(vote())),
+        Refusal::NoFirstLevel { chain }
+    );
     // A key of an earlier version that has signed continues from its watermark.
-    let advance = Advance { key: baker.key.hash(), ..requests::block(level_round(1, 0), message(1)) };
+    let advance = Advance {
+        key: baker.key.hash(),
+        ..requests::block(level_round(1, 0), message(1))
+    };
     baker.agreed.advance(advance);
     baker.allowed(&baker.request(vote()));
 }
@@ -120,7 +143,14 @@ fn an_allowed_message_is_a_consensus_message_or_another() {
     let votes = [Ballot::Yay].into();
     let baker = Baker::new(
         &tz1(),
-        Enrollment { policy: Policy { operations, ballots: votes, ..enrollment().policy }, ..enrollment() },
+        Enrollment {
+            policy: Policy {
+                operations,
+                ballots: votes,
+                ..enrollment().policy
+            },
+            ..enrollment()
+        },
     );
     let vote = baker.allowed(&baker.request(attestation(Curve::Ed25519, 0x13, 21)));
     assert!(matches!(vote, PolicyDecision::Consensus(_)), "{vote:?}");
@@ -131,29 +161,79 @@ fn an_allowed_message_is_a_consensus_message_or_another() {
 #[test]
 fn only_listed_kinds_chains_and_operations_are_allowed() {
     let kinds = [Kind::Block].into();
-    let baker = Baker::new(&tz1(), Enrollment { policy: Policy { kinds, ..enrollment().policy }, ..enrollment() });
+    let baker = Baker::new(
+        &tz1(),
+        Enrollment {
+            policy: Policy {
+                kinds,
+                ..enrollment().policy
+            },
+            ..enrollment()
+        },
+    );
     let vote = || baker.request(attestation(Curve::Ed25519, 0x13, 21));
-    assert_eq!(baker.refused(&vote()), Refusal::KindNotAllowed { kind: Kind::Attestation });
+    assert_eq!(
+        baker.refused(&vote()),
+        Refusal::KindNotAllowed {
+            kind: Kind::Attestation
+        }
+    );
     let chains = listed(&[(OTHER_CHAIN, 0)]);
-    let baker = Baker::new(&tz1(), Enrollment { policy: Policy { chains, ..enrollment().policy }, ..enrollment() });
+    let baker = Baker::new(
+        &tz1(),
+        Enrollment {
+            policy: Policy {
+                chains,
+                ..enrollment().policy
+            },
+            ..enrollment()
+        },
+    );
     let vote = baker.request(attestation(Curve::Ed25519, 0x13, 21));
-    assert_eq!(baker.refused(&vote), Refusal::ChainNotAllowed { chain: CHAIN });
+    assert_eq!(
+        baker.refused(&vote),
+        Refusal::ChainNotAllowed { chain: CHAIN }
+    );
     let name = OperationName::Ballot;
-    assert_eq!(baker.refused(&baker.request(ballot(0))), Refusal::OperationNotAllowed { name });
+    assert_eq!(
+        baker.refused(&baker.request(ballot(0))),
+        Refusal::OperationNotAllowed { name }
+    );
     let (operations, votes) = ([name].into(), [Ballot::Yay].into());
     let baker = Baker::new(
         &tz1(),
-        Enrollment { policy: Policy { operations, ballots: votes, ..enrollment().policy }, ..enrollment() },
+        Enrollment {
+            policy: Policy {
+                operations,
+                ballots: votes,
+                ..enrollment().policy
+            },
+            ..enrollment()
+        },
     );
-    assert_eq!(baker.refused(&baker.request(ballot(1))), Refusal::BallotNotAllowed { ballot: Ballot::Nay });
+    assert_eq!(
+        baker.refused(&baker.request(ballot(1))),
+        Refusal::BallotNotAllowed {
+            ballot: Ballot::Nay
+        }
+    );
 }
 
 #[test]
 fn a_companion_key_signs_only_tz4_attestations() {
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let (role, kinds) = (KeyRole::Companion, [Kind::Attestation].into());
-    let baker =
-        Baker::new(&secret, Enrollment { policy: Policy { role, kinds, ..enrollment().policy }, ..enrollment() });
+    let baker = Baker::new(
+        &secret,
+        Enrollment {
+            policy: Policy {
+                role,
+                kinds,
+                ..enrollment().policy
+            },
+            ..enrollment()
+        },
+    );
     let vote = baker.request(attestation(Curve::Bls12_381, 0x13, 41));
     baker.allowed(&vote);
     let other = baker.request(attestation(Curve::Bls12_381, 0x12, 40));
@@ -164,30 +244,53 @@ fn a_companion_key_signs_only_tz4_attestations() {
 fn only_tz4_keys_need_signature_version_2_or_3() {
     let bls = SecretKey::generate(Curve::Bls12_381).unwrap();
     let baker = Baker::new(&bls, enrollment());
-    let with = |version| Request { version, ..baker.request(attestation(Curve::Bls12_381, 0x13, 41)) };
+    let with = |version| Request {
+        version,
+        ..baker.request(attestation(Curve::Bls12_381, 0x13, 41))
+    };
     for version in [None, Some(2), Some(3)] {
         baker.allowed(&with(version));
     }
     for version in [0, 1, 4] {
-        assert_eq!(baker.refused(&with(Some(version))), Refusal::VersionNotSupported { version });
+        assert_eq!(
+            baker.refused(&with(Some(version))),
+            Refusal::VersionNotSupported { version }
+        );
     }
     let baker = Baker::new(&tz1(), enrollment());
     for version in [0, 3, 4, 255] {
         let request = baker.request(attestation(Curve::Ed25519, 0x13, 21));
-        baker.allowed(&Request { version: Some(version), ..request });
+        baker.allowed(&Request {
+            version: Some(version),
+            ..request
+        });
     }
 }
 
 #[test]
 fn only_bls_keys_prove_possession_of_bls_keys() {
     let bls = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let (tz4, tz1) = (Baker::new(&bls, enrollment()), Baker::new(&tz1(), enrollment()));
-    let client = || Requester::Client { authentication: None };
+    let (tz4, tz1) = (
+        Baker::new(&bls, enrollment()),
+        Baker::new(&tz1(), enrollment()),
+    );
+    let client = || Requester::Client {
+        authentication: None,
+    };
     assert_eq!(tz4.prove(None, client()), None);
-    assert_eq!(tz4.prove(Some(&tz1.key), client()), Some(Refusal::NotBlsKey));
+    assert_eq!(
+        tz4.prove(Some(&tz1.key), client()),
+        Some(Refusal::NotBlsKey)
+    );
     assert_eq!(tz1.prove(None, client()), Some(Refusal::NotBlsKey));
-    let unknown = Baker { agreed: tz1.agreed, key: tz4.key };
-    assert_eq!(unknown.prove(None, Requester::Operator), Some(Refusal::UnknownKey));
+    let unknown = Baker {
+        agreed: tz1.agreed,
+        key: tz4.key,
+    };
+    assert_eq!(
+        unknown.prove(None, Requester::Operator),
+        Some(Refusal::UnknownKey)
+    );
 }
 
 #[test]
@@ -197,7 +300,10 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
     let baker = Baker::new(
         &own,
         Enrollment {
-            policy: Policy { authorized_keys: vec![client.public_key().clone()], ..enrollment().policy },
+            policy: Policy {
+                authorized_keys: vec![client.public_key().clone()],
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -213,7 +319,10 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
     for bls_pk in [None, Some(another)] {
         assert_eq!(ask(bls_pk, None), Some(Refusal::NotAuthenticated));
         assert_eq!(ask(bls_pk, sign(&client, &baker.key, bls_pk)), None);
-        let signing = authentication::authentication_message(&baker.key.hash(), bls_pk.map_or(&[], PublicKey::as_raw));
+        let signing = authentication::authentication_message(
+            &baker.key.hash(),
+            bls_pk.map_or(&[], PublicKey::as_raw),
+        );
         for wrong in [
             sign(&stranger, &baker.key, bls_pk),
             sign(&client, another, bls_pk),
@@ -233,6 +342,8 @@ fn policy_ignores_whether_a_key_is_enabled_p4() {
     // A committed entry decides about disabled keys, never the state of one node.
     let mut baker = Baker::new(&tz1(), enrollment());
     let key = baker.key.hash();
-    baker.agreed.command(OperatorCommand::Disable { key, generation: 1 });
+    baker
+        .agreed
+        .command(OperatorCommand::Disable { key, generation: 1 });
     baker.allowed(&baker.request(attestation(Curve::Ed25519, 0x13, 21)));
 }

@@ -16,17 +16,31 @@ pub(crate) fn baker(name: char) -> PublicKey {
 }
 
 pub(crate) fn authorize(names: &str) -> Edit {
-    Edit { authorized_keys: Some(names.chars().map(baker).collect()), ..Edit::default() }
+    Edit {
+        authorized_keys: Some(names.chars().map(baker).collect()),
+        ..Edit::default()
+    }
 }
 
 /// Reads `A pre 1.0 X`: a baker, or `-` for none, a kind, a level and round, and a payload.
 pub(crate) fn request(text: &str) -> Action {
-    let [name, kind, level, round, payload] = Vec::from_iter(text.split([' ', '.']))[..] else { panic!("{text}") };
-    let kind = *Kind::ALL.iter().find(|candidate| candidate.name().starts_with(kind)).unwrap();
+    let [name, kind, level, round, payload] = Vec::from_iter(text.split([' ', '.']))[..] else {
+        panic!("{text}")
+    };
+    let kind = *Kind::ALL
+        .iter()
+        .find(|candidate| candidate.name().starts_with(kind))
+        .unwrap();
     let at = level_round(level.parse().unwrap(), round.parse().unwrap());
-    let advance = Advance { kind, ..block(at, message(payload.as_bytes()[0])) };
+    let advance = Advance {
+        kind,
+        ..block(at, message(payload.as_bytes()[0]))
+    };
     match name.parse().unwrap() {
         '-' => Action::Advance(advance),
-        name => Action::AdvanceFor { baker: baker(name).hash(), advance },
+        name => Action::AdvanceFor {
+            baker: baker(name).hash(),
+            advance,
+        },
     }
 }

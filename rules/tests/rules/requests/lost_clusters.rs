@@ -12,7 +12,10 @@ pub(crate) const ID: [u8; 16] = [7; 16];
 
 /// Returns a lost cluster of one node, whose order was signed.
 pub(crate) fn lost_cluster() -> LostCluster {
-    let member = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([1; 32]) };
+    let member = Member {
+        address: "n1:7101".parse().unwrap(),
+        fingerprint: Fingerprint([1; 32]),
+    };
     let stopped = false;
     LostCluster {
         nodes: BTreeMap::from([(1, LostNode { member, stopped })]),
@@ -23,7 +26,11 @@ pub(crate) fn lost_cluster() -> LostCluster {
 pub(crate) fn remember(add: LostCluster) -> OperatorCommand {
     let add = Box::new(add);
     let signed = Vec::new();
-    OperatorCommand::LostCluster { id: ID, add, signed }
+    OperatorCommand::LostCluster {
+        id: ID,
+        add,
+        signed,
+    }
 }
 
 /// Returns a lost cluster with the given node, stop status and fencing order signature.

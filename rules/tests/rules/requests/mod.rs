@@ -8,11 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use rules::command::{
-    Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, PermitRequest, PermitSubject,
-    Proposal, Record, Refusal,
+    Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand,
+    PermitRequest, PermitSubject, Proposal, Record, Refusal,
 };
 use rules::state::{Chains, HighWatermark, KeyRole, Policy, SignatureMode, State, WatermarkState};
-use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey, Signature};
+use tezos::{
+    ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey,
+    Signature,
+};
 
 pub(crate) const CHAIN: ChainId = ChainId([1, 2, 3, 4]);
 pub(crate) const OTHER_CHAIN: ChainId = ChainId([9, 9, 9, 9]);
@@ -21,8 +24,11 @@ pub(crate) const MOST: u32 = 2_147_483_647;
 /// The key `bootstrap1` of every Tezos sandbox.
 pub(crate) fn key() -> PublicKey {
     // Parsing validates the curve point, which is too slow to repeat for every request.
-    static KEY: LazyLock<PublicKey> =
-        LazyLock::new(|| "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav".parse().unwrap());
+    static KEY: LazyLock<PublicKey> = LazyLock::new(|| {
+        "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
+            .parse()
+            .unwrap()
+    });
     KEY.clone()
 }
 
@@ -31,7 +37,10 @@ pub(crate) fn hash() -> PublicKeyHash {
 }
 
 pub(crate) fn bls_key() -> PublicKey {
-    SecretKey::generate(Curve::Bls12_381).unwrap().public_key().clone()
+    SecretKey::generate(Curve::Bls12_381)
+        .unwrap()
+        .public_key()
+        .clone()
 }
 
 pub(crate) fn level_round(level: u32, round: u32) -> LevelRound {
@@ -52,7 +61,12 @@ pub(crate) fn signature(byte: u8) -> Signature {
 }
 
 pub(crate) fn listed(first_levels: &[(ChainId, u32)]) -> Chains {
-    Chains::Listed(first_levels.iter().map(|(chain, first_level)| (*chain, level(*first_level))).collect())
+    Chains::Listed(
+        first_levels
+            .iter()
+            .map(|(chain, first_level)| (*chain, level(*first_level)))
+            .collect(),
+    )
 }
 
 /// Returns an enrollment for a baker's key on one chain from level zero, with recorded signatures.
@@ -74,7 +88,13 @@ pub(crate) fn enrollment() -> Enrollment {
 }
 
 pub(crate) fn block(at: LevelRound, of: Digest) -> Advance {
-    Advance { key: hash(), chain: CHAIN, kind: Kind::Block, level_round: at, digest: of }
+    Advance {
+        key: hash(),
+        chain: CHAIN,
+        kind: Kind::Block,
+        level_round: at,
+        digest: of,
+    }
 }
 
 pub(crate) fn import(level: u32, round: Option<u32>) -> ImportedWatermark {
@@ -95,7 +115,10 @@ pub(crate) struct Agreed {
 impl Agreed {
     /// Returns a state without keys.
     pub(crate) fn empty() -> Self {
-        Self { state: State::default(), now: 1_700_000_000 }
+        Self {
+            state: State::default(),
+            now: 1_700_000_000,
+        }
     }
 
     /// Returns a state with one key, enrolled as in `enrollment`.
@@ -107,7 +130,13 @@ impl Agreed {
     }
 
     pub(crate) fn action(&mut self, action: Action) -> ApplyOutcome {
-        rules::apply(&mut self.state, &Proposal { at_s: self.now, action })
+        rules::apply(
+            &mut self.state,
+            &Proposal {
+                at_s: self.now,
+                action,
+            },
+        )
     }
 
     pub(crate) fn advance(&mut self, advance: Advance) -> ApplyOutcome {
@@ -122,11 +151,18 @@ impl Agreed {
     /// Records a signature for a block.
     pub(crate) fn record(&mut self, at: (u32, u32), of: u8, by: u8) -> ApplyOutcome {
         let advance = block(level_round(at.0, at.1), message(of));
-        self.action(Action::Record(Record { advance, signature: signature(by) }))
+        self.action(Action::Record(Record {
+            advance,
+            signature: signature(by),
+        }))
     }
 
     pub(crate) fn permit(&mut self, key: PublicKeyHash, what: PermitSubject) -> ApplyOutcome {
-        self.action(Action::Permit(PermitRequest { key, digest: message(1), subject: what }))
+        self.action(Action::Permit(PermitRequest {
+            key,
+            digest: message(1),
+            subject: what,
+        }))
     }
 
     pub(crate) fn command(&mut self, command: OperatorCommand) -> ApplyOutcome {
@@ -135,28 +171,47 @@ impl Agreed {
 
     pub(crate) fn edit(&mut self, edit: Edit) -> ApplyOutcome {
         let generation = self.generation();
-        self.command(OperatorCommand::Edit { key: hash(), generation, edit: Box::new(edit) })
+        self.command(OperatorCommand::Edit {
+            key: hash(),
+            generation,
+            edit: Box::new(edit),
+        })
     }
 
     pub(crate) fn disable(&mut self) -> ApplyOutcome {
         let generation = self.generation();
-        self.command(OperatorCommand::Disable { key: hash(), generation })
+        self.command(OperatorCommand::Disable {
+            key: hash(),
+            generation,
+        })
     }
 
     pub(crate) fn enable(&mut self) -> ApplyOutcome {
         let generation = self.generation();
-        self.command(OperatorCommand::Enable { key: hash(), generation })
+        self.command(OperatorCommand::Enable {
+            key: hash(),
+            generation,
+        })
     }
 
     pub(crate) fn raise(&mut self, kind: Option<Kind>, to: u32) -> ApplyOutcome {
         let (key, generation) = (hash(), self.generation());
-        self.command(OperatorCommand::RaiseWatermark { key, generation, chain: CHAIN, kind, level: level(to) })
+        self.command(OperatorCommand::RaiseWatermark {
+            key,
+            generation,
+            chain: CHAIN,
+            kind,
+            level: level(to),
+        })
     }
 
     /// Enrolls the known key again, at its current generation.
     pub(crate) fn enroll_again(&mut self, enrollment: Enrollment) -> ApplyOutcome {
         let generation = self.generation();
-        self.command(OperatorCommand::Enroll(Box::new(Enrollment { generation, ..enrollment })))
+        self.command(OperatorCommand::Enroll(Box::new(Enrollment {
+            generation,
+            ..enrollment
+        })))
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -169,15 +224,24 @@ impl Agreed {
 }
 
 pub(crate) fn granted(of: u8) -> ApplyOutcome {
-    ApplyOutcome::Granted { digest: message(of), signatures: SignatureMode::Recorded }
+    ApplyOutcome::Granted {
+        digest: message(of),
+        signatures: SignatureMode::Recorded,
+    }
 }
 
 pub(crate) fn recorded(of: u8, by: u8) -> ApplyOutcome {
-    ApplyOutcome::Recorded { digest: message(of), signature: signature(by) }
+    ApplyOutcome::Recorded {
+        digest: message(of),
+        signature: signature(by),
+    }
 }
 
 pub(crate) fn replayed(of: u8, by: u8) -> ApplyOutcome {
-    ApplyOutcome::Replayed { digest: message(of), signature: signature(by) }
+    ApplyOutcome::Replayed {
+        digest: message(of),
+        signature: signature(by),
+    }
 }
 
 pub(crate) fn refused(refusal: Refusal) -> ApplyOutcome {
@@ -185,5 +249,9 @@ pub(crate) fn refused(refusal: Refusal) -> ApplyOutcome {
 }
 
 pub(crate) fn closed(at: LevelRound, raised_at_s: u64) -> HighWatermark {
-    HighWatermark { level_round: at, state: WatermarkState::Closed, raised_at_s }
+    HighWatermark {
+        level_round: at,
+        state: WatermarkState::Closed,
+        raised_at_s,
+    }
 }

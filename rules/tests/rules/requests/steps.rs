@@ -30,32 +30,67 @@ pub(crate) enum Step {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Command {
-    Enroll { chains: Chains, release: SignatureMode, imports: Vec<ImportedWatermark> },
-    Edit { chains: Option<Chains>, release: Option<SignatureMode> },
+    Enroll {
+        chains: Chains,
+        release: SignatureMode,
+        imports: Vec<ImportedWatermark>,
+    },
+    Edit {
+        chains: Option<Chains>,
+        release: Option<SignatureMode>,
+    },
     Disable,
     Enable,
-    Raise { chain: ChainId, kind: Option<Kind>, level: u32 },
+    Raise {
+        chain: ChainId,
+        kind: Option<Kind>,
+        level: u32,
+    },
 }
 
 impl Command {
     pub(crate) fn at(&self, generation: u64) -> OperatorCommand {
         let key = hash();
         match self.clone() {
-            Self::Enroll { chains, release, imports } => OperatorCommand::Enroll(Box::new(Enrollment {
+            Self::Enroll {
+                chains,
+                release,
+                imports,
+            } => OperatorCommand::Enroll(Box::new(Enrollment {
                 generation,
-                policy: Policy { chains, signatures: release, ..enrollment().policy },
+                policy: Policy {
+                    chains,
+                    signatures: release,
+                    ..enrollment().policy
+                },
                 imports,
                 ..enrollment()
             })),
             Self::Edit { chains, release } => {
-                let edit = Box::new(Edit { chains, signatures: release, ..Edit::default() });
-                OperatorCommand::Edit { key, generation, edit }
+                let edit = Box::new(Edit {
+                    chains,
+                    signatures: release,
+                    ..Edit::default()
+                });
+                OperatorCommand::Edit {
+                    key,
+                    generation,
+                    edit,
+                }
             }
             Self::Disable => OperatorCommand::Disable { key, generation },
             Self::Enable => OperatorCommand::Enable { key, generation },
-            Self::Raise { chain, kind, level: to } => {
-                OperatorCommand::RaiseWatermark { key, generation, chain, kind, level: level(to) }
-            }
+            Self::Raise {
+                chain,
+                kind,
+                level: to,
+            } => OperatorCommand::RaiseWatermark {
+                key,
+                generation,
+                chain,
+                kind,
+                level: level(to),
+            },
         }
     }
 }
@@ -73,19 +108,29 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
 }
 
 fn advance() -> impl Strategy<Value = Advance> {
-    (chain(), kind(), any_level(), round(), 0..3u8).prop_map(|(chain, kind, level, round, payload)| Advance {
-        key: hash(),
-        chain,
-        kind,
-        level_round: level_round(level, round),
-        digest: message(payload),
-    })
+    (chain(), kind(), any_level(), round(), 0..3u8).prop_map(
+        |(chain, kind, level, round, payload)| Advance {
+            key: hash(),
+            chain,
+            kind,
+            level_round: level_round(level, round),
+            digest: message(payload),
+        },
+    )
 }
 
 fn command() -> impl Strategy<Value = Command> {
-    let import =
-        (chain(), prop::option::of(kind()), any_level(), prop::option::of(round())).prop_map(|(chain, kind, l, r)| {
-            ImportedWatermark { chain, kind, level: level(l), round: r.map(|r| level_round(0, r).round) }
+    let import = (
+        chain(),
+        prop::option::of(kind()),
+        any_level(),
+        prop::option::of(round()),
+    )
+        .prop_map(|(chain, kind, l, r)| ImportedWatermark {
+            chain,
+            kind,
+            level: level(l),
+            round: r.map(|r| level_round(0, r).round),
         });
     prop_oneof![
         3 => (chains(), release(), prop::collection::vec(import, 0..3))
@@ -116,7 +161,11 @@ fn kind() -> impl Strategy<Value = Kind> {
 }
 
 pub(crate) fn release() -> impl Strategy<Value = SignatureMode> {
-    prop_oneof![Just(SignatureMode::Deterministic), Just(SignatureMode::Recorded), Just(SignatureMode::Auto)]
+    prop_oneof![
+        Just(SignatureMode::Deterministic),
+        Just(SignatureMode::Recorded),
+        Just(SignatureMode::Auto)
+    ]
 }
 
 fn any_level() -> impl Strategy<Value = u32> {

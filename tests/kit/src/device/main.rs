@@ -28,12 +28,18 @@ struct Args {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
-    let keys = fs::read_to_string(args.keys)?.lines().map(SecretKey::parse).collect::<Result<_, _>>()?;
+    let keys = fs::read_to_string(args.keys)?
+        .lines()
+        .map(SecretKey::parse)
+        .collect::<Result<_, _>>()?;
     let device = Device::start(args.model, &args.address, keys);
     device.state().delay = Duration::from_millis(args.delay_ms);
     writeln!(stdout(), "{}", device.address)?;
     loop {
-        let text = args.trouble_file.as_ref().and_then(|file| fs::read_to_string(file).ok());
+        let text = args
+            .trouble_file
+            .as_ref()
+            .and_then(|file| fs::read_to_string(file).ok());
         device.state().trouble = text.and_then(|text| Trouble::from_str(text.trim(), true).ok());
         thread::sleep(Duration::from_millis(50));
     }

@@ -104,7 +104,11 @@ impl Device {
 
     /// Returns how often it was asked to sign a message.
     pub fn times_asked(&self, message: &[u8]) -> usize {
-        self.state().asked.iter().filter(|asked| *asked == message).count()
+        self.state()
+            .asked
+            .iter()
+            .filter(|asked| *asked == message)
+            .count()
     }
 
     fn has(&self, trouble: Trouble) -> bool {
@@ -165,41 +169,71 @@ impl Device {
             return Err((403, message));
         }
 
-        match (SignableMessage::decode(hash.curve(), bytes.to_vec()), self.model) {
+        match (
+            SignableMessage::decode(hash.curve(), bytes.to_vec()),
+            self.model,
+        ) {
             (Ok(SignableMessage::Consensus(message)), _) => {
                 self.raise(hash, &message)?;
                 let delay = self.state().next_delay.take();
                 self.work(delay);
             }
             (Ok(_), Model::OctezSigner | Model::Signatory) => self.work(None),
-            (Ok(_), Model::SignatoryDynamodb) => return Err((403, "request kind `generic' is not allowed")),
+            (Ok(_), Model::SignatoryDynamodb) => {
+                return Err((403, "request kind `generic' is not allowed"));
+            }
             (Ok(_), Model::Tacoinfra) => return Err((403, "Request is against policy")),
             (Ok(_), Model::Tezsign) => return Err((400, "bad payload")),
-            (Ok(_), Model::Ledger | Model::Russignol) => return Err((500, "magic byte 0x03 not allowed")),
+            (Ok(_), Model::Ledger | Model::Russignol) => {
+                return Err((500, "magic byte 0x03 not allowed"));
+            }
             (Err(_), _) => {
                 self.complain("it got bytes that are no message of Tezos");
                 return Err((400, "bad payload"));
             }
         }
-        let bytes = if self.has(Trouble::WrongSignature) { b"other" } else { bytes };
-        let is_random = matches!(self.model, Model::Signatory | Model::SignatoryDynamodb | Model::Tacoinfra);
-        Ok(if is_random { sign_randomly(key, bytes) } else { key.sign(bytes) })
+        let bytes = if self.has(Trouble::WrongSignature) {
+            b"other"
+        } else {
+            bytes
+        };
+        let is_random = matches!(
+            self.model,
+            Model::Signatory | Model::SignatoryDynamodb | Model::Tacoinfra
+        );
+        Ok(if is_random {
+            sign_randomly(key, bytes)
+        } else {
+            key.sign(bytes)
+        })
     }
 
     fn raise(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Refusal> {
         let (model, mut state) = (self.model, self.state());
         let chain = (model != Model::Tezsign).then(|| message.chain());
         let place = (key, chain, (model != Model::Ledger).then(|| message.kind()));
-        let (new, last) = ((message.level_round(), message.kind(), message.digest()), state.watermarks.get(&place));
+        let (new, last) = (
+            (message.level_round(), message.kind(), message.digest()),
+            state.watermarks.get(&place),
+        );
         let is_higher = last.is_none_or(|last| (new.0, new.1) > (last.0, last.1));
-        let is_repeat = last == Some(&new) && matches!(model, Model::OctezSigner | Model::Signatory);
-        let is_far = last.is_some_and(|last| new.0.level.get().saturating_sub(last.0.level.get()) > JUMP_MAX);
-        if model == Model::Russignol && (is_far || state.watermarks.keys().any(|other| other.1 != chain)) {
-            state.complaints.push("it waits until its screen is touched".to_owned());
+        let is_repeat =
+            last == Some(&new) && matches!(model, Model::OctezSigner | Model::Signatory);
+        let is_far = last
+            .is_some_and(|last| new.0.level.get().saturating_sub(last.0.level.get()) > JUMP_MAX);
+        if model == Model::Russignol
+            && (is_far || state.watermarks.keys().any(|other| other.1 != chain))
+        {
+            state
+                .complaints
+                .push("it waits until its screen is touched".to_owned());
             return Err((500, "level gap or chain not allowed"));
         }
         if state.trouble == Some(Trouble::Refuses) || !is_higher && !is_repeat {
-            return Err((if model == Model::Tacoinfra { 410 } else { 409 }, "stale level/round"));
+            return Err((
+                if model == Model::Tacoinfra { 410 } else { 409 },
+                "stale level/round",
+            ));
         }
         state.watermarks.insert(place, new);
         state.signed.push(message.bytes().to_vec());
@@ -210,17 +244,24 @@ impl Device {
 /// Signs as a KMS does. Half of the signatures of a tz3 key have a high s.
 pub fn sign_randomly(key: &SecretKey, bytes: &[u8]) -> Signature {
     let (curve, digest) = (key.public_key().curve(), Digest::of(bytes));
-    let decoded = bs58::decode(key.reveal().rsplit(':').next().unwrap()).into_vec().unwrap();
-    let (scalar, rng) = (decoded.get(4..36).unwrap(), &mut ChaCha8Rng::seed_from_u64(getrandom::u64().unwrap()));
+    let decoded = bs58::decode(key.reveal().rsplit(':').next().unwrap())
+        .into_vec()
+        .unwrap();
+    let (scalar, rng) = (
+        decoded.get(4..36).unwrap(),
+        &mut ChaCha8Rng::seed_from_u64(getrandom::u64().unwrap()),
+    );
     let raw = match curve {
         Curve::Secp256k1 => {
-            let made =
-                k256::ecdsa::SigningKey::from_slice(scalar).unwrap().sign_prehash_with_rng(rng, digest.as_bytes());
+            let made = k256::ecdsa::SigningKey::from_slice(scalar)
+                .unwrap()
+                .sign_prehash_with_rng(rng, digest.as_bytes());
             k256::ecdsa::Signature::to_bytes(&made.unwrap())
         }
         Curve::P256 => {
-            let made =
-                p256::ecdsa::SigningKey::from_slice(scalar).unwrap().sign_prehash_with_rng(rng, digest.as_bytes());
+            let made = p256::ecdsa::SigningKey::from_slice(scalar)
+                .unwrap()
+                .sign_prehash_with_rng(rng, digest.as_bytes());
             p256::ecdsa::Signature::to_bytes(&made.unwrap())
         }
         Curve::Ed25519 | Curve::Bls12_381 => return key.sign(bytes),

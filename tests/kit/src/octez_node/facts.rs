@@ -108,7 +108,9 @@ impl Facts {
 
     /// Returns the current level of the head.
     pub fn head_level(&self) -> u32 {
-        let growth = self.growing_since.map_or(0, |start| start.elapsed().as_secs());
+        let growth = self
+            .growing_since
+            .map_or(0, |start| start.elapsed().as_secs());
         self.level + u32::try_from(growth).unwrap()
     }
 
@@ -119,7 +121,9 @@ impl Facts {
         // octez does not show the curve of a short signature.
         let signature = match key.curve() {
             Curve::Bls12_381 => signature.to_string(),
-            Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => base58(&[0x04, 0x82, 0x2b], signature.as_raw()),
+            Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => {
+                base58(&[0x04, 0x82, 0x2b], signature.as_raw())
+            }
         };
         let operation = json!({
             "hash": "o".repeat(51),
@@ -143,7 +147,10 @@ impl Facts {
             return (401, String::new());
         }
 
-        let stubs = self.stubs.iter().filter(|(suffix, _)| path.ends_with(*suffix));
+        let stubs = self
+            .stubs
+            .iter()
+            .filter(|(suffix, _)| path.ends_with(*suffix));
         if let Some((_, body)) = stubs.max_by_key(|(suffix, _)| suffix.len()) {
             return (200, body.clone());
         }
@@ -170,7 +177,12 @@ impl Facts {
             (_, ["ping", _]) => return (200, self.pong.to_owned()),
             (Fault::Restarts, _) => return (503, String::new()),
             // Without optimization, serde would take seconds to build this.
-            (Fault::Floods, _) => return (200, format!(r#"{{"validated":["{}"]}}"#, "0".repeat(10_000_000))),
+            (Fault::Floods, _) => {
+                return (
+                    200,
+                    format!(r#"{{"validated":["{}"]}}"#, "0".repeat(10_000_000)),
+                );
+            }
             (Fault::NoJson, _) => return (200, "<html>".to_owned()),
             (_, ["header"]) => self.header(),
             (_, ["is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),
@@ -187,18 +199,30 @@ impl Facts {
             (_, ["context", "delegates", key, "denunciations"]) if is_delegate(key) => {
                 vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()
             }
-            (_, ["context", "delegates", key, "deactivated"]) if is_delegate(key) => self.is_deactivated.into(),
-            (_, ["context", "delegates", _, "consensus_key"]) if let Some((active, pending)) = self.keys => {
+            (_, ["context", "delegates", key, "deactivated"]) if is_delegate(key) => {
+                self.is_deactivated.into()
+            }
+            (_, ["context", "delegates", _, "consensus_key"])
+                if let Some((active, pending)) = self.keys =>
+            {
                 let pendings = Vec::from_iter(pending.map(|key| json!({ "cycle": 9, "pkh": key })));
                 json!({ "active": { "pkh": active }, "pendings": pendings })
             }
             (_, ["votes", "current_period"]) => {
-                let kind = if self.adoption.is_some() { "adoption" } else { "proposal" };
+                let kind = if self.adoption.is_some() {
+                    "adoption"
+                } else {
+                    "proposal"
+                };
                 json!({ "voting_period": { "index": 180, "kind": kind, "start_position": 0 }, "position": 7, "remaining": 14 * CYCLE })
             }
             (_, ["votes", "current_proposal"]) => json!(self.adoption),
             (_, ["operations", "0"]) if self.has_empty_blocks => json!([]),
-            (_, ["helpers", "baking_rights"]) => self.rights.iter().map(|level| json!({ "level": level })).collect(),
+            (_, ["helpers", "baking_rights"]) => self
+                .rights
+                .iter()
+                .map(|level| json!({ "level": level }))
+                .collect(),
             (_, ["metadata"]) => {
                 let is_made = self.made.contains(&block.parse().unwrap());
                 let key = self
@@ -231,7 +255,11 @@ impl Facts {
             | Fault::NoMempool => 0,
         };
         let at_s = UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() - age_s;
-        let chain = if self.fault == Fault::OtherChain { ChainId::MAINNET } else { self.chain };
+        let chain = if self.fault == Fault::OtherChain {
+            ChainId::MAINNET
+        } else {
+            self.chain
+        };
         json!({
             "chain_id": chain, "level": self.head_level(), "timestamp": chrono::DateTime::from_timestamp(at_s, 0),
             "hashes_and_signature": "0".repeat(750),

@@ -30,7 +30,10 @@ fn serve_connection(node: &MockOctezNode, mut stream: &TcpStream) -> io::Result<
     let mut reader = BufReader::new(stream);
     while !reader.fill_buf()?.is_empty() {
         // Quorate only sends GET requests, so there is no body to read.
-        let lines = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+        let lines = (&mut reader)
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty());
         let request = lines.collect::<Vec<_>>().join("\r\n") + "\r\n\r\n";
         let (status, body) = respond(node, &request);
 
@@ -39,8 +42,9 @@ fn serve_connection(node: &MockOctezNode, mut stream: &TcpStream) -> io::Result<
         }
 
         let length = body.len();
-        let response =
-            format!("HTTP/1.1 {status} \r\nconnection: {connection}\r\ncontent-length: {length}\r\n\r\n{body}");
+        let response = format!(
+            "HTTP/1.1 {status} \r\nconnection: {connection}\r\ncontent-length: {length}\r\n\r\n{body}"
+        );
         stream.write_all(response.as_bytes())?;
         if !keep_alive {
             break;

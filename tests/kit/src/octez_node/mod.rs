@@ -1,6 +1,10 @@
 //! A mock octez-node for synchronous and async tests. It also accepts monitoring pings under `/ping/`.
 
-#![expect(clippy::arithmetic_side_effects, clippy::indexing_slicing, reason = "a panic only fails a test")]
+#![expect(
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    reason = "a panic only fails a test"
+)]
 
 mod access_list;
 mod facts;
@@ -31,13 +35,19 @@ pub struct MockOctezNode {
 impl MockOctezNode {
     /// Starts a node on a free loopback port, with its head at `level`.
     pub fn start(chain: ChainId, level: u32) -> Self {
-        Self::start_on(TcpListener::bind("127.0.0.1:0").unwrap(), Facts::new(chain, level))
+        Self::start_on(
+            TcpListener::bind("127.0.0.1:0").unwrap(),
+            Facts::new(chain, level),
+        )
     }
 
     /// Starts a node on the given listener.
     pub fn start_on(listener: TcpListener, facts: Facts) -> Self {
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let node = Self { url, facts: Arc::new(Mutex::new(facts)) };
+        let node = Self {
+            url,
+            facts: Arc::new(Mutex::new(facts)),
+        };
 
         let server = node.clone();
         thread::spawn(move || http::serve(&server, &listener));
@@ -51,7 +61,9 @@ impl MockOctezNode {
 
     /// Serves a fixed body for every path that ends with these segments. The longest match wins.
     pub fn stub(&self, suffix: &str, body: impl ToString) {
-        self.facts().stubs.insert(format!("/{suffix}"), body.to_string());
+        self.facts()
+            .stubs
+            .insert(format!("/{suffix}"), body.to_string());
     }
 
     /// Returns the value for the `--head` option and the `octez_node` setting.
@@ -61,7 +73,10 @@ impl MockOctezNode {
 
     /// Returns how many requests have arrived for paths with this last segment.
     pub fn requests(&self, last_segment: &str) -> u64 {
-        self.facts().traffic.get(last_segment).map_or(0, |(count, _)| *count)
+        self.facts()
+            .traffic
+            .get(last_segment)
+            .map_or(0, |(count, _)| *count)
     }
 
     /// Waits for `more` additional [requests](Self::requests).
@@ -69,8 +84,12 @@ impl MockOctezNode {
         let wanted = self.requests(last_segment) + more;
         let have_arrived = || async {
             let count = self.requests(last_segment);
-            (count >= wanted).then_some(()).ok_or_else(|| format!("{count} of {wanted} requests"))
+            (count >= wanted)
+                .then_some(())
+                .ok_or_else(|| format!("{count} of {wanted} requests"))
         };
-        wait_for(last_segment, REQUEST_WAIT_LIMIT, have_arrived).await.unwrap();
+        wait_for(last_segment, REQUEST_WAIT_LIMIT, have_arrived)
+            .await
+            .unwrap();
     }
 }

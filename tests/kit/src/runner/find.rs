@@ -12,9 +12,15 @@ use crate::process::Test;
 
 /// Builds and lists the tests in `suite` whose names contain one of the `filters`, or all of them without filters.
 /// `programs` is the directory of our binaries, and the fault-injection tests write to `results`.
-pub(crate) fn all(suite: Suite, filters: &[String], programs: &Path, results: &Path) -> Result<Vec<Test>> {
+pub(crate) fn all(
+    suite: Suite,
+    filters: &[String],
+    programs: &Path,
+    results: &Path,
+) -> Result<Vec<Test>> {
     // The mutants take minutes to compile, so a filtered run only includes them on request.
-    let wants_mutants = filters.is_empty() || filters.iter().any(|filter| filter.contains("mutant"));
+    let wants_mutants =
+        filters.is_empty() || filters.iter().any(|filter| filter.contains("mutant"));
     let has_mutants = suite != Suite::Quick && wants_mutants;
 
     // They come first, because they leave a `quorate-chaos` behind that contains them.
@@ -31,14 +37,19 @@ pub(crate) fn all(suite: Suite, filters: &[String], programs: &Path, results: &P
     tests.push(report(&programs.join("quorate-chaos"), results));
     plan::check(tests.iter().map(|test| test.name.as_str()))?;
 
-    tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.name.contains(filter)));
+    tests.retain(|test| {
+        filters.is_empty() || filters.iter().any(|filter| test.name.contains(filter))
+    });
     if tests.is_empty() {
         return Err(format!("no test's name contains any of {filters:?}").into());
     }
 
     tests.retain(|test| suite.has(&test.name));
     if tests.is_empty() {
-        return Err("the matching tests belong to another suite; use `make test-all` with the same ONLY".into());
+        return Err(
+            "the matching tests belong to another suite; use `make test-all` with the same ONLY"
+                .into(),
+        );
     }
     Ok(tests)
 }
@@ -51,9 +62,12 @@ fn of_cargo(selection: &str) -> Result<Vec<Test>> {
     for line in built.lines() {
         let message: Value = serde_json::from_str(line)?;
         let text = |pointer| message.pointer(pointer).and_then(Value::as_str);
-        let (Some(Value::Bool(true)), Some(program), Some(target), Some(manifest)) =
-            (message.pointer("/profile/test"), text("/executable"), text("/target/name"), text("/manifest_path"))
-        else {
+        let (Some(Value::Bool(true)), Some(program), Some(target), Some(manifest)) = (
+            message.pointer("/profile/test"),
+            text("/executable"),
+            text("/target/name"),
+            text("/manifest_path"),
+        ) else {
             continue;
         };
 
@@ -77,13 +91,26 @@ fn of_cargo(selection: &str) -> Result<Vec<Test>> {
 /// Returns the names of the tests that a binary would run with the given option.
 fn list(program: &str, selection: &str) -> Result<Vec<String>> {
     let listing = output(Command::new(program).args(["--list", "--format", "terse", selection]))?;
-    Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    Ok(listing
+        .lines()
+        .filter_map(|line| line.strip_suffix(": test"))
+        .map(str::to_owned)
+        .collect())
 }
 
 /// Returns the final step, which combines the results of all fault-injection tests.
 fn report(chaos: &Path, results: &Path) -> Test {
     let script = OsStr::new(r#"exec "$0" report "$1"/*.json"#);
-    Test::new(plan::REPORT, "sh", [OsStr::new("-c"), script, chaos.as_os_str(), results.as_os_str()])
+    Test::new(
+        plan::REPORT,
+        "sh",
+        [
+            OsStr::new("-c"),
+            script,
+            chaos.as_os_str(),
+            results.as_os_str(),
+        ],
+    )
 }
 
 fn output(command: &mut Command) -> Result<String> {

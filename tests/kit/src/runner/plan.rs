@@ -114,7 +114,11 @@ const SAMPLES: &[&str] = &[
 const COMPUTES: &[&str] = &[MUTANTS, "scenarios::", "simulation::", "examples"];
 
 /// These spend most of their time waiting for a timeout.
-const IDLES: &[&str] = &["e2e::cluster::setup::", "scenarios::operator::", "softhsm::pin::"];
+const IDLES: &[&str] = &[
+    "e2e::cluster::setup::",
+    "scenarios::operator::",
+    "softhsm::pin::",
+];
 
 /// The slowest tests start first, so that none of them runs alone at the end.
 const LONG: &[&str] = &[
@@ -159,7 +163,8 @@ pub(crate) enum Load {
 
 impl Suite {
     pub(crate) fn has(self, name: &str) -> bool {
-        let is_quick = lists(SAMPLES, name) || !(lists(VARIATIONS, name) || lists(UNCOMMON_SOFTWARE, name));
+        let is_quick =
+            lists(SAMPLES, name) || !(lists(VARIATIONS, name) || lists(UNCOMMON_SOFTWARE, name));
         self == Self::All || is_quick == (self == Self::Quick)
     }
 }
@@ -183,8 +188,20 @@ fn lists(list: &[&str], name: &str) -> bool {
 
 /// Checks that each entry fits one of these tests, so that a new name moves no test to another list.
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
-    let is_old = |start: &&&str| **start != MUTANTS && !names.clone().any(|name| name.starts_with(**start));
-    match [UNCOMMON_SOFTWARE, VARIATIONS, SAMPLES, COMPUTES, IDLES, LONG].into_iter().flatten().find(is_old) {
+    let is_old =
+        |start: &&&str| **start != MUTANTS && !names.clone().any(|name| name.starts_with(**start));
+    match [
+        UNCOMMON_SOFTWARE,
+        VARIATIONS,
+        SAMPLES,
+        COMPUTES,
+        IDLES,
+        LONG,
+    ]
+    .into_iter()
+    .flatten()
+    .find(is_old)
+    {
         Some(start) => Err(format!("no test begins with {start:?}; update {}", file!())),
         None => Ok(()),
     }

@@ -95,7 +95,13 @@ impl Test {
             .stdout(out.try_clone()?)
             .stderr(out)
             .spawn()?;
-        Ok(Running { test: self, child, started: Instant::now(), log: log.to_owned(), stopped: None })
+        Ok(Running {
+            test: self,
+            child,
+            started: Instant::now(),
+            log: log.to_owned(),
+            stopped: None,
+        })
     }
 }
 
@@ -110,7 +116,10 @@ impl Running {
             (_, Some((_, why))) => Outcome::Failed(why.clone()),
             (None, None) => {
                 if self.started.elapsed() > self.test.limit {
-                    self.stop(&format!("it hung, and was ended after {:?}", self.test.limit));
+                    self.stop(&format!(
+                        "it hung, and was ended after {:?}",
+                        self.test.limit
+                    ));
                 }
                 return Ok(None);
             }
@@ -130,7 +139,9 @@ impl Running {
         if !self.test.is_ignored
             && let Some(needs) = read_list(&needs(&self.log))?
         {
-            return Ok(Outcome::Failed(format!("mark this test with #[ignore = \"needs {needs}\"]")));
+            return Ok(Outcome::Failed(format!(
+                "mark this test with #[ignore = \"needs {needs}\"]"
+            )));
         }
         Ok(read_list(&skips(&self.log))?.map_or(Outcome::Passed, Outcome::Skipped))
     }
@@ -205,7 +216,8 @@ fn processor_time_of_children() -> Duration {
 pub(crate) fn interrupted() -> io::Result<impl Future<Output = ()>> {
     let status = fs::read_to_string("/proc/self/status")?;
     let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
-    let ignored = u64::from_str_radix(ignored.unwrap_or_default().trim(), 16).map_err(io::Error::other)?;
+    let ignored =
+        u64::from_str_radix(ignored.unwrap_or_default().trim(), 16).map_err(io::Error::other)?;
     let mut signals = Vec::new();
     for kind in [Signal::HUP, Signal::INT, Signal::TERM].map(Signal::as_raw) {
         if ignored & (1 << (kind - 1)) == 0 {

@@ -30,8 +30,16 @@ impl Places {
         // More clusters than these would wait for one disk.
         let cores = cores.min(8);
         match jobs {
-            Some(jobs) => Self { all: jobs.get(), active: jobs.get(), computing: cores },
-            None => Self { all: 4 * cores, active: 5 * cores / 2, computing: cores },
+            Some(jobs) => Self {
+                all: jobs.get(),
+                active: jobs.get(),
+                computing: cores,
+            },
+            None => Self {
+                all: 4 * cores,
+                active: 5 * cores / 2,
+                computing: cores,
+            },
         }
     }
 
@@ -41,7 +49,12 @@ impl Places {
             return None;
         }
 
-        let count = |load| running.iter().filter(|running| running.test.load == load).count();
+        let count = |load| {
+            running
+                .iter()
+                .filter(|running| running.test.load == load)
+                .count()
+        };
         let computing = count(Load::Computes);
         let active = computing + count(Load::Waits);
         let idle = count(Load::Idles);
@@ -107,7 +120,11 @@ mod tests {
         test
     }
 
-    async fn outcomes(tests: Vec<Test>, dir: &Path, stop: impl Future<Output = ()>) -> Vec<(String, Outcome)> {
+    async fn outcomes(
+        tests: Vec<Test>,
+        dir: &Path,
+        stop: impl Future<Output = ()>,
+    ) -> Vec<(String, Outcome)> {
         let mut all = Vec::new();
         let report = |ended: Ended| all.push((ended.name, ended.outcome));
         let places = Places::new(1, NonZeroUsize::new(2));
@@ -144,18 +161,27 @@ mod tests {
             ("c".to_owned(), Outcome::Skipped("no FUSE".to_owned())),
             failed("d", "exit status: 4"),
         ];
-        assert_eq!(outcomes(tests.into(), dir.path(), pending()).await, expected);
+        assert_eq!(
+            outcomes(tests.into(), dir.path(), pending()).await,
+            expected
+        );
     }
 
     #[tokio::test]
     async fn a_test_with_a_requirement_fails_unless_it_is_marked_as_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let [mut marked, unmarked] = ["a", "b"].map(|name| shell(name, "echo root >$QUORATE_NEEDS", dir.path()));
+        let [mut marked, unmarked] =
+            ["a", "b"].map(|name| shell(name, "echo root >$QUORATE_NEEDS", dir.path()));
         marked.is_ignored = true;
 
-        let expected =
-            [("a".to_owned(), Outcome::Passed), failed("b", r#"mark this test with #[ignore = "needs root"]"#)];
-        assert_eq!(outcomes(vec![marked, unmarked], dir.path(), pending()).await, expected);
+        let expected = [
+            ("a".to_owned(), Outcome::Passed),
+            failed("b", r#"mark this test with #[ignore = "needs root"]"#),
+        ];
+        assert_eq!(
+            outcomes(vec![marked, unmarked], dir.path(), pending()).await,
+            expected
+        );
     }
 
     #[tokio::test]
@@ -183,8 +209,11 @@ mod tests {
     #[tokio::test]
     async fn tests_run_together_and_the_report_after_them() {
         let dir = tempfile::tempdir().unwrap();
-        let tests =
-            [(plan::REPORT, "test -e done"), ("a", "until [ -e b ]; do sleep 0.1; done; touch done"), ("b", "touch b")];
+        let tests = [
+            (plan::REPORT, "test -e done"),
+            ("a", "until [ -e b ]; do sleep 0.1; done; touch done"),
+            ("b", "touch b"),
+        ];
         let tests = tests.map(|(name, script)| shell(name, script, dir.path()));
         let all = outcomes(tests.into(), dir.path(), pending()).await;
         assert_eq!(all.iter().filter(|it| it.1 == Outcome::Passed).count(), 3);

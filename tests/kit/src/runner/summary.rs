@@ -23,7 +23,11 @@ pub(crate) struct Summary {
 
 impl Summary {
     pub(crate) fn new(planned: usize, is_ci: bool) -> Self {
-        Self { planned, is_ci, ..Self::default() }
+        Self {
+            planned,
+            is_ci,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn add(&mut self, ended: Ended) {
@@ -72,9 +76,13 @@ impl Summary {
             lines.push(format!("{} tests did not start", self.not_started()));
         }
         let [all, build, tests] = [build + tests, build, tests].map(minutes);
-        lines.push(format!("It took {all}: {build} for packages and the build, {tests} for the tests."));
+        lines.push(format!(
+            "It took {all}: {build} for packages and the build, {tests} for the tests."
+        ));
         let (passed, failed, skipped) = (self.passed, self.failed.len(), self.skipped());
-        lines.push(format!("{passed} passed, {failed} failed, {skipped} skipped"));
+        lines.push(format!(
+            "{passed} passed, {failed} failed, {skipped} skipped"
+        ));
         lines.join("\n")
     }
 

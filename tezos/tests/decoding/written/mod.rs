@@ -20,8 +20,18 @@ pub(crate) struct Written {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Says {
-    Consensus { magic: u8, chain: [u8; 4], level: u32, round: u32, bls_mode: bool },
-    Operations { names: Vec<OperationName>, ballots: Vec<Option<Ballot>>, ends: Vec<usize> },
+    Consensus {
+        magic: u8,
+        chain: [u8; 4],
+        level: u32,
+        round: u32,
+        bls_mode: bool,
+    },
+    Operations {
+        names: Vec<OperationName>,
+        ballots: Vec<Option<Ballot>>,
+        ends: Vec<usize>,
+    },
 }
 
 /// Generates a level or a round, often one of the bounds.
@@ -128,7 +138,10 @@ fn dal() -> impl Strategy<Value = Vec<u8>> {
             groups.pop();
         }
         let last = groups.len() - 1;
-        groups.iter_mut().take(last).for_each(|group| *group |= 0x80);
+        groups
+            .iter_mut()
+            .take(last)
+            .for_each(|group| *group |= 0x80);
         groups
     })
 }

@@ -39,7 +39,9 @@ fn public_key() -> impl Strategy<Value = Vec<u8>> {
     static KEYS: LazyLock<Vec<Value>> = LazyLock::new(|| cases::of("keys"));
     proptest::sample::select(KEYS.as_slice()).prop_map(|entry| {
         let key = cases::text(&entry, "public_key");
-        let tag = ["ed", "sp", "p2", "BL"].iter().position(|start| key.starts_with(start));
+        let tag = ["ed", "sp", "p2", "BL"]
+            .iter()
+            .position(|start| key.starts_with(start));
         let tag = u8::try_from(tag.unwrap()).unwrap();
         [vec![tag], cases::from_base58(4, key)].concat()
     })
@@ -48,7 +50,8 @@ fn public_key() -> impl Strategy<Value = Vec<u8>> {
 fn entrypoint() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         (0..10_u8).prop_map(|tag| vec![tag]),
-        vec(b'A'..=b'Z', 0..=31).prop_map(|name| { [vec![255, u8::try_from(name.len()).unwrap()], name].concat() }),
+        vec(b'A'..=b'Z', 0..=31)
+            .prop_map(|name| { [vec![255, u8::try_from(name.len()).unwrap()], name].concat() }),
     ]
 }
 
@@ -76,7 +79,8 @@ fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)>
                 },
                 _ => OperationName::Transaction,
             };
-            let parameters = parameters.map(|(entrypoint, argument)| [entrypoint, sized(&argument)].concat());
+            let parameters =
+                parameters.map(|(entrypoint, argument)| [entrypoint, sized(&argument)].concat());
             let body = [amount, destination.unwrap_or(oneself), optional(parameters)].concat();
             (108, source, body, name)
         })
@@ -84,10 +88,12 @@ fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)>
 
 fn manager() -> impl Strategy<Value = OneOperation> {
     let with_key = |tag, name| {
-        (hash(), public_key(), option::of(vec(any::<u8>(), 96))).prop_map(move |(source, key, proof)| {
-            let proof = optional(proof.map(|proof| sized(&proof)));
-            (tag, source, [key, proof].concat(), name)
-        })
+        (hash(), public_key(), option::of(vec(any::<u8>(), 96))).prop_map(
+            move |(source, key, proof)| {
+                let proof = optional(proof.map(|proof| sized(&proof)));
+                (tag, source, [key, proof].concat(), name)
+            },
+        )
     };
     let body = prop_oneof![
         3 => transaction(),
@@ -102,7 +108,11 @@ fn manager() -> impl Strategy<Value = OneOperation> {
         }),
     ];
     (body, vec(any_natural(), 4)).prop_map(|((tag, source, body, name), numbers)| {
-        ([vec![tag], source, numbers.concat(), body].concat(), name, None)
+        (
+            [vec![tag], source, numbers.concat(), body].concat(),
+            name,
+            None,
+        )
     })
 }
 
@@ -113,22 +123,41 @@ fn alone() -> impl Strategy<Value = OneOperation> {
             let bytes = [&[1][..], &level.to_be_bytes(), &nonce].concat();
             (bytes, OperationName::SeedNonceRevelation, None)
         }),
-        (hash(), non_negative(), vec(any::<[u8; 32]>(), 0..4)).prop_map(|(source, period, hashes)| {
-            let hashes = sized(&hashes.concat());
-            let bytes = [&[5][..], &source, &period.to_be_bytes(), &hashes].concat();
-            (bytes, OperationName::Proposals, None)
+        (hash(), non_negative(), vec(any::<[u8; 32]>(), 0..4)).prop_map(
+            |(source, period, hashes)| {
+                let hashes = sized(&hashes.concat());
+                let bytes = [&[5][..], &source, &period.to_be_bytes(), &hashes].concat();
+                (bytes, OperationName::Proposals, None)
+            }
+        ),
+        (hash(), non_negative(), any::<[u8; 32]>(), 0..3_usize).prop_map(
+            move |(source, period, proposal, ballot)| {
+                let (code, ballot) = ballots[ballot];
+                let bytes = [&[6][..], &source, &period.to_be_bytes(), &proposal, &[code]].concat();
+                (bytes, OperationName::Ballot, Some(ballot))
+            }
+        ),
+        vec(any::<u8>(), 200).prop_map(|solution| {
+            (
+                [vec![8], solution].concat(),
+                OperationName::VdfRevelation,
+                None,
+            )
         }),
-        (hash(), non_negative(), any::<[u8; 32]>(), 0..3_usize).prop_map(move |(source, period, proposal, ballot)| {
-            let (code, ballot) = ballots[ballot];
-            let bytes = [&[6][..], &source, &period.to_be_bytes(), &proposal, &[code]].concat();
-            (bytes, OperationName::Ballot, Some(ballot))
+        vec(hash(), 3).prop_map(|hashes| {
+            (
+                [vec![9], hashes.concat()].concat(),
+                OperationName::DrainDelegate,
+                None,
+            )
         }),
-        vec(any::<u8>(), 200)
-            .prop_map(|solution| { ([vec![8], solution].concat(), OperationName::VdfRevelation, None,) }),
-        vec(hash(), 3)
-            .prop_map(|hashes| { ([vec![9], hashes.concat()].concat(), OperationName::DrainDelegate, None,) }),
-        vec(any::<u8>(), 0..40)
-            .prop_map(|bytes| { ([vec![17], sized(&bytes)].concat(), OperationName::FailingNoop, None,) }),
+        vec(any::<u8>(), 0..40).prop_map(|bytes| {
+            (
+                [vec![17], sized(&bytes)].concat(),
+                OperationName::FailingNoop,
+                None,
+            )
+        }),
     ]
 }
 

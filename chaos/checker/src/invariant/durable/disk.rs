@@ -43,11 +43,18 @@ impl Disk<'_> {
     /// not contain the entries, so their content is known from other disks. An entry that no disk
     /// had was never committed.
     pub(super) fn has(&self, entry: Entry, needed: Needed<'_>, known: &Known<'_>) -> bool {
-        let is_covered = self.snapshot.is_some_and(|upto| entry.index <= upto.index && entry.term <= upto.term);
+        let is_covered = self
+            .snapshot
+            .is_some_and(|upto| entry.index <= upto.index && entry.term <= upto.term);
         if is_covered {
-            return known.get(&entry).is_some_and(|watermark| needed.is_done_by(*watermark));
+            return known
+                .get(&entry)
+                .is_some_and(|watermark| needed.is_done_by(*watermark));
         }
-        let here = self.log.get(&entry.index).filter(|(term, _)| *term == entry.term);
+        let here = self
+            .log
+            .get(&entry.index)
+            .filter(|(term, _)| *term == entry.term);
         match (here, self.taken.get(&entry)) {
             (Some((_, watermark)), _) | (None, Some(watermark)) => needed.is_done_by(*watermark),
             (None, None) => false,

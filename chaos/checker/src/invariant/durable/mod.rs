@@ -37,9 +37,18 @@ pub(super) struct Durable<'c> {
 type Advanced<'c> = (WatermarkKey<'c>, LevelRound, &'c str);
 
 impl<'c> Check<'c> for Durable<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
-            Event::Durable { node, entry, watermark } => {
+            Event::Durable {
+                node,
+                entry,
+                watermark,
+            } => {
                 let watermark = watermark.as_ref();
                 self.known.entry(*entry).or_insert(watermark);
                 self.replays.durable(*entry, watermark);
@@ -106,12 +115,17 @@ impl<'c> Durable<'c> {
         let advance = advance_to(message);
         let records = history.signature_mode(message.key) != Some(SignatureMode::Deterministic);
         let Some(advance) = advance.filter(|_| records) else {
-            let text = format!("a signature{} is released as recorded before, but its key records none", of(message));
+            let text = format!(
+                "a signature{} is released as recorded before, but its key records none",
+                of(message)
+            );
             found.add(Invariant::I3, parsed, &[], text);
             return;
         };
         let advances = self.advances.get(&advance);
-        let confirmed = advances.into_iter().flat_map(|all| self.replays.confirmed(node, all));
+        let confirmed = advances
+            .into_iter()
+            .flat_map(|all| self.replays.confirmed(node, all));
         let most = confirmed
             .map(|entry| self.disks_with(entry, Needed::Advance(advance), history))
             .max_by_key(|stored| (stored.is_enough(), stored.disks));
@@ -126,11 +140,21 @@ impl<'c> Durable<'c> {
     }
 
     /// Returns how many of the voters have the entry on disk.
-    fn disks_with<'h>(&self, entry: Entry, needed: Needed<'_>, history: &ParsedHistory<'h>) -> Stored<'h> {
+    fn disks_with<'h>(
+        &self,
+        entry: Entry,
+        needed: Needed<'_>,
+        history: &ParsedHistory<'h>,
+    ) -> Stored<'h> {
         let voters = history.memberships.voters_at(entry.index);
-        let disks =
-            voters.iter().filter_map(|voter| self.disks.get(voter)).filter(|disk| disk.has(entry, needed, &self.known));
-        Stored { disks: disks.count(), voters }
+        let disks = voters
+            .iter()
+            .filter_map(|voter| self.disks.get(voter))
+            .filter(|disk| disk.has(entry, needed, &self.known));
+        Stored {
+            disks: disks.count(),
+            voters,
+        }
     }
 }
 
@@ -156,7 +180,10 @@ fn few(
     history: &ParsedHistory<'_>,
     found: &mut Findings,
 ) {
-    let most = most.unwrap_or_else(|| Stored { disks: 0, voters: history.memberships.last_voters() });
+    let most = most.unwrap_or_else(|| Stored {
+        disks: 0,
+        voters: history.memberships.last_voters(),
+    });
     if !most.is_enough() {
         let text = format!(
             "a signature{} is released, but {what}, which must allow it, is durable on {} of {} \
@@ -172,7 +199,9 @@ fn few(
 /// Returns the description of a consensus message.
 fn of(message: &Message<'_>) -> String {
     let consensus = message.consensus();
-    consensus.map_or_else(String::new, |(watermark_key, level_round)| format!(" of {watermark_key} at {level_round}"))
+    consensus.map_or_else(String::new, |(watermark_key, level_round)| {
+        format!(" of {watermark_key} at {level_round}")
+    })
 }
 
 fn advance_to<'m>(message: &'m Message<'m>) -> Option<Advanced<'m>> {

@@ -57,18 +57,27 @@ struct Raised {
 }
 
 impl<'c> Check<'c> for Operators<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::OperatorAsked { command, action } => {
                 let line = parsed.line;
                 self.commands.insert(*command, Command { action, line });
-                if let Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. }) = action {
+                if let Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. }) =
+                    action
+                {
                     let service = self.keys.entry(key).or_default();
                     service.disabled = None;
                     service.enabling.insert(*command, (line, None));
                 }
             }
-            Event::OperatorReplied { command, reply } => self.replied(*command, *reply, parsed.line),
+            Event::OperatorReplied { command, reply } => {
+                self.replied(*command, *reply, parsed.line)
+            }
             _ => {}
         }
         if let Some(signed) = history.signed_message(parsed) {
@@ -116,7 +125,9 @@ impl<'c> Operators<'c> {
     /// Handles a command that may not have been applied. A refused one enables nothing. An unknown
     /// one has an old generation, so a later `disable` wins.
     fn not_known(&mut self, id: u64, command: Command<'c>, reply: OperatorReply, line: usize) {
-        let (Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. })) = command.action else {
+        let (Action::Enable { key } | Action::Enroll(crate::history::Key { key, .. })) =
+            command.action
+        else {
             return;
         };
         let service = self.keys.entry(key).or_default();
@@ -143,7 +154,9 @@ impl<'c> Operators<'c> {
         let Some(asked) = asked.filter(|_| !self.reported.contains(&signed.id)) else {
             return;
         };
-        let broken = self.disabled(asked, left, signed, history).or_else(|| self.raised(asked, left, signed));
+        let broken = self
+            .disabled(asked, left, signed, history)
+            .or_else(|| self.raised(asked, left, signed));
         if let Some((since, text)) = broken {
             self.reported.insert(signed.id);
             found.add(Invariant::I10, parsed, &[since, asked], text);
@@ -161,7 +174,9 @@ impl<'c> Operators<'c> {
         let stages = self.keys.get(key)?.disabled?;
         let (since, text) = match stages.drained {
             Some(drained) if left > drained => (drained, "drained"),
-            Some(_) | None if asked > stages.committed => (stages.committed, "committed, and requested after that"),
+            Some(_) | None if asked > stages.committed => {
+                (stages.committed, "committed, and requested after that")
+            }
             Some(_) | None => return None,
         };
         if self.is_out(signed, stages.committed, history) {
@@ -172,19 +187,30 @@ impl<'c> Operators<'c> {
 
     /// Returns whether the signature was released, or may have been recorded, before `line`.
     fn is_out(&self, signed: SignedMessage<'_>, line: usize, history: &ParsedHistory<'_>) -> bool {
-        let before = |lines: &BTreeMap<MessageId, usize>| lines.get(&signed.id).is_some_and(|first| *first < line);
-        let may_be_recorded = history.signature_mode(signed.message.key) != Some(SignatureMode::Deterministic);
-        signed.message.consensus().is_some() && (before(&self.released) || (may_be_recorded && before(&self.made)))
+        let before = |lines: &BTreeMap<MessageId, usize>| {
+            lines.get(&signed.id).is_some_and(|first| *first < line)
+        };
+        let may_be_recorded =
+            history.signature_mode(signed.message.key) != Some(SignatureMode::Deterministic);
+        signed.message.consensus().is_some()
+            && (before(&self.released) || (may_be_recorded && before(&self.made)))
     }
 
-    fn raised(&self, asked: usize, left: usize, signed: SignedMessage<'c>) -> Option<(usize, String)> {
+    fn raised(
+        &self,
+        asked: usize,
+        left: usize,
+        signed: SignedMessage<'c>,
+    ) -> Option<(usize, String)> {
         let (watermark_key, level_round) = signed.message.consensus()?;
         let raised = self.raised.get(&(watermark_key.key, watermark_key.chain))?;
         let (since, level) = raised
             .committed
             .at_or_above(level_round.level, asked)
             .or_else(|| raised.drained.at_or_above(level_round.level, left))?;
-        let text = format!("{watermark_key} is released at {level_round} after it was raised to level {level}");
+        let text = format!(
+            "{watermark_key} is released at {level_round} after it was raised to level {level}"
+        );
         Some((since, text))
     }
 }
@@ -203,7 +229,10 @@ impl Service {
         if self.enabling.values().any(|(_, known)| is_open(known)) {
             return;
         }
-        let stages = self.disabled.get_or_insert(Stages { committed: line, drained: None });
+        let stages = self.disabled.get_or_insert(Stages {
+            committed: line,
+            drained: None,
+        });
         if drained {
             stages.drained.get_or_insert(line);
         }

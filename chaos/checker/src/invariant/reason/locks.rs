@@ -37,7 +37,9 @@ impl<'c> Locks<'c> {
     }
 
     pub(super) fn consented(&mut self, request: Request<'c>, line: usize) {
-        self.consents.entry((request.message, request.client)).or_insert(line);
+        self.consents
+            .entry((request.message, request.client))
+            .or_insert(line);
     }
 
     pub(super) fn signed(&mut self, request: Request<'c>, line: usize) {
@@ -46,16 +48,25 @@ impl<'c> Locks<'c> {
 
     pub(super) fn explain_refusal(&self, request: Request<'c>) -> bool {
         let other_bakers = |kind| {
-            let clients = self.highest.get(&WatermarkKey { kind, ..request.watermark_key });
-            clients.into_iter().flatten().filter(|(client, _)| **client != request.client)
+            let clients = self.highest.get(&WatermarkKey {
+                kind,
+                ..request.watermark_key
+            });
+            clients
+                .into_iter()
+                .flatten()
+                .filter(|(client, _)| **client != request.client)
         };
         let precedes_request = |line: Option<&usize>| line.is_some_and(|line| *line < request.line);
 
         match request.watermark_key.kind {
             Kind::Block => false,
-            Kind::Attestation => other_bakers(Kind::Preattestation).any(|(_, highest)| *highest > request.level_round),
+            Kind::Attestation => other_bakers(Kind::Preattestation)
+                .any(|(_, highest)| *highest > request.level_round),
             Kind::Preattestation => {
-                if request.level_round.round == 0 || precedes_request(self.signed.get(&request.message)) {
+                if request.level_round.round == 0
+                    || precedes_request(self.signed.get(&request.message))
+                {
                     return false;
                 }
                 // The cluster remembers only a baker's latest attestation, so a later one may hide a lock.

@@ -52,14 +52,22 @@ struct Refusals {
 }
 
 impl<'c> Check<'c> for Reasons<'c> {
-    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn see(
+        &mut self,
+        parsed: &ParsedLine<'c>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         match parsed.event {
             Event::Run { keys, .. } => {
                 let keys = keys.iter().map(|key| (&*key.key, parsed.line));
                 self.enrolled.extend(keys);
             }
             Event::OperatorAsked { command, action } => self.ordered(*command, action),
-            Event::OperatorReplied { command, reply: OperatorReply::Committed | OperatorReply::Drained } => {
+            Event::OperatorReplied {
+                command,
+                reply: OperatorReply::Committed | OperatorReply::Drained,
+            } => {
                 if let Some(key) = self.enrollments.get(command) {
                     self.enrolled.entry(key).or_insert(parsed.line);
                 }
@@ -90,7 +98,9 @@ impl<'c> Reasons<'c> {
     }
 
     fn refused(&mut self, reason: &str, parsed: &ParsedLine<'_>) {
-        let Some(message) = parsed.message else { return };
+        let Some(message) = parsed.message else {
+            return;
+        };
         let refusals = self.refusals.entry(message).or_default();
         match reason {
             "other_baker" => refusals.for_other_baker = parsed.line,
@@ -105,11 +115,21 @@ impl<'c> Reasons<'c> {
         let Some((watermark_key, level_round)) = message.consensus() else {
             return;
         };
-        let request = Request { client, message: id, watermark_key, level_round, line: parsed.line };
+        let request = Request {
+            client,
+            message: id,
+            watermark_key,
+            level_round,
+            line: parsed.line,
+        };
         self.requests.insert(parsed.line, request);
         self.locks.requested(request);
 
-        let this = || Highest { level_round, message: id, contested: false };
+        let this = || Highest {
+            level_round,
+            message: id,
+            contested: false,
+        };
         let highest = self.asked.entry(watermark_key).or_insert_with(this);
         if level_round > highest.level_round {
             *highest = this();
@@ -118,7 +138,13 @@ impl<'c> Reasons<'c> {
         }
     }
 
-    fn answered(&mut self, status: u16, parsed: &ParsedLine<'_>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+    fn answered(
+        &mut self,
+        status: u16,
+        parsed: &ParsedLine<'_>,
+        history: &'c ParsedHistory<'c>,
+        found: &mut Findings,
+    ) {
         let (Some((_, message)), Some(asked)) = (history.message(parsed), parsed.asked) else {
             return;
         };
@@ -135,7 +161,11 @@ impl<'c> Reasons<'c> {
                 if self.other_requests_explain(request) {
                     return;
                 }
-                let Request { watermark_key, level_round, .. } = request;
+                let Request {
+                    watermark_key,
+                    level_round,
+                    ..
+                } = request;
                 format!(
                     "{watermark_key} is refused at {level_round}, without an equal or higher request and \
                      without a command for the key"
@@ -157,19 +187,30 @@ impl<'c> Reasons<'c> {
     }
 
     fn other_requests_explain(&self, request: Request<'c>) -> bool {
-        let Request { watermark_key, level_round, .. } = request;
+        let Request {
+            watermark_key,
+            level_round,
+            ..
+        } = request;
         let taken = self.asked.get(&watermark_key).is_some_and(|highest| {
-            highest.level_round > level_round || (highest.level_round == level_round && highest.contested)
+            highest.level_round > level_round
+                || (highest.level_round == level_round && highest.contested)
         });
-        taken || (self.with_bakers.contains(watermark_key.key) && self.locks.explain_refusal(request))
+        taken
+            || (self.with_bakers.contains(watermark_key.key) && self.locks.explain_refusal(request))
     }
 
     /// Returns whether the key's policy or an operator command may have caused a refusal.
     fn policy_explains(&self, request: Request<'c>, history: &ParsedHistory<'_>) -> bool {
-        let Request { watermark_key, level_round, line, .. } = request;
+        let Request {
+            watermark_key,
+            level_round,
+            line,
+            ..
+        } = request;
         let refusals = self.refusals.get(&request.message);
-        let blames_other_baker =
-            refusals.is_some_and(|last| last.for_other_baker > line && last.for_other_reason < line);
+        let blames_other_baker = refusals
+            .is_some_and(|last| last.for_other_baker > line && last.for_other_reason < line);
         if blames_other_baker && self.with_bakers.contains(watermark_key.key) {
             return false;
         }
@@ -180,16 +221,25 @@ impl<'c> Reasons<'c> {
     }
 
     /// Returns whether the policy at the start of the run forbids the message.
-    fn is_barred(&self, key: &Key, watermark_key: WatermarkKey<'_>, level_round: LevelRound) -> bool {
+    fn is_barred(
+        &self,
+        key: &Key,
+        watermark_key: WatermarkKey<'_>,
+        level_round: LevelRound,
+    ) -> bool {
         let first_levels = key.first_levels.iter().map(|(_, first_level)| *first_level);
         let first_level = first_levels.max().unwrap_or(i64::MAX);
         // With first level 0, the first request decides where the key starts.
         let from = match first_level {
-            0 => self.began.get(&(watermark_key.key, watermark_key.chain)).copied(),
+            0 => self
+                .began
+                .get(&(watermark_key.key, watermark_key.chain))
+                .copied(),
             first_level => Some(first_level),
         };
         let is_burnt = key.closed.iter().any(|watermark| {
-            WatermarkKey::of(watermark).0 == watermark_key && level_round <= WatermarkKey::of(watermark).1
+            WatermarkKey::of(watermark).0 == watermark_key
+                && level_round <= WatermarkKey::of(watermark).1
         });
         level_round.level < first_level
             || is_burnt

@@ -23,7 +23,11 @@ impl Rig {
         require_fuse();
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
-        Self { control: mount.control(), mount, directory }
+        Self {
+            control: mount.control(),
+            mount,
+            directory,
+        }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -35,7 +39,12 @@ impl Rig {
     }
 
     pub(crate) fn create(&self, name: &str) -> File {
-        OpenOptions::new().create_new(true).read(true).write(true).open(self.path(name)).unwrap()
+        OpenOptions::new()
+            .create_new(true)
+            .read(true)
+            .write(true)
+            .open(self.path(name))
+            .unwrap()
     }
 
     /// Creates a file whose content and name are durable in every mode.

@@ -83,7 +83,12 @@ fn typed(text: &str) -> Result<ImportedWatermark, String> {
         Some((level, round)) => (level, Some(part::<Round>(round)?)),
         None => (level, None),
     };
-    Ok(ImportedWatermark { chain: part::<ChainId>(chain)?, kind, level: part::<Level>(level)?, round })
+    Ok(ImportedWatermark {
+        chain: part::<ChainId>(chain)?,
+        kind,
+        level: part::<Level>(level)?,
+        round,
+    })
 }
 
 /// Reads every source, and gathers the watermarks of `keys`. `chains` are those to sign on, if given.
@@ -131,7 +136,10 @@ pub(super) fn gather(
     }
     match tables.is_empty() {
         true => errors.extend(not_exported),
-        false => errors.extend(keys.iter().flat_map(|key| missing_rows(&tables, *key, &by_hand))),
+        false => errors.extend(
+            keys.iter()
+                .flat_map(|key| missing_rows(&tables, *key, &by_hand)),
+        ),
     }
     if !errors.is_empty() {
         return Err(errors.join("\n"));
@@ -143,15 +151,22 @@ pub(super) fn gather(
 
 /// Returns an error for each kind of message without a row. A table has one for each kind that was signed, but its
 /// export can be in several files.
-fn missing_rows(tables: &[ForeignWatermark], key: PublicKeyHash, by_hand: &[ImportedWatermark]) -> Vec<String> {
+fn missing_rows(
+    tables: &[ForeignWatermark],
+    key: PublicKeyHash,
+    by_hand: &[ImportedWatermark],
+) -> Vec<String> {
     let is_own = |row: &&ForeignWatermark| row.key == key.to_string();
     let own: Vec<_> = tables.iter().filter(is_own).collect();
     let chains: BTreeSet<&str> = own.iter().map(|row| row.chain.as_str()).collect();
-    let all = chains.iter().flat_map(|chain| Kind::ALL.iter().map(move |kind| (*chain, *kind)));
+    let all = chains
+        .iter()
+        .flat_map(|chain| Kind::ALL.iter().map(move |kind| (*chain, *kind)));
     let missing = all.filter(|(chain, kind)| {
         let has = |row: &&ForeignWatermark| row.chain == *chain && row.kind == Ok(*kind);
-        let typed =
-            |typed: &ImportedWatermark| typed.chain.to_string() == *chain && typed.kind.is_none_or(|one| one == *kind);
+        let typed = |typed: &ImportedWatermark| {
+            typed.chain.to_string() == *chain && typed.kind.is_none_or(|one| one == *kind)
+        };
         !own.iter().any(has) && !by_hand.iter().any(typed)
     });
     let errors = missing.map(|(chain, kind)| {
@@ -173,45 +188,49 @@ impl Layout {
         chains: Option<&Chains>,
         now: SystemTime,
     ) -> Result<Content, String> {
-        let watermarks = match self {
-            Self::Octez => {
-                let files = signer_files::of_octez(path, now)?;
-                migrate::all(files.iter().map(|(kind, file)| migrate::octez::watermarks(&file.name, *kind, &file.text)))
-            }
-            Self::Signatory => {
-                let files = signer_files::of_signatory(path, now)?;
-                migrate::all(
-                    files
-                        .iter()
-                        .map(|(chain, file)| migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)),
-                )
-            }
-            Self::OctezBaker => {
-                let files = signer_files::of_octez_baker(path, now)?;
-                warn_if_stale(path, &files, now);
-                migrate::all(
-                    files.iter().map(|(chain, file)| migrate::octez_baker::watermarks(&file.name, *chain, &file.text)),
-                )
-            }
-            Self::DynamoDb if path.is_dir() => {
-                let files = signer_files::of_table(path)?;
-                let contents = files.iter().map(|file| match migrate::content(&file.name, &file.text, keys)? {
-                    Content::Rows(rows) => Ok(rows),
-                    Content::Table { export } => {
-                        Err(format!("{}: the high watermarks are in a table; run `{export}`", file.name))
-                    }
-                });
-                migrate::all(contents)
-            }
-            Self::DynamoDb => {
-                let file = SignerFile::read(path)?;
-                return migrate::content(&file.name, &file.text, keys);
-            }
-            Self::Quorate => {
-                let SignerFile { name, text, .. } = SignerFile::read(path)?;
-                migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
-            }
-        };
+        let watermarks =
+            match self {
+                Self::Octez => {
+                    let files = signer_files::of_octez(path, now)?;
+                    migrate::all(files.iter().map(|(kind, file)| {
+                        migrate::octez::watermarks(&file.name, *kind, &file.text)
+                    }))
+                }
+                Self::Signatory => {
+                    let files = signer_files::of_signatory(path, now)?;
+                    migrate::all(files.iter().map(|(chain, file)| {
+                        migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
+                    }))
+                }
+                Self::OctezBaker => {
+                    let files = signer_files::of_octez_baker(path, now)?;
+                    warn_if_stale(path, &files, now);
+                    migrate::all(files.iter().map(|(chain, file)| {
+                        migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
+                    }))
+                }
+                Self::DynamoDb if path.is_dir() => {
+                    let files = signer_files::of_table(path)?;
+                    let contents = files.iter().map(|file| {
+                        match migrate::content(&file.name, &file.text, keys)? {
+                            Content::Rows(rows) => Ok(rows),
+                            Content::Table { export } => Err(format!(
+                                "{}: the high watermarks are in a table; run `{export}`",
+                                file.name
+                            )),
+                        }
+                    });
+                    migrate::all(contents)
+                }
+                Self::DynamoDb => {
+                    let file = SignerFile::read(path)?;
+                    return migrate::content(&file.name, &file.text, keys);
+                }
+                Self::Quorate => {
+                    let SignerFile { name, text, .. } = SignerFile::read(path)?;
+                    migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
+                }
+            };
         Ok(Content::Rows(watermarks?.concat()))
     }
 }

@@ -5,10 +5,19 @@ fn a_watermark_can_be_entered_by_hand() {
     let import = typed("block:NetXdQprcVkpaWU=12/3").unwrap();
     assert_eq!(import.chain, ChainId::MAINNET);
     assert_eq!(import.kind, Some(Kind::Block));
-    assert_eq!((import.level.get(), import.round.map(Round::get)), (12, Some(3)));
+    assert_eq!(
+        (import.level.get(), import.round.map(Round::get)),
+        (12, Some(3))
+    );
     let import = typed("NetXdQprcVkpaWU=12").unwrap();
     assert_eq!((import.kind, import.round), (None, None));
-    for wrong in ["NetXdQprcVkpaWU", "NetXdQprcVkpaWU=", "NetXdQprcVkpaWU=2147483648", "x=1", "/var/lib/signatory"] {
+    for wrong in [
+        "NetXdQprcVkpaWU",
+        "NetXdQprcVkpaWU=",
+        "NetXdQprcVkpaWU=2147483648",
+        "x=1",
+        "/var/lib/signatory",
+    ] {
         assert!(wrong.parse::<WatermarkSource>().is_err(), "{wrong}");
     }
 }
@@ -32,15 +41,28 @@ fn keys_json_needs_the_exported_table() {
         path
     };
     let config = format!(r#"{{"chain_ratchet": "dynamodb", "keys": {{"{key}": {{}}}}}}"#);
-    let row = |kind: &str| format!(r#"{{"sig_type": "{kind}_NetXdQprcVkpaWU_{key}", "lastblock": 7, "lastround": 0}}"#);
+    let row = |kind: &str| {
+        format!(r#"{{"sig_type": "{kind}_NetXdQprcVkpaWU_{key}", "lastblock": 7, "lastround": 0}}"#)
+    };
     let votes = format!("[{}, {}]", row("Preendorsement"), row("Endorsement"));
-    let source =
-        |signer: &str, path: PathBuf| -> WatermarkSource { format!("{signer}:{}", path.display()).parse().unwrap() };
+    let source = |signer: &str, path: PathBuf| -> WatermarkSource {
+        format!("{signer}:{}", path.display()).parse().unwrap()
+    };
     let config = source("tacoinfra", put("keys.json", &config));
     let votes = source("dynamodb", put("export/data/1.json", &votes));
-    let block = source("dynamodb", put("export/data/2.json", &format!("[{}]", row("Baking"))));
+    let block = source(
+        "dynamodb",
+        put("export/data/2.json", &format!("[{}]", row("Baking"))),
+    );
     let all = source("dynamodb", directory.path().join("export"));
-    let read = |sources: &[WatermarkSource]| gather(sources, &[key.parse().unwrap()], None, SystemTime::UNIX_EPOCH);
+    let read = |sources: &[WatermarkSource]| {
+        gather(
+            sources,
+            &[key.parse().unwrap()],
+            None,
+            SystemTime::UNIX_EPOCH,
+        )
+    };
     let said = read(std::slice::from_ref(&config)).unwrap_err();
     assert!(said.contains("aws dynamodb scan"), "{said}");
     // The other file of the export may have a higher level.
@@ -53,5 +75,9 @@ fn keys_json_needs_the_exported_table() {
     assert_eq!(read(&[all]).unwrap().imports, both.imports);
     // An export is always new, so its age does not show whether the signer had stopped. Quorate
     // prints a reminder.
-    assert!(both.lines.iter().any(|line| line.contains("since this was exported")));
+    assert!(
+        both.lines
+            .iter()
+            .any(|line| line.contains("since this was exported"))
+    );
 }

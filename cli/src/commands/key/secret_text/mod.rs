@@ -29,8 +29,7 @@ struct Entry<'a> {
     value: Cow<'a, str>,
 }
 
-const DAMAGED: &str =
-    "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
+const DAMAGED: &str = "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
 
 pub(super) const SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
 
@@ -55,12 +54,19 @@ pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
         ([], Some(_)) if text.contains("value") => Err(DAMAGED.to_owned()),
         ([], _) => one_in(text),
         ([one], None) => one_in(&one.value),
-        (several, None) => Err(format!("there are {} keys; choose one with `--name`: {}", several.len(), names())),
+        (several, None) => Err(format!(
+            "there are {} keys; choose one with `--name`: {}",
+            several.len(),
+            names()
+        )),
         (some, Some(name)) => {
             let mut found = some.iter().filter(|entry| entry.name == name);
             match (found.next(), found.next()) {
                 (Some(found), None) => one_in(&found.value),
-                _ => Err(format!("exactly one key must have this name; there are: {}", names())),
+                _ => Err(format!(
+                    "exactly one key must have this name; there are: {}",
+                    names()
+                )),
             }
         }
     }
@@ -87,7 +93,9 @@ fn one_in(text: &str) -> Result<Secret, String> {
     let (mut found, wrong) = keys_in(text);
     match (found.pop(), wrong) {
         (Some(secret), None) if found.is_empty() => Ok(secret),
-        (Some(_), _) => Err("there are several secret keys, or parts of them; use a text with only one".to_owned()),
+        (Some(_), _) => Err(
+            "there are several secret keys, or parts of them; use a text with only one".to_owned(),
+        ),
         (None, Some(error)) => Err(error.to_string()),
         (None, None) => Err(without_key(text)),
     }
@@ -146,7 +154,10 @@ fn without_key(text: &str) -> String {
     let what = match () {
         () if text.trim().is_empty() => "the input is empty; copy the secret key again",
         () if has("ledger:") => device,
-        () if ["http:", "https:", "tcp:", "unix:", "remote:"].into_iter().any(has) => {
+        () if ["http:", "https:", "tcp:", "unix:", "remote:"]
+            .into_iter()
+            .any(has) =>
+        {
             "this is the address of another signer, which has the key. Import it from the file secret_keys on that \
              machine. If it is a TezSign or another device, the key cannot leave it: see docs/new-keys.md"
         }
@@ -156,7 +167,9 @@ fn without_key(text: &str) -> String {
         () if ["tz1", "tz2", "tz3", "tz4"].into_iter().any(has) => {
             "this is the hash of a public key; use octez's file secret_keys, or `octez-client show address ALIAS -S`"
         }
-        () if has("-----BEGIN") => "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk",
+        () if has("-----BEGIN") => {
+            "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk"
+        }
         () if (12..=24).contains(&text.split_whitespace().count()) => {
             "these are the words of a wallet; run `octez-client import keys from mnemonic ALIAS` first, then \
              `octez-client show address ALIAS -S`"

@@ -39,10 +39,16 @@ fn a_secret_key_is_found_in_every_text_of_octez() {
 fn one_of_several_keys_is_chosen_by_name() {
     let keys = [(); 2].map(|()| SecretKey::generate(Curve::P256).unwrap());
     let [one, other] = keys.each_ref().map(SecretKey::reveal);
-    let text = format!(r#"[{{"name":"alice","value":"{}"}},{{"name":"bob","value":"{}"}}]"#, *one, *other);
+    let text = format!(
+        r#"[{{"name":"alice","value":"{}"}},{{"name":"bob","value":"{}"}}]"#,
+        *one, *other
+    );
     let [_, bob] = keys.map(|key| key.public_key().hash().to_string());
     assert_eq!(found(&text, Some("bob")), Ok(bob));
-    for (name, expected) in [(None, "`--name`: alice, bob"), (Some("eve"), "there are: alice, bob")] {
+    for (name, expected) in [
+        (None, "`--name`: alice, bob"),
+        (Some("eve"), "there are: alice, bob"),
+    ] {
         let error = found(&text, name).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
@@ -60,7 +66,10 @@ fn a_text_without_a_secret_key_says_where_the_key_is() {
         (&format!("remote:{hash}"), "another signer"),
         (hash, "hash of a public key"),
         (&words, "words of a wallet"),
-        ("edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsi", "checksum"),
+        (
+            "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsi",
+            "checksum",
+        ),
         ("{\"a\":1}", "not a secret key"),
     ] {
         let error = found(text, None).unwrap_err();
@@ -72,10 +81,16 @@ fn a_text_without_a_secret_key_says_where_the_key_is() {
 #[test]
 fn a_name_never_selects_another_key() {
     let entry = |name: &str, value: &str| format!(r#"{{ "name": "{name}", "value": "{value}" }}"#);
-    let payout = entry("payout", "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh");
+    let payout = entry(
+        "payout",
+        "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh",
+    );
     let baker = entry("baker", "ledger://a");
     for (text, expected) in [
-        (format!("$ cat secret_keys\n[ {payout}, {baker} ]"), "in a device"),
+        (
+            format!("$ cat secret_keys\n[ {payout}, {baker} ]"),
+            "in a device",
+        ),
         (format!("[ {payout},\u{a0}{baker} ]"), "damaged"),
         (format!("[ {payout}, {{ \"name\": \"baker\","), "damaged"),
         (format!("[ {baker}, {baker} ]"), "exactly one"),

@@ -36,17 +36,29 @@ impl SignerFile {
         let text = input::file(path, EXPORT_BYTES_MAX)?;
         let json = input::json(&text).map_err(|what| format!("{name}: {what}"))?;
         // After reading, to notice a change meanwhile.
-        let changed = std::fs::metadata(path).and_then(|metadata| metadata.modified()).map_err(unreadable)?;
-        Ok(Self { text: json.to_owned(), changed, name })
+        let changed = std::fs::metadata(path)
+            .and_then(|metadata| metadata.modified())
+            .map_err(unreadable)?;
+        Ok(Self {
+            text: json.to_owned(),
+            changed,
+            name,
+        })
     }
 
     /// Returns how many seconds ago it was changed.
     pub(super) fn age_s(&self, now: SystemTime) -> u64 {
-        now.duration_since(self.changed).unwrap_or_default().as_secs()
+        now.duration_since(self.changed)
+            .unwrap_or_default()
+            .as_secs()
     }
 
     /// Checks that its program, the old signer or the baker, no longer writes this file.
-    pub(in crate::commands) fn check_not_in_use(self, program: &str, now: SystemTime) -> Result<Self, String> {
+    pub(in crate::commands) fn check_not_in_use(
+        self,
+        program: &str,
+        now: SystemTime,
+    ) -> Result<Self, String> {
         let name = &self.name;
         let changed = match now.duration_since(self.changed) {
             Ok(age) if age >= QUIET => return Ok(self),
@@ -65,7 +77,10 @@ impl SignerFile {
 }
 
 /// Returns the time, to compare it with that of a file.
-#[expect(clippy::disallowed_methods, reason = "it may refuse a file of a signer that still runs, and allows nothing")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it may refuse a file of a signer that still runs, and allows nothing"
+)]
 pub(in crate::commands) fn now() -> SystemTime {
     SystemTime::now()
 }
@@ -76,7 +91,9 @@ pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, Signer
     if path.is_file() {
         let name = path.file_name().and_then(|name| name.to_str());
         let kind = name.and_then(kind_of).ok_or_else(|| {
-            no_watermarks("is not one of octez-signer's *_high_watermarks; use a file with its original name")
+            no_watermarks(
+                "is not one of octez-signer's *_high_watermarks; use a file with its original name",
+            )
         })?;
         return read_all([(kind, path.to_owned())], SIGNER, now);
     }
@@ -108,7 +125,10 @@ pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, Signer
 }
 
 /// Reads octez-baker's files: the directory of its wallet, or one file.
-pub(super) fn of_octez_baker(path: &Path, now: SystemTime) -> Result<Vec<(ChainId, SignerFile)>, String> {
+pub(super) fn of_octez_baker(
+    path: &Path,
+    now: SystemTime,
+) -> Result<Vec<(ChainId, SignerFile)>, String> {
     let paths = match path.is_file() {
         true => vec![path.to_owned()],
         false => listed(path)?,
@@ -161,7 +181,10 @@ fn is_renamed(name: &str) -> bool {
 }
 
 /// Reads Signatory's files: a base directory, its `watermark_v2`, or one file.
-pub(super) fn of_signatory(path: &Path, now: SystemTime) -> Result<Vec<(ChainId, SignerFile)>, String> {
+pub(super) fn of_signatory(
+    path: &Path,
+    now: SystemTime,
+) -> Result<Vec<(ChainId, SignerFile)>, String> {
     let no_watermarks = |path: &Path, what: &str| format!("{}: {what}", path.display());
     let has = |name: &str| path.join(name).is_dir();
     let paths = match path.is_file() {
@@ -176,12 +199,21 @@ pub(super) fn of_signatory(path: &Path, now: SystemTime) -> Result<Vec<(ChainId,
         }
         false => listed(path)?,
     };
-    let json = paths.into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "json"));
+    let json = paths
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|ending| ending == "json"));
     let mut files = Vec::new();
     for path in json {
-        let chain = path.file_stem().and_then(|name| name.to_str()).and_then(|name| name.parse::<ChainId>().ok());
-        let chain =
-            chain.ok_or_else(|| no_watermarks(&path, "is not named after a chain, like NetXdQprcVkpaWU.json"))?;
+        let chain = path
+            .file_stem()
+            .and_then(|name| name.to_str())
+            .and_then(|name| name.parse::<ChainId>().ok());
+        let chain = chain.ok_or_else(|| {
+            no_watermarks(
+                &path,
+                "is not named after a chain, like NetXdQprcVkpaWU.json",
+            )
+        })?;
         files.push((chain, path));
     }
     if files.is_empty() {
@@ -196,8 +228,13 @@ pub(super) fn of_signatory(path: &Path, now: SystemTime) -> Result<Vec<(ChainId,
 
 /// Returns the sorted paths in a directory.
 pub(in crate::commands) fn listed(directory: &Path) -> Result<Vec<std::path::PathBuf>, String> {
-    let failed =
-        |error: std::io::Error| format!("{}: cannot be listed: {}", directory.display(), input::with_advice(&error));
+    let failed = |error: std::io::Error| {
+        format!(
+            "{}: cannot be listed: {}",
+            directory.display(),
+            input::with_advice(&error)
+        )
+    };
     let entries = std::fs::read_dir(directory).map_err(failed)?;
     let paths = entries.map(|entry| entry.map(|entry| entry.path()));
     let mut paths: Vec<_> = paths.collect::<Result<_, _>>().map_err(failed)?;

@@ -10,7 +10,12 @@ fn put(path: &Path, text: &str, now: SystemTime, age: u64) {
     #[expect(clippy::disallowed_methods, reason = "a test needs no power cut")]
     fs::write(path, text).unwrap();
     let changed = now.checked_sub(Duration::from_secs(age)).unwrap();
-    File::options().write(true).open(path).unwrap().set_modified(changed).unwrap();
+    File::options()
+        .write(true)
+        .open(path)
+        .unwrap()
+        .set_modified(changed)
+        .unwrap();
 }
 
 fn words<T: std::fmt::Debug>(read: Result<Vec<T>, String>) -> String {
@@ -39,7 +44,12 @@ fn a_file_that_changed_in_the_last_minute_is_refused_r42() {
 fn a_file_from_the_future_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let (file, now) = (directory.path().join("block_high_watermarks"), now());
-    put(&file, WATERMARKS, now.checked_add(Duration::from_secs(900)).unwrap(), 0);
+    put(
+        &file,
+        WATERMARKS,
+        now.checked_add(Duration::from_secs(900)).unwrap(),
+        0,
+    );
     assert!(words(of_octez(directory.path(), now)).contains("run `touch "));
 }
 
@@ -62,7 +72,10 @@ fn a_directory_or_one_file_can_be_read() {
     let [(kind, of_directory)] = &of_octez(directory.path(), now).unwrap()[..] else {
         panic!("one file");
     };
-    assert_eq!((*kind, of_directory.text.as_str()), (Kind::Attestation, WATERMARKS));
+    assert_eq!(
+        (*kind, of_directory.text.as_str()),
+        (Kind::Attestation, WATERMARKS)
+    );
     assert_eq!(of_octez(&file, now).unwrap().len(), 1);
     let file = directory.path().join("watermark_v2/NetXdQprcVkpaWU.json");
     put(&file, "{}", now, 90);
@@ -91,9 +104,17 @@ fn a_directory_without_watermarks_is_refused() {
 fn old_formats_of_signatory_are_refused() {
     for older in ["watermark", "watermark_v1"] {
         let directory = tempfile::tempdir().unwrap();
-        put(&directory.path().join(older).join("NetXdQprcVkpaWU.json"), "{}", now(), 90);
+        put(
+            &directory.path().join(older).join("NetXdQprcVkpaWU.json"),
+            "{}",
+            now(),
+            90,
+        );
         let said = words(of_signatory(directory.path(), now()));
-        assert!(said.contains("start a current version of Signatory once"), "{said}");
+        assert!(
+            said.contains("start a current version of Signatory once"),
+            "{said}"
+        );
     }
 }
 
@@ -102,8 +123,16 @@ fn old_formats_of_signatory_are_refused() {
 fn a_file_with_another_name_is_not_read() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("secret_keys");
-    put(&file, r#"[{"name": "baker", "value": "unencrypted:edsk"}]"#, now(), 90);
-    for said in [words(of_octez(&file, now())), words(of_signatory(&file, now()))] {
+    put(
+        &file,
+        r#"[{"name": "baker", "value": "unencrypted:edsk"}]"#,
+        now(),
+        90,
+    );
+    for said in [
+        words(of_octez(&file, now())),
+        words(of_signatory(&file, now())),
+    ] {
         assert!(!said.contains("edsk"), "{said}");
         assert!(said.contains("secret_keys"), "{said}");
     }
@@ -114,7 +143,12 @@ fn a_file_with_another_name_is_not_read() {
 fn a_broken_link_is_refused_r42() {
     let directory = tempfile::tempdir().unwrap();
     let now = now();
-    put(&directory.path().join("block_high_watermarks"), WATERMARKS, now, 61);
+    put(
+        &directory.path().join("block_high_watermarks"),
+        WATERMARKS,
+        now,
+        61,
+    );
     let link = directory.path().join("attestation_high_watermarks");
     std::os::unix::fs::symlink("/nowhere/attestation_high_watermarks", &link).unwrap();
     let said = words(of_octez(directory.path(), now));
@@ -130,7 +164,11 @@ fn an_old_file_does_not_replace_a_missing_new_one_r42() {
         let read = of_octez(directory.path(), now).unwrap();
         read.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>()
     };
-    let older = ["block_high_watermarks", "preendorsement_high_watermarks", "endorsement_high_watermarks"];
+    let older = [
+        "block_high_watermarks",
+        "preendorsement_high_watermarks",
+        "endorsement_high_watermarks",
+    ];
     for name in older {
         put(&directory.path().join(name), WATERMARKS, now, 61);
     }

@@ -63,9 +63,15 @@ impl LocalCluster<'_> {
         let mut all = lost.nodes.clone();
         for (wanted, member) in &card.members {
             let is_known = all.values().any(|node| node.member == *member);
-            if !is_known && all.len() < LOST_NODES_MAX && !mutant::active(Mutant::MembersNotHandedOver) {
+            if !is_known
+                && all.len() < LOST_NODES_MAX
+                && !mutant::active(Mutant::MembersNotHandedOver)
+            {
                 // A restored node may have given the id to another one.
-                let free = [*wanted].into_iter().chain(1..).find(|id| !all.contains_key(id))?;
+                let free = [*wanted]
+                    .into_iter()
+                    .chain(1..)
+                    .find(|id| !all.contains_key(id))?;
                 let (member, stopped) = (member.clone(), false);
                 all.insert(free, LostNode { member, stopped });
             }
@@ -73,9 +79,14 @@ impl LocalCluster<'_> {
         for node in all.values_mut() {
             node.stopped |= card.stopped.contains(&node.member.fingerprint);
         }
-        let news = all.into_iter().filter(|(id, node)| lost.nodes.get(id) != Some(node));
+        let news = all
+            .into_iter()
+            .filter(|(id, node)| lost.nodes.get(id) != Some(node));
         let nodes: BTreeMap<_, _> = news.collect();
-        let levels = card.claims.iter().filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
+        let levels = card
+            .claims
+            .iter()
+            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
         let signed: Vec<_> = levels.filter(|level| self.is_open(*level)).collect();
         (!nodes.is_empty() || !signed.is_empty()).then(|| {
             let orders = Orders::new();
@@ -122,7 +133,9 @@ impl LocalCluster<'_> {
             Some(_) if !has_majority => Verdict::Warn,
             Some(_) if is_member || lost.is_some() || self.mutant_pins(sender) => Verdict::Wait,
             Some(ours)
-                if ours.is_new && (!theirs.is_new || (theirs.first, card.cluster) < (ours.first, self.cluster)) =>
+                if ours.is_new
+                    && (!theirs.is_new
+                        || (theirs.first, card.cluster) < (ours.first, self.cluster)) =>
             {
                 Verdict::GiveWay
             }
@@ -131,15 +144,33 @@ impl LocalCluster<'_> {
     }
 
     /// Returns the verdict that weighs most for a claim.
-    pub(super) fn worst_verdict(&self, sender: Fingerprint, card: &Card, claim: &Claim) -> Option<Verdict> {
+    pub(super) fn worst_verdict(
+        &self,
+        sender: Fingerprint,
+        card: &Card,
+        claim: &Claim,
+    ) -> Option<Verdict> {
         let verdicts = self.chains_of(card, claim);
-        verdicts.filter_map(|chain| self.verdict((sender, card), claim, chain)).max()
+        verdicts
+            .filter_map(|chain| self.verdict((sender, card), claim, chain))
+            .max()
     }
 
     /// Returns the chains for which a claim counts.
-    pub(super) fn chains_of(&self, card: &Card, claim: &Claim) -> impl Iterator<Item = Option<ChainId>> {
-        let key = self.state.keys.get(&claim.key).filter(|_| claim.chain.is_none());
-        let ours = key.into_iter().flat_map(chains).filter(move |chain| card.claim(claim.key, *chain) == Some(claim));
+    pub(super) fn chains_of(
+        &self,
+        card: &Card,
+        claim: &Claim,
+    ) -> impl Iterator<Item = Option<ChainId>> {
+        let key = self
+            .state
+            .keys
+            .get(&claim.key)
+            .filter(|_| claim.chain.is_none());
+        let ours = key
+            .into_iter()
+            .flat_map(chains)
+            .filter(move |chain| card.claim(claim.key, *chain) == Some(claim));
         ours.chain([claim.chain])
     }
 
@@ -163,7 +194,8 @@ impl LocalCluster<'_> {
                 }
                 is_valid
             });
-            let is_ours = key.is_some_and(|key| claim.chain.is_none() || chains(key).contains(&claim.chain));
+            let is_ours =
+                key.is_some_and(|key| claim.chain.is_none() || chains(key).contains(&claim.chain));
             is_whole || is_ours || unknown.next().is_some()
         });
     }
@@ -182,7 +214,11 @@ impl LocalCluster<'_> {
 
     /// Returns the lost clusters. With 0.6.0, a cluster could list itself.
     pub(super) fn lost_clusters(&self) -> impl Iterator<Item = ([u8; 16], &LostCluster)> {
-        let all = self.state.lost_clusters.iter().map(|(id, lost)| (*id, lost));
+        let all = self
+            .state
+            .lost_clusters
+            .iter()
+            .map(|(id, lost)| (*id, lost));
         all.filter(|(id, _)| Some(*id) != self.cluster)
     }
 
@@ -216,13 +252,16 @@ fn newer(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
     let (chain, level) = (message.chain(), message.level_round().level);
     let highest = key.highest(chain).map(|highest| highest.level);
     // The first level for all chains says nothing about one that the key does not use.
-    let is_unused = matches!(key.policy.chains, Chains::Any { .. }) && highest.is_none() && !key.watermarks.is_empty();
+    let is_unused = matches!(key.policy.chains, Chains::Any { .. })
+        && highest.is_none()
+        && !key.watermarks.is_empty();
     let is_recent = level >= key.policy.chains.first_level(chain)? && Some(level) >= highest;
     (is_recent && !is_unused && !key.may_have_signed(&message)).then_some(message)
 }
 
 fn is_signed(key: &EnrolledKey, last: &LastSigned) -> bool {
-    mutant::active(Mutant::CardSignatureUnverified) || key.public_key.verify(&last.bytes, &last.signature).is_ok()
+    mutant::active(Mutant::CardSignatureUnverified)
+        || key.public_key.verify(&last.bytes, &last.signature).is_ok()
 }
 
 #[cfg(test)]

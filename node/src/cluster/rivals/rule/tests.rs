@@ -16,7 +16,10 @@ fn level(level: u32) -> Level {
 }
 
 fn member(node: u8) -> Member {
-    Member { address: format!("10.0.0.{node}:7101").parse().unwrap(), fingerprint: Fingerprint([node; 32]) }
+    Member {
+        address: format!("10.0.0.{node}:7101").parse().unwrap(),
+        fingerprint: Fingerprint([node; 32]),
+    }
 }
 
 fn attestation(at: u32, content: u8) -> Vec<u8> {
@@ -40,7 +43,12 @@ impl<'a> One<'a> {
         key.enabled = true;
         let mut state = State::default();
         state.keys.insert(key.public_key.hash(), key);
-        Self { number, secret, state, last: None }
+        Self {
+            number,
+            secret,
+            state,
+            last: None,
+        }
     }
 
     fn key(&mut self) -> &mut EnrolledKey {
@@ -51,21 +59,36 @@ impl<'a> One<'a> {
         let bytes = attestation(at, self.number);
         let watermark = HighWatermark {
             level_round: LevelRound::new(level(at), Round::ZERO),
-            state: WatermarkState::Granted { digest: Digest::of(&bytes), signature: None },
+            state: WatermarkState::Granted {
+                digest: Digest::of(&bytes),
+                signature: None,
+            },
             raised_at_s: 0,
         };
-        self.key().watermarks.insert((CHAIN, Kind::Attestation), watermark);
+        self.key()
+            .watermarks
+            .insert((CHAIN, Kind::Attestation), watermark);
         let (key, signature) = (self.secret.public_key().hash(), self.secret.sign(&bytes));
-        self.last = Some(LastSigned { key, bytes, signature });
+        self.last = Some(LastSigned {
+            key,
+            bytes,
+            signature,
+        });
         self
     }
 
     /// Remembers the other cluster as lost.
     fn recovered(mut self, has_order: bool) -> Self {
-        let node = LostNode { member: member(THEIRS), stopped: false };
+        let node = LostNode {
+            member: member(THEIRS),
+            stopped: false,
+        };
         let order = self.secret.sign(StopOrder::new([THEIRS; 16]).bytes());
         let orders = has_order.then(|| (self.secret.public_key().hash(), order));
-        let lost = LostCluster { nodes: [(1, node)].into(), orders: Orders::from_iter(orders) };
+        let lost = LostCluster {
+            nodes: [(1, node)].into(),
+            orders: Orders::from_iter(orders),
+        };
         self.state.lost_clusters.insert([THEIRS; 16], lost);
         self
     }
@@ -129,12 +152,19 @@ fn a_handover_holds_the_key_until_it_is_recorded_r12() {
     assert_eq!(ours.local().handover(sender, &card), None, "it still runs");
     card.stopped.insert(sender);
     card.members.insert(2, member(7));
-    assert_eq!(ours.local().handover(member(7).fingerprint, &card), None, "a stranger");
+    assert_eq!(
+        ours.local().handover(member(7).fingerprint, &card),
+        None,
+        "a stranger"
+    );
     assert_eq!(ours.hears(card.clone()), Some(Verdict::Close));
 
     let action = rules::command::Action::Command(ours.local().handover(sender, &card).unwrap());
     ours.state.format = 2;
-    rules::apply(&mut ours.state, &rules::command::Proposal { at_s: 0, action });
+    rules::apply(
+        &mut ours.state,
+        &rules::command::Proposal { at_s: 0, action },
+    );
     assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
     let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
     assert_eq!(missing, [(2, &member(7))]);
@@ -151,7 +181,10 @@ fn only_a_newer_valid_signature_disables_a_key_r12() {
         assert_eq!(ours.hears(signed(at)), Some(Verdict::Disable));
     }
     assert_eq!(ours.hears(signed(19)), Some(Verdict::Page));
-    assert_eq!(One::new(OURS, &key, 10).hears(signed(9)), Some(Verdict::GiveWay));
+    assert_eq!(
+        One::new(OURS, &key, 10).hears(signed(9)),
+        Some(Verdict::GiveWay)
+    );
 
     let (mut replayed, mut forged) = (signed(21), signed(21));
     replayed.claims[0].last.clone_from(&ours.last);
@@ -159,8 +192,15 @@ fn only_a_newer_valid_signature_disables_a_key_r12() {
     assert_eq!(ours.hears(replayed), Some(Verdict::Page));
     assert_eq!(ours.hears(forged), Some(Verdict::Page));
 
-    assert_eq!(ours.clone().recovered(true).hears(signed(21)), Some(Verdict::Wait), "it will stop");
-    assert_eq!(ours.recovered(false).hears(signed(21)), Some(Verdict::Disable));
+    assert_eq!(
+        ours.clone().recovered(true).hears(signed(21)),
+        Some(Verdict::Wait),
+        "it will stop"
+    );
+    assert_eq!(
+        ours.recovered(false).hears(signed(21)),
+        Some(Verdict::Disable)
+    );
 }
 
 #[test]
@@ -168,10 +208,14 @@ fn an_old_signature_of_an_unused_chain_disables_nothing() {
     let key = secret();
     let mut ours = One::new(OURS, &key, 10).signed(20);
     let (_, watermark) = ours.key().watermarks.pop_first().unwrap();
-    ours.key().policy.chains = Chains::Any { first_level: Level::ZERO };
+    ours.key().policy.chains = Chains::Any {
+        first_level: Level::ZERO,
+    };
     let card = One::new(THEIRS, &key, 1).signed(5).card();
     assert_eq!(ours.hears(card.clone()), Some(Verdict::Disable));
-    ours.key().watermarks.insert((ChainId([1; 4]), Kind::Attestation), watermark);
+    ours.key()
+        .watermarks
+        .insert((ChainId([1; 4]), Kind::Attestation), watermark);
     assert_eq!(ours.hears(card), Some(Verdict::GiveWay));
 }
 
@@ -181,21 +225,30 @@ fn a_card_keeps_all_proofs_and_few_foreign_claims() {
     let (mut ours, mut card) = (One::new(OURS, &keys[0], 10), Card::default());
     for key in &keys {
         ours.state.keys.extend(One::new(OURS, key, 10).state.keys);
-        card.claims.extend(One::new(THEIRS, key, 1).signed(20).card().claims);
+        card.claims
+            .extend(One::new(THEIRS, key, 1).signed(20).card().claims);
     }
-    let foreign =
-        (0..1000_u32).map(|number| Claim { chain: Some(ChainId(number.to_be_bytes())), ..card.claims[0].clone() });
+    let foreign = (0..1000_u32).map(|number| Claim {
+        chain: Some(ChainId(number.to_be_bytes())),
+        ..card.claims[0].clone()
+    });
     card.claims = [foreign.collect(), card.claims.clone(), card.claims.clone()].concat();
     ours.local().verify(member(THEIRS).fingerprint, &mut card);
     assert_eq!(card.claims.len(), UNKNOWN_MAX + 10);
-    assert_eq!(card.claims.iter().filter(|it| it.last.is_some()).count(), 10);
+    assert_eq!(
+        card.claims.iter().filter(|it| it.last.is_some()).count(),
+        10
+    );
 }
 
 #[test]
 fn an_order_of_an_unknown_key_excuses_no_signature_r12() {
     let (key, later) = (secret(), secret());
     let mut ours = One::new(OURS, &key, 10);
-    ours.state.lost_clusters = One::new(OURS, &later, 10).recovered(true).state.lost_clusters;
+    ours.state.lost_clusters = One::new(OURS, &later, 10)
+        .recovered(true)
+        .state
+        .lost_clusters;
     let card = One::new(THEIRS, &key, 1).signed(21).card();
     assert_eq!(ours.hears(card), Some(Verdict::Disable));
 }
@@ -204,8 +257,14 @@ fn an_order_of_an_unknown_key_excuses_no_signature_r12() {
 fn a_claim_needs_an_enabled_key_and_a_majority() {
     let key = secret();
     let (mut ours, mut theirs) = (One::new(OURS, &key, 10), One::new(THEIRS, &key, 1));
-    let alone = Card { majority: BTreeSet::new(), ..theirs.card() };
-    let with_us = Card { majority: [OURS, THEIRS].map(|it| member(it).fingerprint).into(), ..theirs.card() };
+    let alone = Card {
+        majority: BTreeSet::new(),
+        ..theirs.card()
+    };
+    let with_us = Card {
+        majority: [OURS, THEIRS].map(|it| member(it).fingerprint).into(),
+        ..theirs.card()
+    };
     assert_eq!(ours.hears(alone.clone()), Some(Verdict::Warn));
     assert_eq!(ours.hears(with_us), Some(Verdict::Warn));
     ours.key().enabled = false;
@@ -221,7 +280,10 @@ fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
     let ours = One::new(OURS, &key, 10).signed(20);
     let (mut local, sender) = (ours.local(), member(THEIRS).fingerprint);
     local.members.insert(sender);
-    let mut card = Card { cluster: local.cluster, ..One::new(THEIRS, &key, 10).card() };
+    let mut card = Card {
+        cluster: local.cluster,
+        ..One::new(THEIRS, &key, 10).card()
+    };
     assert_eq!(hears(&local, card.clone()), Some(Verdict::Wait));
     local.trusted.insert(sender);
     assert_eq!(hears(&local, card.clone()), None);
@@ -235,19 +297,31 @@ fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
 fn of_two_clusters_at_most_one_goes_on_signing_r12() {
     let key = secret();
     let all = |number| {
-        let pasts = [1, 3, 5].into_iter().flat_map(|first| (0..5).map(move |at| (first, at)));
+        let pasts = [1, 3, 5]
+            .into_iter()
+            .flat_map(|first| (0..5).map(move |at| (first, at)));
         let ones = pasts.map(|(first, at)| match One::new(number, &key, first) {
             one if at >= first => one.signed(at),
             one => one,
         });
         ones.collect::<Vec<_>>()
     };
-    for (one, other) in all(OURS).iter().flat_map(|one| all(THEIRS).into_iter().map(move |other| (one, other))) {
+    for (one, other) in all(OURS)
+        .iter()
+        .flat_map(|one| all(THEIRS).into_iter().map(move |other| (one, other)))
+    {
         let verdicts = [one.hears(other.card()), other.hears(one.card())];
-        let signs = verdicts.iter().filter(|it| **it <= Some(Verdict::Page)).count();
+        let signs = verdicts
+            .iter()
+            .filter(|it| **it <= Some(Verdict::Page))
+            .count();
         let highest = [one, &other].map(|it| it.card().claims[0].highest);
         let is_same = highest[0].is_some() && highest[0] == highest[1];
-        assert_eq!(signs, usize::from(!is_same), "{verdicts:?} after {highest:?}");
+        assert_eq!(
+            signs,
+            usize::from(!is_same),
+            "{verdicts:?} after {highest:?}"
+        );
     }
 }
 
@@ -258,7 +332,8 @@ fn a_card_with_foreign_text_is_not_valid() {
     assert!(card.is_valid());
     for address in ["", "a\nb:1", "$(x):1", "\u{1b}[2J:1", "`x`:1"] {
         let stored: Member =
-            raft_store::codec::decode(&raft_store::codec::encode(&(address, [0_u8; 32])).unwrap()).unwrap();
+            raft_store::codec::decode(&raft_store::codec::encode(&(address, [0_u8; 32])).unwrap())
+                .unwrap();
         let (mut own, mut of_member) = (card.clone(), card.clone());
         own.address = stored.address.clone();
         of_member.members.insert(1, stored);

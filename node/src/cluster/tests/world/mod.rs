@@ -59,7 +59,9 @@ pub(super) struct World {
 impl Drop for World {
     fn drop(&mut self) {
         let others = std::mem::take(&mut *self.others.lock().unwrap());
-        let nodes = std::mem::take(&mut self.nodes).into_iter().map(|(id, node)| (node, self.directory(id)));
+        let nodes = std::mem::take(&mut self.nodes)
+            .into_iter()
+            .map(|(id, node)| (node, self.directory(id)));
         let all: Vec<_> = nodes.chain(others).collect();
         let end = async {
             for (node, directory) in all {
@@ -78,7 +80,10 @@ impl World {
         // The log is shown if the test fails.
         let filter = Targets::new().with_target("node", tracing::Level::INFO);
         let log = tracing_subscriber::fmt::layer().with_test_writer();
-        tracing_subscriber::registry().with(log.with_filter(filter)).try_init().ok();
+        tracing_subscriber::registry()
+            .with(log.with_filter(filter))
+            .try_init()
+            .ok();
         // Not in /tmp, which may be in memory.
         let beside = std::env::current_exe().unwrap();
         let root = tempfile::tempdir_in(beside.parent().unwrap()).unwrap();
@@ -89,10 +94,20 @@ impl World {
         addresses.sort_by_key(SocketAddr::port);
         let key = SecretKey::generate(Curve::Ed25519).unwrap();
         let (nodes, at, lines) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        let mut world = Self { nodes, others: Mutex::default(), at, _reserved: reserved, lines, key, root };
+        let mut world = Self {
+            nodes,
+            others: Mutex::default(),
+            at,
+            _reserved: reserved,
+            lines,
+            key,
+            root,
+        };
         for (id, address) in (1..).zip(addresses) {
             let fingerprint = DataDir::create(&world.directory(id)).unwrap();
-            world.lines.push(format!("{address}#{fingerprint}").parse().unwrap());
+            world
+                .lines
+                .push(format!("{address}#{fingerprint}").parse().unwrap());
             world.at.insert(id, address);
             let directory = DataDir::open(&world.directory(id), None).unwrap();
             let node = start_on(directory, listen(address).await).await.unwrap();
@@ -131,7 +146,9 @@ impl World {
                 kinds: [Kind::Block, Kind::Preattestation, Kind::Attestation].into(),
                 operations: [].into(),
                 ballots: [].into(),
-                chains: Chains::Any { first_level: Level::new(0).unwrap() },
+                chains: Chains::Any {
+                    first_level: Level::new(0).unwrap(),
+                },
                 authorized_keys: vec![],
             },
             imports: vec![],
@@ -149,12 +166,20 @@ impl World {
     /// Waits until all running nodes know the same leader, and returns it.
     pub(super) async fn leader(&self) -> u64 {
         let common_leader = || async {
-            let seen: Vec<_> = self.nodes.values().map(|node| node.view().borrow().leader).collect();
+            let seen: Vec<_> = self
+                .nodes
+                .values()
+                .map(|node| node.view().borrow().leader)
+                .collect();
             let first = seen.first().copied().flatten();
             let all_agree = seen.iter().all(|leader| *leader == first);
-            first.filter(|leader| all_agree && self.nodes.contains_key(leader)).ok_or_else(|| format!("{seen:?}"))
+            first
+                .filter(|leader| all_agree && self.nodes.contains_key(leader))
+                .ok_or_else(|| format!("{seen:?}"))
         };
-        wait_for("a common leader", PATIENCE, common_leader).await.unwrap()
+        wait_for("a common leader", PATIENCE, common_leader)
+            .await
+            .unwrap()
     }
 
     /// Requests a grant for an attestation at `level` from the leader. Tries again if the leader
@@ -162,12 +187,21 @@ impl World {
     pub(super) async fn advance(&self, level: u32, salt: u8) -> GrantDecision {
         let request = || async {
             let leader = self.leader().await;
-            self.try_advance(leader, level, salt).await.map_err(|error| error.to_string())
+            self.try_advance(leader, level, salt)
+                .await
+                .map_err(|error| error.to_string())
         };
-        wait_for("a grant decision", PATIENCE, request).await.unwrap()
+        wait_for("a grant decision", PATIENCE, request)
+            .await
+            .unwrap()
     }
 
-    pub(super) async fn try_advance(&self, node: u64, level: u32, salt: u8) -> Result<GrantDecision, CommitError> {
+    pub(super) async fn try_advance(
+        &self,
+        node: u64,
+        level: u32,
+        salt: u8,
+    ) -> Result<GrantDecision, CommitError> {
         let replica = self.nodes[&node].replica().unwrap();
         let request = Request {
             key: self.pkh(),
@@ -180,7 +214,9 @@ impl World {
         let PolicyDecision::Consensus(allowed) = decision else {
             return Err(CommitError::NotLeader { leader: None }); // the enrollment is on its way
         };
-        replica.advance(allowed, Instant::now() + Duration::from_secs(2)).await
+        replica
+            .advance(allowed, Instant::now() + Duration::from_secs(2))
+            .await
     }
 
     /// Waits until the watermark is at `level` on every running node.
@@ -188,16 +224,28 @@ impl World {
         let all_reached = || async {
             for (id, node) in &self.nodes {
                 let state = node.replica().unwrap().state();
-                let watermarks = state.keys.get(&self.pkh()).map(|key| key.watermarks.clone());
-                let highest =
-                    watermarks.into_iter().flatten().map(|(_, watermark)| watermark.level_round.level.get()).max();
+                let watermarks = state
+                    .keys
+                    .get(&self.pkh())
+                    .map(|key| key.watermarks.clone());
+                let highest = watermarks
+                    .into_iter()
+                    .flatten()
+                    .map(|(_, watermark)| watermark.level_round.level.get())
+                    .max();
                 if highest != Some(level) {
                     return Err(format!("node {id} is at {highest:?}"));
                 }
             }
             Ok(())
         };
-        wait_for(&format!("a watermark at level {level}"), PATIENCE, all_reached).await.unwrap();
+        wait_for(
+            &format!("a watermark at level {level}"),
+            PATIENCE,
+            all_reached,
+        )
+        .await
+        .unwrap();
     }
 
     /// Ends a node without a transfer of leadership.
@@ -223,7 +271,8 @@ impl World {
     pub(super) async fn start(&mut self, id: u64) {
         let directory = DataDir::open(&self.directory(id), None).unwrap();
         let listener = listen(self.at[&id]).await;
-        self.nodes.insert(id, start_on(directory, listener).await.unwrap());
+        self.nodes
+            .insert(id, start_on(directory, listener).await.unwrap());
     }
 
     /// Starts a node with another data directory.
@@ -265,8 +314,14 @@ impl World {
     /// Waits until all other nodes trust this boot of a node.
     pub(super) async fn wait_until_trusted(&self, id: u64, boot: u64) {
         for other in self.nodes.keys().filter(|other| **other != id) {
-            let of = |view: &View| view.peers[&id].hello.as_ref().map(|hello| hello.boot.counter);
-            self.sees(*other, "that boot", |view| of(view) == Some(boot)).await;
+            let of = |view: &View| {
+                view.peers[&id]
+                    .hello
+                    .as_ref()
+                    .map(|hello| hello.boot.counter)
+            };
+            self.sees(*other, "that boot", |view| of(view) == Some(boot))
+                .await;
         }
     }
 
@@ -274,7 +329,9 @@ impl World {
     pub(super) async fn sees(&self, id: u64, what: &str, fits: impl Fn(&View) -> bool) -> View {
         let mut view = self.nodes[&id].view();
         let seen = timeout(PATIENCE, view.wait_for(|view| fits(view))).await;
-        seen.unwrap_or_else(|_| panic!("node {id} does not see {what}")).unwrap().clone()
+        seen.unwrap_or_else(|_| panic!("node {id} does not see {what}"))
+            .unwrap()
+            .clone()
     }
 }
 

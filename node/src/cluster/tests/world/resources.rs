@@ -12,11 +12,20 @@ pub(super) fn reserve_port() -> TcpSocket {
 
 /// Listens as soon as the port is free, which may be a moment after the last node has ended.
 pub(super) async fn listen(at: SocketAddr) -> TcpListener {
-    let bind = || async { TcpListener::bind(at).await.map_err(|error| error.to_string()) };
-    wait_for(&format!("{at} to be free"), PATIENCE, bind).await.unwrap()
+    let bind = || async {
+        TcpListener::bind(at)
+            .await
+            .map_err(|error| error.to_string())
+    };
+    wait_for(&format!("{at} to be free"), PATIENCE, bind)
+        .await
+        .unwrap()
 }
 
-pub(super) async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result<Cluster, ExitError> {
+pub(super) async fn start_on(
+    data_dir: DataDir,
+    listener: TcpListener,
+) -> Result<Cluster, ExitError> {
     let address = listener.local_addr().unwrap().to_string();
     let transport = TlsTransport::new(data_dir.identity().key(), listener).unwrap();
     Cluster::start(Setup {
@@ -35,7 +44,13 @@ pub(super) async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result
 /// the node.
 pub(super) async fn free(directory: &Path) {
     let is_unlocked = || async { fs::File::open(directory).unwrap().try_lock().is_ok() };
-    wait_for(&format!("{} to be closed", directory.display()), PATIENCE, is_unlocked).await.unwrap();
+    wait_for(
+        &format!("{} to be closed", directory.display()),
+        PATIENCE,
+        is_unlocked,
+    )
+    .await
+    .unwrap();
 }
 
 /// Opens and closes a data directory, which increases its boot counter.

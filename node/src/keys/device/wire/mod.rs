@@ -22,7 +22,11 @@ pub trait Wire: std::fmt::Display + Send + Sync {
     fn check<'a>(&'a self, key: &'a PublicKey) -> BoxFuture<'a, Result<(), WireError>>;
 
     /// Asks for a signature, which the caller must verify.
-    fn sign<'a>(&'a self, key: &'a PublicKey, message: &'a Allowed) -> BoxFuture<'a, Result<Signature, WireError>>;
+    fn sign<'a>(
+        &'a self,
+        key: &'a PublicKey,
+        message: &'a Allowed,
+    ) -> BoxFuture<'a, Result<Signature, WireError>>;
 }
 
 /// The message of a grant or a permit. Only the keystore creates it.
@@ -53,7 +57,11 @@ impl WireError {
         /// Signatory's errors for a key that is missing from its configuration, and for a vault that denies access.
         const UNUSABLE_KEY: [&str; 2] = ["is not listed in config", "(Azure/"];
 
-        let Self::Refused { status: Some(403), text } = self else {
+        let Self::Refused {
+            status: Some(403),
+            text,
+        } = self
+        else {
             return false;
         };
         !UNUSABLE_KEY.iter().any(|error| text.contains(error))
@@ -77,9 +85,15 @@ impl Wire for SignerAddress {
             if let Self::Http(_) = self {
                 return Ok(self.client()?.public_key(&key).await?);
             }
-            let answer = self.ask_about_key(&[&[PUBLIC_KEY], &key.to_bytes()]).await?;
-            let found = answer.get(1..).and_then(|raw| PublicKey::from_raw(key.curve(), raw).ok());
-            found.filter(|found| found.hash() == key).ok_or_else(|| refused("it sent another public key"))
+            let answer = self
+                .ask_about_key(&[&[PUBLIC_KEY], &key.to_bytes()])
+                .await?;
+            let found = answer
+                .get(1..)
+                .and_then(|raw| PublicKey::from_raw(key.curve(), raw).ok());
+            found
+                .filter(|found| found.hash() == key)
+                .ok_or_else(|| refused("it sent another public key"))
         }
         .boxed()
     }
@@ -92,9 +106,11 @@ impl Wire for SignerAddress {
                 return match self.client()?.sign(key, &noop).await {
                     // A device that only bakes has read the request before it refuses it.
                     Ok(_) | Err(ClientError::ErrorResponse { status: 400, .. }) => Ok(()),
-                    Err(ClientError::ErrorResponse { status: 403, message, .. }) if is_policy_refusal(&message) => {
-                        Ok(())
-                    }
+                    Err(ClientError::ErrorResponse {
+                        status: 403,
+                        message,
+                        ..
+                    }) if is_policy_refusal(&message) => Ok(()),
                     Err(error) => Err(error.into()),
                 };
             }
@@ -102,21 +118,36 @@ impl Wire for SignerAddress {
             if key.curve() == Curve::Bls12_381 {
                 return self.public_key(key.hash()).await.map(drop);
             }
-            self.ask_about_key(&[&[NONCE_HASH], &key.hash().to_bytes(), &sized(CHECK)]).await.map(drop)
+            self.ask_about_key(&[&[NONCE_HASH], &key.hash().to_bytes(), &sized(CHECK)])
+                .await
+                .map(drop)
         }
         .boxed()
     }
 
-    fn sign<'a>(&'a self, key: &'a PublicKey, message: &'a Allowed) -> BoxFuture<'a, Result<Signature, WireError>> {
+    fn sign<'a>(
+        &'a self,
+        key: &'a PublicKey,
+        message: &'a Allowed,
+    ) -> BoxFuture<'a, Result<Signature, WireError>> {
         async move {
             if let Self::Http(_) = self {
                 return Ok(self.client()?.sign(key, message.bytes()).await?);
             }
             // A tz4 key has its tag twice, and then the version of its signatures.
-            let (tags, version): (&[u8], &[u8]) =
-                if key.curve() == Curve::Bls12_381 { (&[SIGN, 3], &[2]) } else { (&[SIGN], &[]) };
-            let request = [tags, &key.hash().to_bytes(), version, &sized(message.bytes())];
-            Signature::from_raw(key.curve(), &ask(self.connect().await?, &request).await?).map_err(refused)
+            let (tags, version): (&[u8], &[u8]) = if key.curve() == Curve::Bls12_381 {
+                (&[SIGN, 3], &[2])
+            } else {
+                (&[SIGN], &[])
+            };
+            let request = [
+                tags,
+                &key.hash().to_bytes(),
+                version,
+                &sized(message.bytes()),
+            ];
+            Signature::from_raw(key.curve(), &ask(self.connect().await?, &request).await?)
+                .map_err(refused)
         }
         .boxed()
     }
@@ -128,8 +159,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl SignerAddress {
     fn client(&self) -> Result<Client, WireError> {
-        let options = Options { response_timeout: Duration::from_secs(3600), ..Options::default() };
-        self.to_string().parse().and_then(|url| Client::new(vec![url], options)).map_err(WireError::Silent)
+        let options = Options {
+            response_timeout: Duration::from_secs(3600),
+            ..Options::default()
+        };
+        self.to_string()
+            .parse()
+            .and_then(|url| Client::new(vec![url], options))
+            .map_err(WireError::Silent)
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
@@ -151,9 +188,9 @@ impl SignerAddress {
 
         match ask(self.connect().await?, &[&[AUTHORIZED_KEYS]]).await {
             Err(WireError::Silent(_)) => answer,
-            Ok(_) | Err(WireError::Refused { .. }) => {
-                Err(refused("it closed the connection, so it may not have this key"))
-            }
+            Ok(_) | Err(WireError::Refused { .. }) => Err(refused(
+                "it closed the connection, so it may not have this key",
+            )),
         }
     }
 }
@@ -167,10 +204,16 @@ pub async fn ask_public_key(
 }
 
 /// Sends the parts of a request after their length. After its length, the answer has 0 for a value and 1 for an error.
-async fn ask(mut signer: impl AsyncRead + AsyncWrite + Unpin, parts: &[&[u8]]) -> Result<Vec<u8>, WireError> {
+async fn ask(
+    mut signer: impl AsyncRead + AsyncWrite + Unpin,
+    parts: &[&[u8]],
+) -> Result<Vec<u8>, WireError> {
     let request = parts.concat();
-    let length = u16::try_from(request.len()).map_err(|_long| refused("the message is too long for its protocol"))?;
-    signer.write_all(&[&length.to_be_bytes(), &*request].concat()).await?;
+    let length = u16::try_from(request.len())
+        .map_err(|_long| refused("the message is too long for its protocol"))?;
+    signer
+        .write_all(&[&length.to_be_bytes(), &*request].concat())
+        .await?;
     let (length, tag) = (signer.read_u16().await?, signer.read_u8().await?);
     if tag > 1 {
         return Err(WireError::Silent("it speaks another protocol".to_owned()));
@@ -181,8 +224,12 @@ async fn ask(mut signer: impl AsyncRead + AsyncWrite + Unpin, parts: &[&[u8]]) -
         0 => Ok(answer),
         // The error is in BSON, whose texts stand between its numbers.
         _ => {
-            let texts = answer.split(|byte| !(b' '..=b'~').contains(byte)).filter(|text| text.len() > 1);
-            Err(refused(String::from_utf8_lossy(&Vec::from_iter(texts).join(&b' '))))
+            let texts = answer
+                .split(|byte| !(b' '..=b'~').contains(byte))
+                .filter(|text| text.len() > 1);
+            Err(refused(String::from_utf8_lossy(
+                &Vec::from_iter(texts).join(&b' '),
+            )))
         }
     }
 }
@@ -205,21 +252,36 @@ fn is_policy_refusal(message: &str) -> bool {
 }
 
 fn sized(bytes: &[u8]) -> Vec<u8> {
-    [&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(), bytes].concat()
+    [
+        &u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(),
+        bytes,
+    ]
+    .concat()
 }
 
 fn refused(text: impl ToString) -> WireError {
-    WireError::Refused { status: None, text: readable(&text.to_string()) }
+    WireError::Refused {
+        status: None,
+        text: readable(&text.to_string()),
+    }
 }
 
 /// Returns the beginning of a foreign text as one line, without HTML tags. Backticks are for our own commands.
 fn readable(text: &str) -> String {
     let is_html = text.trim_start().starts_with('<');
     let parts = text.split(|c| c == '<' && is_html);
-    let outside = parts.map(|part| part.split_once('>').filter(|_| is_html).map_or(part, |(_, after)| after));
+    let outside = parts.map(|part| {
+        part.split_once('>')
+            .filter(|_| is_html)
+            .map_or(part, |(_, after)| after)
+    });
     let words = outside.flat_map(|part| part.split(|c: char| !c.is_ascii_graphic() || c == '`'));
-    let line = Vec::from_iter(words.filter(|word| !word.is_empty()).take(ERROR_CHARS_MAX)).join(" ");
-    without_secrets(&line).chars().take(ERROR_CHARS_MAX).collect()
+    let line =
+        Vec::from_iter(words.filter(|word| !word.is_empty()).take(ERROR_CHARS_MAX)).join(" ");
+    without_secrets(&line)
+        .chars()
+        .take(ERROR_CHARS_MAX)
+        .collect()
 }
 
 impl From<io::Error> for WireError {
@@ -231,12 +293,19 @@ impl From<io::Error> for WireError {
 impl From<ClientError> for WireError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::ErrorResponse { status, message, .. } => {
-                Self::Refused { status: Some(status), text: readable(&message) }
-            }
+            ClientError::ErrorResponse {
+                status, message, ..
+            } => Self::Refused {
+                status: Some(status),
+                text: readable(&message),
+            },
             ClientError::InvalidSignature { why, .. } => refused(why),
-            ClientError::NoResponse { why, .. } => Self::Silent(readable(why.rsplit(": ").next().unwrap_or(&why))),
-            ClientError::AllNodesFailed { mut attempts } => attempts.pop().map_or_else(|| refused(""), Self::from),
+            ClientError::NoResponse { why, .. } => {
+                Self::Silent(readable(why.rsplit(": ").next().unwrap_or(&why)))
+            }
+            ClientError::AllNodesFailed { mut attempts } => {
+                attempts.pop().map_or_else(|| refused(""), Self::from)
+            }
         }
     }
 }

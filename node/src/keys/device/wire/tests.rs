@@ -8,7 +8,11 @@ use tezos::{Curve, PublicKey, SecretKey};
 use super::{Wire as _, WireError};
 use crate::config::SignerAddress;
 
-fn start_signer(model: Model, scheme: &str, curve: Curve) -> (Arc<Device>, SignerAddress, PublicKey) {
+fn start_signer(
+    model: Model,
+    scheme: &str,
+    curve: Curve,
+) -> (Arc<Device>, SignerAddress, PublicKey) {
     let secret = SecretKey::generate(curve).unwrap();
     let key = secret.public_key().clone();
     let device = Device::start(model, &format!("{scheme}://127.0.0.1:0"), [secret].into());
@@ -22,8 +26,14 @@ async fn a_key_removed_from_octez_signer_does_not_make_the_signer_unreachable() 
         let (_device, signer, key) = start_signer(Model::OctezSigner, "tcp", curve);
         let removed = SecretKey::generate(curve).unwrap().public_key().clone();
 
-        for result in [signer.check(&removed).await, signer.public_key(removed.hash()).await.map(drop)] {
-            assert!(matches!(result, Err(WireError::Refused { .. })), "{curve:?}: {result:?}");
+        for result in [
+            signer.check(&removed).await,
+            signer.public_key(removed.hash()).await.map(drop),
+        ] {
+            assert!(
+                matches!(result, Err(WireError::Refused { .. })),
+                "{curve:?}: {result:?}"
+            );
         }
         assert_eq!(signer.check(&key).await, Ok(()));
     }
@@ -34,8 +44,14 @@ async fn a_signer_that_closes_every_connection_is_unreachable() {
     let (device, signer, key) = start_signer(Model::OctezSigner, "tcp", Curve::Ed25519);
     for trouble in [Trouble::Off, Trouble::CutAnswer] {
         device.state().trouble = Some(trouble);
-        for result in [signer.check(&key).await, signer.public_key(key.hash()).await.map(drop)] {
-            assert!(matches!(result, Err(WireError::Silent(_))), "{trouble:?}: {result:?}");
+        for result in [
+            signer.check(&key).await,
+            signer.public_key(key.hash()).await.map(drop),
+        ] {
+            assert!(
+                matches!(result, Err(WireError::Silent(_))),
+                "{trouble:?}: {result:?}"
+            );
         }
     }
 }
@@ -45,18 +61,36 @@ async fn assert_403_fails_the_first_check(message: &'static str) {
     device.state().forbidden = Some(message);
 
     let result = signer.check(&key).await;
-    assert!(matches!(result, Err(WireError::Refused { status: Some(403), .. })), "{message}: {result:?}");
+    assert!(
+        matches!(
+            result,
+            Err(WireError::Refused {
+                status: Some(403),
+                ..
+            })
+        ),
+        "{message}: {result:?}"
+    );
 }
 
 #[tokio::test]
 async fn a_key_missing_from_signatorys_configuration_fails_the_check() {
-    assert_403_fails_the_first_check("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx is not listed in config").await;
+    assert_403_fails_the_first_check(
+        "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx is not listed in config",
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn a_vault_permission_error_fails_the_check_even_if_it_resembles_a_policy_refusal() {
-    assert_403_fails_the_first_check("(Azure/vault): Forbidden: the access policy has no sign permission").await;
-    assert_403_fails_the_first_check("(Azure/vault): Forbidden: operation sign is not allowed on a disabled key").await;
+    assert_403_fails_the_first_check(
+        "(Azure/vault): Forbidden: the access policy has no sign permission",
+    )
+    .await;
+    assert_403_fails_the_first_check(
+        "(Azure/vault): Forbidden: operation sign is not allowed on a disabled key",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -65,7 +99,10 @@ async fn a_signer_that_starts_to_answer_403_fails_the_check_until_it_recovers() 
     assert_eq!(signer.check(&key).await, Ok(()));
 
     device.state().forbidden = Some("this key may not be used");
-    assert_eq!(signer.check(&key).await.unwrap_err().to_string(), "403: this key may not be used");
+    assert_eq!(
+        signer.check(&key).await.unwrap_err().to_string(),
+        "403: this key may not be used"
+    );
 
     device.state().forbidden = None;
     assert_eq!(signer.check(&key).await, Ok(()));

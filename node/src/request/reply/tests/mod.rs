@@ -4,7 +4,8 @@ use http_body_util::BodyExt as _;
 use hyper::header;
 use rules::command::{LimitedItem, Refusal};
 use tezos::{
-    Ballot, ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKeyHash, Round, SecretKey, Signature,
+    Ballot, ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKeyHash, Round,
+    SecretKey, Signature,
 };
 
 use super::*;
@@ -29,7 +30,9 @@ fn at(level: u32, round: u32) -> LevelRound {
 }
 
 fn signature() -> Signature {
-    SecretKey::generate(Curve::Ed25519).unwrap().sign(b"a message")
+    SecretKey::generate(Curve::Ed25519)
+        .unwrap()
+        .sign(b"a message")
 }
 
 async fn body(reply: &Reply) -> String {
@@ -40,7 +43,9 @@ async fn body(reply: &Reply) -> String {
 /// Returns the `msg` of an error trace, and checks the rest of it.
 async fn message(reply: &Reply) -> String {
     let trace: serde_json::Value = serde_json::from_str(&body(reply).await).unwrap();
-    let [failure] = trace.as_array().unwrap().as_slice() else { panic!("{trace}") };
+    let [failure] = trace.as_array().unwrap().as_slice() else {
+        panic!("{trace}")
+    };
     assert_eq!(failure["kind"], "temporary");
     assert_eq!(failure["id"], "failure");
     assert_eq!(failure.as_object().unwrap().len(), 3);
@@ -48,7 +53,12 @@ async fn message(reply: &Reply) -> String {
 }
 
 fn refused(refusal: Refusal) -> Reply {
-    Refused { key: key(), consensus: Some((mainnet(), Kind::Attestation, at(10, 0))), refusal }.into()
+    Refused {
+        key: key(),
+        consensus: Some((mainnet(), Kind::Attestation, at(10, 0))),
+        refusal,
+    }
+    .into()
 }
 
 #[tokio::test]
@@ -60,16 +70,29 @@ async fn every_refusal_and_failure_has_its_status_and_its_text() {
         assert_eq!(message(&reply).await, text);
         assert_eq!(reply.reason(), Some(reason), "{text}");
         let overloaded = matches!(reply, Reply::Failed(Failed::Overloaded(_)));
-        assert_eq!(response.headers().contains_key(header::RETRY_AFTER), overloaded, "{text}");
+        assert_eq!(
+            response.headers().contains_key(header::RETRY_AFTER),
+            overloaded,
+            "{text}"
+        );
     }
 }
 
 /// octez-client sends no authentication for a proof of possession, so its advice would not help.
 #[test]
 fn a_proof_without_authentication_names_the_command() {
-    let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else { panic!("not refused") };
-    let text = refused.text(Known { proves: true, ..Known::default() });
-    for part in ["quorate key prove-possession tz1VSUr", "--consensus-key-pop", "--companion-key-pop"] {
+    let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else {
+        panic!("not refused")
+    };
+    let text = refused.text(Known {
+        proves: true,
+        ..Known::default()
+    });
+    for part in [
+        "quorate key prove-possession tz1VSUr",
+        "--consensus-key-pop",
+        "--companion-key-pop",
+    ] {
         assert!(text.contains(part), "{text}");
     }
 }
@@ -78,13 +101,24 @@ fn a_proof_without_authentication_names_the_command() {
 async fn a_replayed_signature_has_the_same_response() {
     let signature = signature();
     for replayed in [false, true] {
-        let reply = Reply::Signed { signature: signature.clone(), replayed };
+        let reply = Reply::Signed {
+            signature: signature.clone(),
+            replayed,
+        };
         assert_eq!(reply.http().status(), 200);
-        assert_eq!(body(&reply).await, format!("{{\"signature\":\"{signature}\"}}\n"));
+        assert_eq!(
+            body(&reply).await,
+            format!("{{\"signature\":\"{signature}\"}}\n")
+        );
         assert_eq!(reply.reason(), None);
     }
-    let proven = Reply::Proven { proof: signature.clone() };
-    assert_eq!(body(&proven).await, format!("{{\"bls_prove_possession\":\"{signature}\"}}\n"));
+    let proven = Reply::Proven {
+        proof: signature.clone(),
+    };
+    assert_eq!(
+        body(&proven).await,
+        format!("{{\"bls_prove_possession\":\"{signature}\"}}\n")
+    );
 }
 
 #[test]
@@ -102,7 +136,10 @@ fn no_status_means_both_a_refusal_and_a_failure_p4() {
 
 #[test]
 fn an_encoded_reply_keeps_its_type_r21() {
-    let signed = Reply::Signed { signature: signature(), replayed: true };
+    let signed = Reply::Signed {
+        signature: signature(),
+        replayed: true,
+    };
     for (reply, ..) in rows().into_iter().chain([(signed, 200, "", "")]) {
         let bytes = raft_store::codec::encode(&reply).unwrap();
         assert_eq!(raft_store::codec::decode::<Reply>(&bytes).unwrap(), reply);
@@ -112,17 +149,38 @@ fn an_encoded_reply_keeps_its_type_r21() {
 #[test]
 fn a_refused_command_is_a_refusal() {
     for why in [
-        Refusal::Generation { expected: 1, actual: 2 },
+        Refusal::Generation {
+            expected: 1,
+            actual: 2,
+        },
         Refusal::AlreadyEnrolled,
         Refusal::ImportIntoEnabled,
-        Refusal::FirstLevelTooLow { chain: mainnet(), first_level: Level::ZERO, watermark: at(1, 0) },
-        Refusal::AlreadyHigher { watermark: at(1, 0) },
-        Refusal::NoLevelAbove { watermark: at(1, 0) },
+        Refusal::FirstLevelTooLow {
+            chain: mainnet(),
+            first_level: Level::ZERO,
+            watermark: at(1, 0),
+        },
+        Refusal::AlreadyHigher {
+            watermark: at(1, 0),
+        },
+        Refusal::NoLevelAbove {
+            watermark: at(1, 0),
+        },
         Refusal::CompanionPolicy,
-        Refusal::TooMany { item: LimitedItem::Chains, count: 2, limit: 1 },
-        Refusal::FormatNotAgreed { format: 2, agreed: 1 },
+        Refusal::TooMany {
+            item: LimitedItem::Chains,
+            count: 2,
+            limit: 1,
+        },
+        Refusal::FormatNotAgreed {
+            format: 2,
+            agreed: 1,
+        },
     ] {
         let reply = refused(why);
-        assert_eq!((reply.http().status().as_u16(), reply.reason()), (409, Some("command_refused")));
+        assert_eq!(
+            (reply.http().status().as_u16(), reply.reason()),
+            (409, Some("command_refused"))
+        );
     }
 }

@@ -4,12 +4,27 @@ use super::*;
 
 /// Returns every refusal and failure with its status, label and text.
 pub(crate) fn rows() -> Vec<(Reply, u16, &'static str, &'static str)> {
-    [by_policy(), by_rules(), by_watermark(), by_bakers(), failures()].concat()
+    [
+        by_policy(),
+        by_rules(),
+        by_watermark(),
+        by_bakers(),
+        failures(),
+    ]
+    .concat()
 }
 
 fn by_bakers() -> Vec<(Reply, u16, &'static str, &'static str)> {
     let row = |is_same_round, text| {
-        (refused(Refusal::OtherBaker { level_round: at(10, 0), is_same_round }), 409, "other_baker", text)
+        (
+            refused(Refusal::OtherBaker {
+                level_round: at(10, 0),
+                is_same_round,
+            }),
+            409,
+            "other_baker",
+            text,
+        )
     };
     vec![
         row(
@@ -25,7 +40,14 @@ fn by_bakers() -> Vec<(Reply, u16, &'static str, &'static str)> {
 
 fn by_policy() -> Vec<(Reply, u16, &'static str, &'static str)> {
     vec![
-        (refused(Refusal::Malformed { reason: "unknown layout".to_owned() }), 400, "malformed", "unknown layout"),
+        (
+            refused(Refusal::Malformed {
+                reason: "unknown layout".to_owned(),
+            }),
+            400,
+            "malformed",
+            "unknown layout",
+        ),
         (
             refused(Refusal::UnknownKey),
             404,
@@ -98,25 +120,33 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
             "magic byte 0x11 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign blocks; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
-            refused(Refusal::KindNotAllowed { kind: Kind::Preattestation }),
+            refused(Refusal::KindNotAllowed {
+                kind: Kind::Preattestation,
+            }),
             403,
             "kind_not_allowed",
             "magic byte 0x12 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign preattestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
-            refused(Refusal::KindNotAllowed { kind: Kind::Attestation }),
+            refused(Refusal::KindNotAllowed {
+                kind: Kind::Attestation,
+            }),
             403,
             "kind_not_allowed",
             "magic byte 0x13 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign attestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
-            refused(Refusal::OperationNotAllowed { name: OperationName::DrainDelegate }),
+            refused(Refusal::OperationNotAllowed {
+                name: OperationName::DrainDelegate,
+            }),
             403,
             "operation_not_allowed",
             "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign drain_delegate operations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
-            refused(Refusal::BallotNotAllowed { ballot: Ballot::Yay }),
+            refused(Refusal::BallotNotAllowed {
+                ballot: Ballot::Yay,
+            }),
             403,
             "ballot_not_allowed",
             "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not cast a yay ballot; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
@@ -133,43 +163,63 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
 fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
     vec![
         (
-            refused(Refusal::BelowFirstLevel { requested: at(10, 0), first_level: Level::new(12).unwrap() }),
+            refused(Refusal::BelowFirstLevel {
+                requested: at(10, 0),
+                first_level: Level::new(12).unwrap(),
+            }),
             409,
             "below_first_level",
             "attestation level 10 below high watermark 12: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb signs on NetXdQprcVkpaWU from level 12 on, since another signer may have signed below; wait for that level",
         ),
         (
-            refused(Refusal::BelowWatermark { requested: at(10, 0), watermark: at(12, 3) }),
+            refused(Refusal::BelowWatermark {
+                requested: at(10, 0),
+                watermark: at(12, 3),
+            }),
             409,
             "below_watermark",
             "attestation level 10 below high watermark 12 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, or this baker is behind",
         ),
         (
-            refused(Refusal::BelowWatermark { requested: at(10, 0), watermark: at(10, 1) }),
+            refused(Refusal::BelowWatermark {
+                requested: at(10, 0),
+                watermark: at(10, 1),
+            }),
             409,
             "below_watermark",
             "attestation level 10 and round 0 not above high watermark (10,1) for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, or this baker is behind",
         ),
         (
-            refused(Refusal::Overtaken { requested: at(10, 0), watermark: at(11, 0) }),
+            refused(Refusal::Overtaken {
+                requested: at(10, 0),
+                watermark: at(11, 0),
+            }),
             409,
             "overtaken",
             "attestation level 10 below high watermark 11 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: a later message was granted while this one was being signed",
         ),
         (
-            refused(Refusal::Conflict { level_round: at(10, 0) }),
+            refused(Refusal::Conflict {
+                level_round: at(10, 0),
+            }),
             409,
             "conflict",
             "attestation level 10 and round 0 already signed with different data for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, or this one restarted and built a new message",
         ),
         (
-            refused(Refusal::Closed { level_round: at(10, 0) }),
+            refused(Refusal::Closed {
+                level_round: at(10, 0),
+            }),
             409,
             "closed",
             "attestation level 10 and round 0 not above high watermark (10,0) for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: this level and round are closed, another signer may have signed there; see `quorate key list`",
         ),
         (
-            refused(Refusal::TooFarAhead { requested: at(9000, 0), watermark: Level::new(10).unwrap(), limit: 1000 }),
+            refused(Refusal::TooFarAhead {
+                requested: at(9000, 0),
+                watermark: Level::new(10).unwrap(),
+                limit: 1000,
+            }),
             409,
             "too_far_ahead",
             "attestation level 9000 too far above high watermark 10 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: at most 1000 levels at a time; if the chain really is there, see `quorate watermarks raise --help`",
@@ -187,13 +237,18 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only for the keys that each node trusts; run `quorate key check`",
         ),
         (
-            refused(Refusal::AboveHead { requested: at(900, 0), head: Level::new(500).unwrap() }),
+            refused(Refusal::AboveHead {
+                requested: at(900, 0),
+                head: Level::new(500).unwrap(),
+            }),
             409,
             "above_head",
             "attestation level 900 is far above the head of NetXdQprcVkpaWU, 500, so key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb does not sign it; check your baker, and `octez_node` in node.toml",
         ),
         (
-            refused(Refusal::NeverGranted { level_round: at(10, 0) }),
+            refused(Refusal::NeverGranted {
+                level_round: at(10, 0),
+            }),
             409,
             "never_granted",
             "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: level 10 round 0 was never granted",
@@ -240,7 +295,10 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
             "timed out waiting for a majority, so it is unknown whether the message was signed; it is safe to send it again",
         ),
         (
-            Failed::Stopped { reason: "the log could not be fsynced".to_owned() }.into(),
+            Failed::Stopped {
+                reason: "the log could not be fsynced".to_owned(),
+            }
+            .into(),
             502,
             "stopped",
             "this node has stopped: the log could not be fsynced; use another node",
@@ -258,19 +316,30 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
             "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: the token is gone; try again",
         ),
         (
-            Failed::Overloaded(AdmissionError { limit: 64, for_one: true }).into(),
+            Failed::Overloaded(AdmissionError {
+                limit: 64,
+                for_one: true,
+            })
+            .into(),
             502,
             "overloaded",
             "overloaded: 64 requests for this key in progress; try again later",
         ),
         (
-            Failed::Overloaded(AdmissionError { limit: 256, for_one: false }).into(),
+            Failed::Overloaded(AdmissionError {
+                limit: 256,
+                for_one: false,
+            })
+            .into(),
             502,
             "overloaded",
             "overloaded: 256 requests in progress; try again later",
         ),
         (
-            Failed::Internal { place: "the sign path".to_owned() }.into(),
+            Failed::Internal {
+                place: "the sign path".to_owned(),
+            }
+            .into(),
             500,
             "internal_error",
             "internal error in the sign path, so it is unknown whether the message was signed; it is safe to send it again",
@@ -279,5 +348,11 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
 }
 
 fn cannot_sign(reason: &str, soon: bool) -> Reply {
-    Failed::CannotSign { key: key(), node: 3, reason: reason.to_owned(), soon }.into()
+    Failed::CannotSign {
+        key: key(),
+        node: 3,
+        reason: reason.to_owned(),
+        soon,
+    }
+    .into()
 }
