@@ -62,7 +62,7 @@ impl<'c> Parts<'c> {
                     .for_each(|made| made.is_open = true);
             }
             Event::Durable { node, entry, .. } => {
-                drop(self.nodes.entry(*node).or_default().durable.insert(*entry))
+                self.nodes.entry(*node).or_default().durable.insert(*entry);
             }
             Event::Truncated { node, from } if has_traitor => {
                 self.nodes
