@@ -67,6 +67,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         request(world, key, &old, level, 1).await;
     }
 
+    let without_keys = nodes_without_keys(world);
     let mut exports = vec![backup];
     exports.extend(lose(world, dice, &old)?);
     let head = Level::new(later.end.saturating_sub(1)).ok_or("no such level")?;
@@ -93,9 +94,13 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     });
     let new = create(world).await?;
     let operator = Operator::new(world);
-    // A node that left the old cluster earlier may never have heard of it. Alone, it signs nothing.
-    let nodes = lost.lost.values().flat_map(|lost| lost.nodes.values());
-    let must_stop: BTreeSet<_> = nodes.map(|node| node.member.address.clone()).collect();
+    let must_stop = lost
+        .lost
+        .values()
+        .flat_map(|lost| lost.nodes.values())
+        .filter(|node| !(node.stopped && without_keys.contains(&node.member.address)))
+        .map(|node| node.member.address.clone())
+        .collect();
     for (id, nodes) in lost.lost {
         let add = Box::new(nodes);
         operator
@@ -122,6 +127,24 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     returning.await?;
     world.coverage.count("operator: keys recovered");
     Ok(())
+}
+
+/// Returns the addresses of the running nodes that haven't applied any key's enrollment.
+///
+/// A node that was removed before it received the log stays in this state. It has no public key to
+/// verify a fencing order with, so it keeps running, but without an enrolled key it can't sign.
+/// Its responses are still checked.
+fn nodes_without_keys(world: &World) -> BTreeSet<Address> {
+    let mut addresses = BTreeSet::new();
+    for host in world.hosts() {
+        if let Some(running) = host.running()
+            && let Some(replica) = running.cluster.replica()
+            && replica.state().keys.is_empty()
+        {
+            addresses.insert(host.address());
+        }
+    }
+    addresses
 }
 
 /// Returns the highest level that a key has signed on Mainnet, according to a backup.
