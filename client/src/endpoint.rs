@@ -11,7 +11,7 @@ pub struct Endpoint(
 );
 
 impl Endpoint {
-    pub(crate) fn at(&self, path: &str) -> String {
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("{}{path}", self.0)
     }
 }
@@ -46,12 +46,12 @@ mod tests {
     fn an_endpoint_keeps_its_base_path() {
         let endpoint: Endpoint = "http://127.0.0.1:6732/signer/a/".parse().unwrap();
         assert_eq!(
-            endpoint.at("/keys/tz1"),
+            endpoint.url("/keys/tz1"),
             "http://127.0.0.1:6732/signer/a/keys/tz1"
         );
         let without_path: Endpoint = "https://signer.example".parse().unwrap();
         assert_eq!(
-            without_path.at("/authorized_keys"),
+            without_path.url("/authorized_keys"),
             "https://signer.example/authorized_keys"
         );
     }
@@ -65,8 +65,8 @@ mod tests {
             "http://h/p?q=1",
             "http://h/#f",
         ] {
-            let fault = text.parse::<Endpoint>().unwrap_err();
-            assert!(fault.contains(&format!("{text:?}")), "{fault}");
+            let error = text.parse::<Endpoint>().unwrap_err();
+            assert!(error.contains(&format!("{text:?}")), "{error}");
         }
     }
 }

@@ -27,7 +27,7 @@ pub enum ClientError {
     /// No node decided: each one was unreachable, too slow, or replied with 502, because it has no
     /// leader or no majority, or the time was up. It is unknown whether the message was signed, and
     /// safe to send it again.
-    #[error("no node decided: {}", list(attempts))]
+    #[error("no node decided: {}", join_errors(attempts))]
     AllNodesFailed {
         /// The error of each node, in the order of the requests.
         attempts: Vec<Self>,
@@ -50,7 +50,7 @@ impl ClientError {
     }
 }
 
-fn list(attempts: &[ClientError]) -> String {
+fn join_errors(attempts: &[ClientError]) -> String {
     let lines: Vec<String> = attempts.iter().map(ToString::to_string).collect();
     lines.join("; ")
 }

@@ -12,7 +12,7 @@
 
 mod endpoint;
 mod error;
-mod nodes;
+mod failover;
 mod signer;
 mod tls;
 

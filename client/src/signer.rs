@@ -12,7 +12,7 @@ use crate::{ClientError, Endpoint, tls};
 
 /// The version of signatures. Octez's own clients send 3 since protocol 025. For tz4 keys it stands
 /// for the proof-of-possession scheme, which is the only one that Quorate supports.
-const VERSION: &str = "3";
+const SIGNATURE_VERSION: &str = "3";
 
 /// The options of a client. Set some, and take the others from `Options::default()`.
 #[derive(Debug)]
@@ -98,7 +98,7 @@ impl Client {
             signature: String,
         }
         let hash = key.hash();
-        let mut path = format!("/keys/{hash}?version={VERSION}");
+        let mut path = format!("/keys/{hash}?version={SIGNATURE_VERSION}");
         if let Some(secret) = &self.authentication {
             let proof = secret.sign(&authentication_message(&hash, message));
             path = format!("{path}&authentication={proof}");
@@ -106,7 +106,7 @@ impl Client {
         let message_json = format!("\"{}\"", hex::encode(message));
         let (node, body): (_, Body) = self.ask(&path, Some(&message_json)).await?;
         let is_valid = |signature: &Signature| key.verify(message, signature).is_ok();
-        verified(node, key, &body.signature, is_valid)
+        parse_and_verify(node, key, &body.signature, is_valid)
     }
 
     /// Returns who may send requests: `GET /authorized_keys`.
@@ -164,7 +164,7 @@ impl Client {
     pub async fn prove_possession(
         &self,
         key: &PublicKey,
-        instead: Option<PublicKey>,
+        proved_key: Option<PublicKey>,
     ) -> Result<Signature, ClientError> {
         #[derive(Deserialize)]
         struct Body {
@@ -172,26 +172,29 @@ impl Client {
         }
         let hash = key.hash();
         let mut query = Vec::new();
-        if let Some(other) = &instead {
+        if let Some(other) = &proved_key {
             query.push(format!("bls_pk={other}"));
         }
         if let Some(secret) = &self.authentication {
-            let proof = secret.sign(&possession_authentication_message(&hash, instead.as_ref()));
+            let proof = secret.sign(&possession_authentication_message(
+                &hash,
+                proved_key.as_ref(),
+            ));
             query.push(format!("authentication={proof}"));
         }
         let path = format!("/bls_prove_possession/{hash}?{}", query.join("&"));
         let (node, body): (_, Body) = self.ask(&path, None).await?;
-        let message = ProofOfPossession::new(key, instead);
+        let message = ProofOfPossession::new(key, proved_key);
         let is_valid = |proof: &Signature| {
             let message = message.as_ref();
             message.is_some_and(|message| key.verify_possession(message.bytes(), proof).is_ok())
         };
-        verified(node, key, &body.bls_prove_possession, is_valid)
+        parse_and_verify(node, key, &body.bls_prove_possession, is_valid)
     }
 }
 
 /// Returns the signature in a reply, if it is valid.
-fn verified(
+fn parse_and_verify(
     node: Endpoint,
     key: &PublicKey,
     text: &str,

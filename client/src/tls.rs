@@ -26,10 +26,10 @@ pub(crate) fn config(trusted: Option<&[u8]>) -> Result<ClientConfig, String> {
         let added = roots.add(certificate.clone());
         added.map_err(|error| invalid(error.to_string()))?;
     }
-    let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+    let web_pki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()
         .map_err(|error| invalid(error.to_string()))?;
-    let verifier = Arc::new(Verifier { trusted, issued });
+    let verifier = Arc::new(PinningVerifier { trusted, web_pki });
     let config = config
         .dangerous()
         .with_custom_certificate_verifier(verifier);
@@ -39,16 +39,16 @@ pub(crate) fn config(trusted: Option<&[u8]>) -> Result<ClientConfig, String> {
 /// Accepts a trusted certificate itself, and what it has signed. `openssl req -x509` marks its certificates
 /// as authorities, and rustls alone would accept none of these for a server.
 #[derive(Debug)]
-struct Verifier {
+struct PinningVerifier {
     trusted: Vec<CertificateDer<'static>>,
-    issued: Arc<WebPkiServerVerifier>,
+    web_pki: Arc<WebPkiServerVerifier>,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for PinningVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
@@ -56,8 +56,8 @@ impl ServerCertVerifier for Verifier {
         if self.trusted.contains(certificate) {
             return Ok(ServerCertVerified::assertion());
         }
-        self.issued
-            .verify_server_cert(certificate, others, name, ocsp, now)
+        self.web_pki
+            .verify_server_cert(certificate, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -66,7 +66,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued
+        self.web_pki
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -76,11 +76,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued
+        self.web_pki
             .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.issued.supported_verify_schemes()
+        self.web_pki.supported_verify_schemes()
     }
 }

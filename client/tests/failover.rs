@@ -9,7 +9,7 @@
 mod listener;
 
 use client::{Authorized, Client, ClientError, Endpoint, Options};
-use listener::{Behaviour, Listener};
+use listener::{Behavior, Listener};
 use std::time::Duration;
 use tezos::{Curve, SecretKey, Signature, authentication};
 
@@ -20,10 +20,10 @@ fn secret(curve: Curve) -> SecretKey {
 }
 
 fn client(nodes: &[&Listener]) -> Client {
-    with(nodes, Options::default())
+    client_with(nodes, Options::default())
 }
 
-fn with(nodes: &[&Listener], options: Options) -> Client {
+fn client_with(nodes: &[&Listener], options: Options) -> Client {
     let endpoints: Vec<Endpoint> = nodes
         .iter()
         .map(|node| node.url().parse().unwrap())
@@ -31,25 +31,27 @@ fn with(nodes: &[&Listener], options: Options) -> Client {
     Client::new(endpoints, options).unwrap()
 }
 
-fn signed(secret: &SecretKey) -> Behaviour {
+fn signature_response(secret: &SecretKey) -> Behavior {
     let signature = secret.sign(&MESSAGE);
-    Behaviour::answer(200, &format!("{{\"signature\":\"{signature}\"}}\n"))
+    Behavior::respond(200, &format!("{{\"signature\":\"{signature}\"}}\n"))
 }
 
-fn refusal(status: u16) -> Behaviour {
-    Behaviour::answer(
+fn error_response(status: u16) -> Behavior {
+    Behavior::respond(
         status,
         r#"[{"kind":"temporary","id":"failure","msg":"a test error"}]"#,
     )
 }
 
 #[tokio::test]
-async fn a_signature_with_a_high_s_is_returned_with_the_low_one() {
+async fn a_high_s_signature_is_normalized() {
     let secret = secret(Curve::P256);
-    let mut made =
+    let mut signatures =
         std::iter::repeat_with(|| test_kit::device::sign_randomly(&secret, &MESSAGE)).take(200);
-    let high = made.find(|it| it.clone().normalized() != *it).unwrap();
-    let node = Listener::start(Behaviour::answer(
+    let high = signatures
+        .find(|signature| signature.clone().normalized() != *signature)
+        .unwrap();
+    let node = Listener::start(Behavior::respond(
         200,
         &format!("{{\"signature\":\"{high}\"}}"),
     ))
@@ -77,7 +79,7 @@ async fn every_curve_gets_a_verified_signature() {
     ] {
         let secret = secret(curve);
         let key = secret.public_key().clone();
-        let node = Listener::start(signed(&secret)).await;
+        let node = Listener::start(signature_response(&secret)).await;
         let signature = client(&[&node]).sign(&key, &MESSAGE).await.unwrap();
         assert_eq!(signature, secret.sign(&MESSAGE));
 
@@ -92,8 +94,8 @@ async fn every_curve_gets_a_verified_signature() {
 #[tokio::test]
 async fn the_client_tries_the_next_node_after_a_refused_connection() {
     let secret = secret(Curve::Ed25519);
-    let dead = Listener::start(Behaviour::CloseTheListener).await;
-    let alive = Listener::start(signed(&secret)).await;
+    let dead = Listener::start(Behavior::RefuseConnections).await;
+    let alive = Listener::start(signature_response(&secret)).await;
     let client = client(&[&dead, &alive]);
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
     assert_eq!(alive.requests().len(), 1);
@@ -102,42 +104,42 @@ async fn the_client_tries_the_next_node_after_a_refused_connection() {
 #[tokio::test]
 async fn the_client_tries_the_next_node_after_a_broken_connection() {
     let secret = secret(Curve::Ed25519);
-    for half in [
+    for partial_response in [
         "",
         "HTTP/1.1 200 OK\r\n",
         "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{",
     ] {
-        let broken = Listener::start(Behaviour::Write(half.to_owned())).await;
-        let alive = Listener::start(signed(&secret)).await;
+        let broken = Listener::start(Behavior::Write(partial_response.to_owned())).await;
+        let alive = Listener::start(signature_response(&secret)).await;
         let client = client(&[&broken, &alive]);
         client.sign(secret.public_key(), &MESSAGE).await.unwrap();
-        assert_eq!(broken.requests().len(), 1, "after {half:?}");
+        assert_eq!(broken.requests().len(), 1, "after {partial_response:?}");
     }
 }
 
 #[tokio::test]
-async fn a_silent_node_delays_a_request_by_one_timeout() {
+async fn an_unresponsive_node_delays_a_request_by_one_timeout() {
     let secret = secret(Curve::Ed25519);
-    let silent = Listener::start(Behaviour::Hang).await;
-    let alive = Listener::start(signed(&secret)).await;
+    let silent = Listener::start(Behavior::Hang).await;
+    let alive = Listener::start(signature_response(&secret)).await;
     // The node that answers must do so within this time, also on a busy machine.
-    let answer_time = Duration::from_secs(2);
+    let timeout = Duration::from_secs(2);
     let options = Options {
-        response_timeout: answer_time,
+        response_timeout: timeout,
         ..Options::default()
     };
-    let client = with(&[&silent, &alive], options);
+    let client = client_with(&[&silent, &alive], options);
     let started = tokio::time::Instant::now();
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
-    assert!(started.elapsed() >= answer_time);
+    assert!(started.elapsed() >= timeout);
     assert_eq!((silent.requests().len(), alive.requests().len()), (1, 1));
 }
 
 #[tokio::test]
 async fn the_client_prefers_the_node_that_replied_last() {
     let secret = secret(Curve::Ed25519);
-    let leaderless = Listener::start(refusal(502)).await;
-    let alive = Listener::start(signed(&secret)).await;
+    let leaderless = Listener::start(error_response(502)).await;
+    let alive = Listener::start(signature_response(&secret)).await;
     let client = client(&[&leaderless, &alive]);
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
@@ -151,9 +153,9 @@ async fn the_client_prefers_the_node_that_replied_last() {
 async fn the_client_tries_no_other_node_after_a_decision() {
     let secret = secret(Curve::Ed25519);
     for status in [400, 401, 403, 404, 409, 413, 500, 503, 504] {
-        let first = Listener::start(refusal(status)).await;
-        let second = Listener::start(signed(&secret)).await;
-        let fault = client(&[&first, &second])
+        let first = Listener::start(error_response(status)).await;
+        let second = Listener::start(signature_response(&secret)).await;
+        let error = client(&[&first, &second])
             .sign(secret.public_key(), &MESSAGE)
             .await
             .unwrap_err();
@@ -161,9 +163,9 @@ async fn the_client_tries_no_other_node_after_a_decision() {
             status: seen,
             message,
             ..
-        } = fault
+        } = error
         else {
-            panic!("{status} became {fault}");
+            panic!("{status} became {error}");
         };
         assert_eq!((seen, message.as_str()), (status, "a test error"));
         assert_eq!(second.requests().len(), 0, "after {status}");
@@ -172,19 +174,19 @@ async fn the_client_tries_no_other_node_after_a_decision() {
 
 #[tokio::test]
 async fn a_redirect_is_not_followed() {
-    let elsewhere = Listener::start(Behaviour::answer(200, "{}")).await;
+    let elsewhere = Listener::start(Behavior::respond(200, "{}")).await;
     let redirect = format!(
         "HTTP/1.1 307 Temporary Redirect\r\nlocation: {}/keys\r\ncontent-length: 0\r\n\r\n",
         elsewhere.url()
     );
-    let node = Listener::start(Behaviour::Write(redirect)).await;
-    let fault = client(&[&node])
+    let node = Listener::start(Behavior::Write(redirect)).await;
+    let error = client(&[&node])
         .sign(secret(Curve::Ed25519).public_key(), &MESSAGE)
         .await
         .unwrap_err();
     assert!(
-        matches!(fault, ClientError::ErrorResponse { status: 307, .. }),
-        "{fault}"
+        matches!(error, ClientError::ErrorResponse { status: 307, .. }),
+        "{error}"
     );
     assert_eq!(elsewhere.requests().len(), 0);
 }
@@ -192,15 +194,15 @@ async fn a_redirect_is_not_followed() {
 #[tokio::test]
 async fn the_error_names_every_node_that_failed() {
     let secret = secret(Curve::Ed25519);
-    let dead = Listener::start(Behaviour::CloseTheListener).await;
-    let leaderless = Listener::start(refusal(502)).await;
-    let fault = client(&[&dead, &leaderless])
+    let dead = Listener::start(Behavior::RefuseConnections).await;
+    let leaderless = Listener::start(error_response(502)).await;
+    let error = client(&[&dead, &leaderless])
         .sign(secret.public_key(), &MESSAGE)
         .await
         .unwrap_err();
-    let text = fault.to_string();
-    let ClientError::AllNodesFailed { attempts } = fault else {
-        panic!("{fault}");
+    let text = error.to_string();
+    let ClientError::AllNodesFailed { attempts } = error else {
+        panic!("{error}");
     };
     assert!(matches!(attempts[0], ClientError::NoResponse { .. }));
     assert!(matches!(
@@ -215,45 +217,45 @@ async fn the_error_names_every_node_that_failed() {
 
 #[tokio::test]
 async fn a_signature_by_another_key_is_never_returned() {
-    let asked = secret(Curve::Ed25519);
-    let node = Listener::start(signed(&secret(Curve::Ed25519))).await;
-    let fault = client(&[&node])
-        .sign(asked.public_key(), &MESSAGE)
+    let requested = secret(Curve::Ed25519);
+    let node = Listener::start(signature_response(&secret(Curve::Ed25519))).await;
+    let error = client(&[&node])
+        .sign(requested.public_key(), &MESSAGE)
         .await
         .unwrap_err();
     assert!(
-        matches!(&fault, ClientError::InvalidSignature { why, .. } if why.contains("not of tz1")),
-        "{fault}"
+        matches!(&error, ClientError::InvalidSignature { why, .. } if why.contains("not of tz1")),
+        "{error}"
     );
 }
 
 #[tokio::test]
-async fn an_invalid_body_is_not_a_failed_node() {
+async fn a_malformed_response_is_reported_as_invalid() {
     let secret = secret(Curve::Ed25519);
     for junk in ["", "<html>", "{}", r#"{"signature":"edsigX"}"#] {
-        let node = Listener::start(Behaviour::answer(200, junk)).await;
-        let fault = client(&[&node])
+        let node = Listener::start(Behavior::respond(200, junk)).await;
+        let error = client(&[&node])
             .sign(secret.public_key(), &MESSAGE)
             .await
             .unwrap_err();
         assert!(
-            matches!(fault, ClientError::InvalidSignature { .. }),
-            "{junk:?} became {fault}"
+            matches!(error, ClientError::InvalidSignature { .. }),
+            "{junk:?} became {error}"
         );
     }
 }
 
 #[tokio::test]
-async fn a_request_is_signed_with_its_key_and_bytes() {
+async fn request_authentication_covers_the_key_and_the_message() {
     let baker = secret(Curve::Ed25519);
     let operator = secret(Curve::Secp256k1);
     let operator_key = operator.public_key().clone();
-    let node = Listener::start(signed(&baker)).await;
+    let node = Listener::start(signature_response(&baker)).await;
     let options = Options {
         authentication: Some(operator),
         ..Options::default()
     };
-    let client = with(&[&node], options);
+    let client = client_with(&[&node], options);
     client.sign(baker.public_key(), &MESSAGE).await.unwrap();
 
     let request = node.requests().remove(0);
@@ -264,24 +266,24 @@ async fn a_request_is_signed_with_its_key_and_bytes() {
 }
 
 #[tokio::test]
-async fn every_other_request_is_answered_and_checked() {
+async fn key_queries_and_proofs_are_parsed_and_verified() {
     let [key, other] = [(); 2].map(|()| secret(Curve::Bls12_381));
     let (public_key, hash) = (key.public_key().clone(), key.public_key().hash());
-    let answers = async |body: String| {
-        let node = Listener::start(Behaviour::answer(200, &body)).await;
+    let connect_to_mock = async |body: String| {
+        let node = Listener::start(Behavior::respond(200, &body)).await;
         (client(&[&node]), node)
     };
-    let (client, node) = answers(format!("{{\"authorized_keys\":[\"{hash}\"]}}")).await;
+    let (client, node) = connect_to_mock(format!("{{\"authorized_keys\":[\"{hash}\"]}}")).await;
     let authorized = client.authorized_keys().await.unwrap();
     assert_eq!(authorized, Authorized::Only(vec![hash]));
     assert_eq!(node.requests()[0].line(), "GET /authorized_keys HTTP/1.1");
-    let (client, _node) = answers("{}".to_owned()).await;
+    let (client, _node) = connect_to_mock("{}".to_owned()).await;
     assert_eq!(client.authorized_keys().await.unwrap(), Authorized::Anyone);
 
-    let (client, _node) = answers(format!("{{\"known_keys\":[\"{hash}\"]}}")).await;
+    let (client, _node) = connect_to_mock(format!("{{\"known_keys\":[\"{hash}\"]}}")).await;
     assert_eq!(client.known_keys().await.unwrap(), [hash]);
 
-    let (client, node) = answers(format!("{{\"public_key\":\"{public_key}\"}}")).await;
+    let (client, node) = connect_to_mock(format!("{{\"public_key\":\"{public_key}\"}}")).await;
     assert_eq!(client.public_key(&hash).await.unwrap(), public_key);
     assert_eq!(
         node.requests()[0].line(),
@@ -290,11 +292,12 @@ async fn every_other_request_is_answered_and_checked() {
     let wrong = client.public_key(&other.public_key().hash()).await;
     wrong.unwrap_err();
 
-    for instead in [None, Some(other.public_key().clone())] {
-        let proved = instead.as_ref().unwrap_or(&public_key);
+    for proved_key in [None, Some(other.public_key().clone())] {
+        let proved = proved_key.as_ref().unwrap_or(&public_key);
         let proof = key.prove_possession(proved.as_raw()).unwrap();
-        let (client, _node) = answers(format!("{{\"bls_prove_possession\":\"{proof}\"}}")).await;
-        let found = client.prove_possession(&public_key, instead).await;
+        let (client, _node) =
+            connect_to_mock(format!("{{\"bls_prove_possession\":\"{proof}\"}}")).await;
+        let found = client.prove_possession(&public_key, proved_key).await;
         assert_eq!(found.unwrap(), proof);
         let wrong = client.prove_possession(other.public_key(), None).await;
         wrong.unwrap_err();

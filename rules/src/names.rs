@@ -14,7 +14,7 @@ use tezos::typed::trim;
 pub const PEERS_PORT: u16 = 7101;
 
 /// Defines a text that `$read` has accepted.
-macro_rules! checked {
+macro_rules! validated_string {
     ($(#[$doc:meta])* $name:ident, $read:expr, $error:literal) => {
         $(#[$doc])*
         #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -46,26 +46,26 @@ macro_rules! checked {
         }
 
         impl fmt::Display for $name {
-            fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-                out.pad(self)
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self)
             }
         }
     };
 }
 
-checked! {
+validated_string! {
     /// `host:port`, with brackets around an IPv6 address.
     Address, address, "this is not HOST:PORT"
 }
 
-checked! {
+validated_string! {
     /// The name of a node. It starts with a letter and has no dot, so it is neither an id nor an address.
     NodeName,
     |text: &str| (is_word(text, "-", 32) && text.starts_with(char::is_alphabetic)).then(|| text.to_ascii_lowercase()),
     "this is no name; write a letter from a to z, then up to 31 such letters, digits and dashes"
 }
 
-checked! {
+validated_string! {
     /// A version of Quorate.
     Version, |text: &str| is_word(text, ".+-", 32).then(|| text.to_owned()), "this is no version"
 }

@@ -115,7 +115,7 @@ const VERSION_POP_MIN: u8 = 2;
 /// authentication.
 #[must_use]
 pub fn allow(state: &State, request: &Request) -> PolicyDecision {
-    check(state, request).unwrap_or_else(PolicyDecision::Refused)
+    check_request(state, request).unwrap_or_else(PolicyDecision::Refused)
 }
 
 /// Decides whether a key may prove possession of itself or of another key. Whether the signer API
@@ -139,12 +139,14 @@ pub fn allow_stop_order(state: &State, request: &StopRequest) -> PolicyDecision 
     }
 }
 
-fn check(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
+fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
     check_version(key, request.version)?;
     match &request.message {
         SignableMessage::Consensus(consensus) => check_consensus(key, consensus)?,
-        SignableMessage::Operation(operation) => apply::check_subject(key, &subject(operation))?,
+        SignableMessage::Operation(operation) => {
+            apply::check_subject(key, &permit_subject(operation))?
+        }
     }
     let signed = authentication::authentication_message(&request.key, request.message.bytes());
     let baker = check_authentication(key, &signed, request.authentication.as_deref())?;
@@ -215,7 +217,7 @@ fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<()
 }
 
 /// Returns what the rules check of an operation.
-fn subject(operation: &Operation) -> PermitSubject {
+fn permit_subject(operation: &Operation) -> PermitSubject {
     let contents = operation.contents().iter();
     PermitSubject::Operation {
         names: contents.clone().map(|content| content.name()).collect(),
@@ -316,7 +318,7 @@ impl Subject {
     /// Returns what the rules check.
     pub fn permitted(&self) -> PermitSubject {
         match self {
-            Self::Operation(operation) => subject(operation),
+            Self::Operation(operation) => permit_subject(operation),
             Self::Possession(_) => PermitSubject::Possession,
             // The key only has to be enabled.
             Self::StopOrder(_) => PermitSubject::Operation {

@@ -10,7 +10,7 @@ use crate::typed::trim;
 
 /// The longest text has 142 characters (a BLS signature). Decoding takes quadratic time, so longer
 /// text is refused.
-const LONGEST_TEXT: usize = 160;
+const TEXT_LEN_MAX: usize = 160;
 
 /// Decodes `text` and checks its checksum. The result starts with the prefix. It is wiped when
 /// dropped, because it may be a secret.
@@ -18,10 +18,10 @@ pub(crate) fn decode(what: &'static str, text: &str) -> Result<Zeroizing<Vec<u8>
     let error = |problem| ParseError::Form { what, problem };
     let not_base58 = error("is not base58, or too long");
     let text = trim(text);
-    if text.len() > LONGEST_TEXT {
+    if text.len() > TEXT_LEN_MAX {
         return Err(not_base58);
     }
-    let mut bytes = Zeroizing::new(vec![0; LONGEST_TEXT]);
+    let mut bytes = Zeroizing::new(vec![0; TEXT_LEN_MAX]);
     let length = bs58::decode(text)
         .onto(bytes.as_mut_slice())
         .map_err(|_not_in_the_alphabet| not_base58)?;
@@ -48,7 +48,7 @@ pub(crate) fn encode(prefix: &[u8], data: &[u8]) -> String {
 fn digits(bytes: &[u8]) -> String {
     const ALPHABET: &[u8] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
     const GROUP: u64 = 58_u64.pow(5);
-    let mut groups: Vec<u64> = Vec::with_capacity(LONGEST_TEXT / 5); // the lowest first
+    let mut groups: Vec<u64> = Vec::with_capacity(TEXT_LEN_MAX / 5); // the lowest first
     for word in bytes.rchunks(4).rev() {
         let mut carry = word.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         for group in &mut groups {
@@ -74,7 +74,7 @@ pub(crate) fn encode_secret(prefix: &[u8], data: &[u8]) -> Zeroizing<String> {
     let body = Zeroizing::new([prefix, data].concat());
     let decoded = Zeroizing::new([body.as_slice(), &checksum(&body)].concat());
     // A string that never grows leaves no copy behind.
-    let mut text = Zeroizing::new(String::with_capacity(LONGEST_TEXT));
+    let mut text = Zeroizing::new(String::with_capacity(TEXT_LEN_MAX));
     #[expect(
         clippy::expect_used,
         reason = "a String grows as needed: there is no other error"
@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_digits_are_those_of_bs58(
+        fn fast_encoder_matches_bs58(
             bytes in prop::collection::vec(prop_oneof![Just(0), Just(255), any::<u8>()], 0..120),
         ) {
             prop_assert_eq!(super::digits(&bytes), bs58::encode(&bytes).into_string());

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::text_and_binary::{TextAndBinary, exactly, serde_in_two_forms};
+use crate::encoding::{TextAndBinary, exact_array, impl_serde};
 use crate::typed::trim;
 use crate::{ParseError, base58};
 
@@ -25,8 +25,8 @@ impl ChainId {
 }
 
 impl fmt::Display for ChainId {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.pad(&base58::encode(PREFIX, &self.0))
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&base58::encode(PREFIX, &self.0))
     }
 }
 
@@ -37,7 +37,7 @@ impl FromStr for ChainId {
         if trim(text).eq_ignore_ascii_case("mainnet") {
             return Ok(Self::MAINNET);
         }
-        let what = Self::WHAT;
+        let what = Self::NAME;
         let problem = "does not start with Net; write mainnet, or the result of `octez-client rpc get /chains/main/chain_id`";
         if !trim(text).starts_with("Net") {
             return Err(ParseError::Form { what, problem });
@@ -49,15 +49,15 @@ impl FromStr for ChainId {
 }
 
 impl TextAndBinary for ChainId {
-    const WHAT: &'static str = "chain id";
+    const NAME: &'static str = "chain id";
 
     fn to_binary(&self) -> Vec<u8> {
         self.0.to_vec()
     }
 
     fn from_binary(bytes: &[u8]) -> Result<Self, ParseError> {
-        exactly(Self::WHAT, bytes).map(Self)
+        exact_array(Self::NAME, bytes).map(Self)
     }
 }
 
-serde_in_two_forms!(ChainId);
+impl_serde!(ChainId);

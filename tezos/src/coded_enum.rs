@@ -7,7 +7,7 @@
 macro_rules! coded_enum {
     (
         $(#[$meta:meta])*
-        pub enum $type:ident as $what:literal known $known:literal {
+        pub enum $type:ident as $label:literal known $known:literal {
             $($(#[$variant_meta:meta])* $variant:ident = $code:literal $name:literal,)+
         }
     ) => {
@@ -38,14 +38,14 @@ macro_rules! coded_enum {
             pub const fn from_code(code: u8) -> Result<Self, $crate::ParseError> {
                 match code {
                     $($code => Ok(Self::$variant),)+
-                    _ => Err($crate::ParseError::UnknownCode { what: $what, code }),
+                    _ => Err($crate::ParseError::UnknownCode { what: $label, code }),
                 }
             }
         }
 
         impl std::fmt::Display for $type {
-            fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                out.pad(self.name())
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.name())
             }
         }
 
@@ -55,25 +55,25 @@ macro_rules! coded_enum {
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 match $crate::typed::trim(text) {
                     $($name => Ok(Self::$variant),)+
-                    _ => Err($crate::ParseError::UnknownName { what: $what, known: $known }),
+                    _ => Err($crate::ParseError::UnknownName { what: $label, known: $known }),
                 }
             }
         }
 
-        impl $crate::text_and_binary::TextAndBinary for $type {
-            const WHAT: &'static str = $what;
+        impl $crate::encoding::TextAndBinary for $type {
+            const NAME: &'static str = $label;
 
             fn to_binary(&self) -> Vec<u8> {
                 vec![self.code()]
             }
 
             fn from_binary(bytes: &[u8]) -> Result<Self, $crate::ParseError> {
-                let [code] = $crate::text_and_binary::exactly($what, bytes)?;
+                let [code] = $crate::encoding::exact_array($label, bytes)?;
                 Self::from_code(code)
             }
         }
 
-        $crate::text_and_binary::serde_in_two_forms!($type);
+        $crate::encoding::impl_serde!($type);
     };
 }
 

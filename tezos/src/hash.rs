@@ -7,7 +7,7 @@ use blake2::digest::consts::{U20, U32};
 use blake2::{Blake2b, Digest as _};
 
 use crate::ParseError;
-use crate::text_and_binary::{TextAndBinary, exactly, serde_in_two_forms};
+use crate::encoding::{TextAndBinary, exact_array, impl_serde};
 
 /// The BLAKE2b-256 hash of a whole message. Two messages are the same only if their digests are
 /// equal.
@@ -27,13 +27,13 @@ impl Digest {
 }
 
 /// Returns the BLAKE2b-160 hash of a raw public key.
-pub(crate) fn of_public_key(raw: &[u8]) -> [u8; 20] {
+pub(crate) fn blake2b_160(raw: &[u8]) -> [u8; 20] {
     Blake2b::<U20>::digest(raw).into()
 }
 
 impl fmt::Display for Digest {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&hex::encode(self.0))
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -42,7 +42,7 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let refused = ParseError::Form {
-            what: Self::WHAT,
+            what: Self::NAME,
             problem: "is not 64 lower-case hexadecimal digits",
         };
         // Only lower case, so that a digest has one text form.
@@ -56,15 +56,15 @@ impl FromStr for Digest {
 }
 
 impl TextAndBinary for Digest {
-    const WHAT: &'static str = "digest";
+    const NAME: &'static str = "digest";
 
     fn to_binary(&self) -> Vec<u8> {
         self.0.to_vec()
     }
 
     fn from_binary(bytes: &[u8]) -> Result<Self, ParseError> {
-        exactly(Self::WHAT, bytes).map(Self)
+        exact_array(Self::NAME, bytes).map(Self)
     }
 }
 
-serde_in_two_forms!(Digest);
+impl_serde!(Digest);

@@ -6,13 +6,13 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::ParseError;
-use crate::typed::without_groups;
+use crate::typed::strip_digit_separators;
 
 /// The maximum: Tezos stores both as signed 32-bit numbers.
-const MOST: u32 = i32::MAX.unsigned_abs();
+const VALUE_MAX: u32 = i32::MAX.unsigned_abs();
 
-macro_rules! number {
-    ($(#[$meta:meta])* $type:ident, $what:literal) => {
+macro_rules! non_negative_i32 {
+    ($(#[$meta:meta])* $type:ident, $label:literal) => {
         $(#[$meta])*
         #[derive(
             Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize,
@@ -25,12 +25,12 @@ macro_rules! number {
             pub const ZERO: Self = Self(0);
 
             /// The highest value, 2,147,483,647.
-            pub const MAX: Self = Self(MOST);
+            pub const MAX: Self = Self(VALUE_MAX);
 
             /// Returns this number, if it is at most 2,147,483,647.
             #[must_use]
             pub const fn new(value: u32) -> Option<Self> {
-                if value <= MOST { Some(Self(value)) } else { None }
+                if value <= VALUE_MAX { Some(Self(value)) } else { None }
             }
 
             /// Returns the number.
@@ -52,9 +52,9 @@ macro_rules! number {
 
             fn try_from(value: u32) -> Result<Self, Self::Error> {
                 Self::new(value).ok_or(ParseError::Range {
-                    what: $what,
+                    what: $label,
                     value,
-                    most: MOST,
+                    most: VALUE_MAX,
                 })
             }
         }
@@ -69,10 +69,10 @@ macro_rules! number {
             type Err = ParseError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                without_groups(text)
+                strip_digit_separators(text)
                     .parse::<u32>()
                     .map_err(|_not_decimal| ParseError::Form {
-                        what: $what,
+                        what: $label,
                         problem: "is not a number",
                     })?
                     .try_into()
@@ -80,19 +80,19 @@ macro_rules! number {
         }
 
         impl fmt::Display for $type {
-            fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(out)
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.fmt(f)
             }
         }
     };
 }
 
-number! {
+non_negative_i32! {
     /// The level of a block, 0 to 2,147,483,647.
     Level, "level"
 }
 
-number! {
+non_negative_i32! {
     /// The round at a level, 0 to 2,147,483,647.
     Round, "round"
 }
@@ -115,7 +115,7 @@ impl LevelRound {
 }
 
 impl fmt::Display for LevelRound {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "level {} round {}", self.level, self.round)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "level {} round {}", self.level, self.round)
     }
 }

@@ -11,6 +11,7 @@ mod base58;
 mod chain;
 mod coded_enum;
 mod curve;
+mod encoding;
 mod error;
 mod hash;
 mod key;
@@ -19,7 +20,6 @@ pub mod message;
 pub mod possession;
 pub mod printed;
 mod signature;
-mod text_and_binary;
 pub mod typed;
 
 pub use chain::ChainId;

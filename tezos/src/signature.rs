@@ -1,6 +1,6 @@
 //! Signatures.
 
-use crate::text_and_binary::{TextAndBinary as _, forms_by_curve};
+use crate::encoding::{TextAndBinary as _, impl_curve_encodings};
 use crate::{Curve, ParseError, base58};
 
 /// A signature, `edsig...`, `spsig1...`, `p2sig...` or `BLsig...`. It has a valid form, but only
@@ -12,7 +12,7 @@ pub struct Signature {
 }
 
 /// The prefix of `sig`, which does not say the curve.
-const GENERIC: &[u8] = &[0x04, 0x82, 0x2b];
+const GENERIC_PREFIX: &[u8] = &[0x04, 0x82, 0x2b];
 
 impl Signature {
     /// Returns the curve.
@@ -39,7 +39,7 @@ impl Signature {
         match valid {
             true => Ok(Self::new(curve, bytes)),
             false => Err(ParseError::Invalid {
-                what: Self::WHAT,
+                what: Self::NAME,
                 curve,
             }),
         }
@@ -57,13 +57,13 @@ impl Signature {
     /// # Errors
     /// Returns an error if the text is not a signature of this curve.
     pub fn parse(curve: Curve, text: &str) -> Result<Self, ParseError> {
-        let decoded = base58::decode(Self::WHAT, text)?;
-        let (prefix, problem) = (prefix(curve), wrong_letters(curve));
+        let decoded = base58::decode(Self::NAME, text)?;
+        let (prefix, problem) = (prefix(curve), wrong_prefix_message(curve));
         let mut raw = decoded.strip_prefix(prefix);
         if curve != Curve::Bls12_381 {
-            raw = raw.or_else(|| decoded.strip_prefix(GENERIC));
+            raw = raw.or_else(|| decoded.strip_prefix(GENERIC_PREFIX));
         }
-        let what = Self::WHAT;
+        let what = Self::NAME;
         Self::from_raw(curve, raw.ok_or(ParseError::Form { what, problem })?)
     }
 
@@ -97,7 +97,7 @@ const fn prefix(curve: Curve) -> &'static [u8] {
     }
 }
 
-const fn wrong_letters(curve: Curve) -> &'static str {
+const fn wrong_prefix_message(curve: Curve) -> &'static str {
     match curve {
         Curve::Ed25519 => "does not start with edsig or sig",
         Curve::Secp256k1 => "does not start with spsig1 or sig",
@@ -107,7 +107,7 @@ const fn wrong_letters(curve: Curve) -> &'static str {
 }
 
 // `sig...` needs `Signature::parse`.
-forms_by_curve!(
+impl_curve_encodings!(
     Signature,
     "signature",
     prefix,

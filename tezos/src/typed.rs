@@ -35,7 +35,7 @@ pub fn is_hidden(c: char) -> bool {
 }
 
 /// Returns a number without the marks between groups of three digits, as in `8,012,345`.
-pub(crate) fn without_groups(text: &str) -> String {
+pub(crate) fn strip_digit_separators(text: &str) -> String {
     let text = trim(text);
     let mark = text.chars().find(|c| !c.is_ascii_digit());
     let is_mark = |mark: &char| ",._'’ \u{a0}\u{2009}\u{202f}".contains(*mark);
@@ -55,7 +55,7 @@ mod tests {
     use crate::{ChainId, Level, PublicKeyHash};
 
     #[test]
-    fn a_value_is_read_as_it_was_copied() {
+    fn pasted_values_are_normalized_before_parsing() {
         for around in [
             ("", "\r"),
             (" ", " \n"),

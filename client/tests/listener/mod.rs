@@ -7,17 +7,17 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// What the listener does with each request after it has read all of it.
 #[derive(Clone)]
-pub(crate) enum Behaviour {
+pub(crate) enum Behavior {
     /// Writes these bytes and closes the connection.
     Write(String),
     /// Keeps the connection open and sends nothing.
     Hang,
     /// Binds a port, and stops listening before anybody connects.
-    CloseTheListener,
+    RefuseConnections,
 }
 
-impl Behaviour {
-    pub(crate) fn answer(status: u16, body: &str) -> Self {
+impl Behavior {
+    pub(crate) fn respond(status: u16, body: &str) -> Self {
         let length = body.len();
         Self::Write(format!(
             "HTTP/1.1 {status} Said\r\ncontent-type: application/json\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
@@ -54,18 +54,18 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) async fn start(behaviour: Behaviour) -> Self {
+    pub(crate) async fn start(behavior: Behavior) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = Self {
             port: socket.local_addr().unwrap().port(),
             requests: Arc::default(),
         };
-        if !matches!(behaviour, Behaviour::CloseTheListener) {
+        if !matches!(behavior, Behavior::RefuseConnections) {
             let requests = Arc::clone(&node.requests);
             tokio::spawn(async move {
                 loop {
                     let (stream, _) = socket.accept().await.unwrap();
-                    tokio::spawn(serve(stream, behaviour.clone(), Arc::clone(&requests)));
+                    tokio::spawn(serve(stream, behavior.clone(), Arc::clone(&requests)));
                 }
             });
         }
@@ -81,17 +81,17 @@ impl Listener {
     }
 }
 
-async fn serve(mut stream: TcpStream, behaviour: Behaviour, requests: Arc<Mutex<Vec<Request>>>) {
+async fn serve(mut stream: TcpStream, behavior: Behavior, requests: Arc<Mutex<Vec<Request>>>) {
     let Some(request) = read(&mut stream).await else {
         return;
     };
     requests.lock().unwrap().push(request);
-    match behaviour {
-        Behaviour::Write(bytes) => {
+    match behavior {
+        Behavior::Write(bytes) => {
             stream.write_all(bytes.as_bytes()).await.unwrap();
             stream.shutdown().await.unwrap();
         }
-        Behaviour::Hang | Behaviour::CloseTheListener => std::future::pending().await,
+        Behavior::Hang | Behavior::RefuseConnections => std::future::pending().await,
     }
 }
 
@@ -111,10 +111,10 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
                 return Some(request);
             }
         }
-        let mut piece = [0; 4096];
-        match stream.read(&mut piece).await.unwrap() {
+        let mut chunk = [0; 4096];
+        match stream.read(&mut chunk).await.unwrap() {
             0 => return None,
-            count => bytes.extend(piece.iter().take(count)),
+            count => bytes.extend(chunk.iter().take(count)),
         }
     }
 }

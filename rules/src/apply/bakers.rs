@@ -58,7 +58,7 @@ pub(super) fn advance_for(
             baker: other,
         });
     }
-    if is_too_late(key, baker, request) {
+    if is_late_attestation(key, baker, request) {
         check_policy(key, request)?;
         return Err(Refusal::OtherBaker {
             level_round,
@@ -77,7 +77,7 @@ pub(super) fn advance_for(
             Ok(outcome)
         }
         Err(refusal @ (Refusal::Conflict { .. } | Refusal::BelowWatermark { .. }))
-            if went_to_another(key, baker, request) =>
+            if went_to_other_bakers(key, baker, request) =>
         {
             Err(Refusal::OtherBaker {
                 level_round,
@@ -130,7 +130,7 @@ fn missing_consent(
 
 /// Returns whether this is an attestation, and another baker got a later preattestation. That one did
 /// not wait for this baker, so even a repeat is too late.
-fn is_too_late(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
+fn is_late_attestation(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
     let mut others = key
         .bakers_on(request.chain)
         .filter(|(other, _)| *other != baker);
@@ -142,7 +142,7 @@ fn is_too_late(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bo
 
 /// Returns whether only other bakers got this level and round, or a later one. Two machines with one
 /// request key are one baker, so they still conflict.
-fn went_to_another(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
+fn went_to_other_bakers(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
     let got = || {
         key.bakers_on(request.chain)
             .filter(|(_, it)| it.given.get(&request.kind) >= Some(&request.level_round))
@@ -153,7 +153,7 @@ fn went_to_another(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -
 
 /// Fits the records of a key to its authorized keys, after a command. `only` is the one that it had
 /// before, if it had exactly one.
-pub(super) fn follow_policy(state: &mut State, hash: PublicKeyHash, only: Option<PublicKeyHash>) {
+pub(super) fn sync_records(state: &mut State, hash: PublicKeyHash, only: Option<PublicKeyHash>) {
     let tells_apart = state.tells_bakers_apart(&hash);
     let Some(key) = state.keys.get_mut(&hash) else {
         return;

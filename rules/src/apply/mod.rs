@@ -31,7 +31,7 @@ const LEVELS_AHEAD_MAX: u64 = 1000;
 const LEVEL_SECONDS_MAX: u64 = 15;
 
 /// How far apart the clocks of two leaders may be, in seconds.
-const CLOCKS_APART_SECONDS: u64 = 10;
+const CLOCK_SKEW_SECONDS_MAX: u64 = 10;
 
 /// Applies one entry.
 pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
@@ -76,8 +76,8 @@ fn advance(
         ..
     } = *request;
     let limit = match format {
-        0 => limit_one_rise,
-        _ => limit_rise,
+        0 => check_legacy_rate,
+        _ => check_rate,
     };
     let watermark = key.watermarks.get(&(chain, kind));
     // What was signed before may be returned again, also for a disabled key.
@@ -130,7 +130,7 @@ fn advance(
         },
         Some((Ordering::Greater, _)) | None => {
             let raised_at_s = limit(key, request, at_s)?;
-            limit_chains(key, chain)?;
+            check_room_for_chain(key, chain)?;
             let outcome = granted(&proposed_state);
             key.watermarks.insert(
                 (chain, kind),
@@ -165,7 +165,7 @@ fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
     if !mutant::active(Mutant::RecordNotGated) {
         check_policy(key, request)?;
     }
-    check_last(key, request)?;
+    check_latest_grant(key, request)?;
     let watermark = key.watermarks.get_mut(&(request.chain, request.kind));
     let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state)
     else {
@@ -186,11 +186,11 @@ fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
 pub fn check_granted(state: &State, request: &Advance) -> Result<(), Refusal> {
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
     check_policy(key, request)?;
-    check_last(key, request)
+    check_latest_grant(key, request)
 }
 
 /// Checks that this is the last message that was granted for its chain and kind.
-fn check_last(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
+fn check_latest_grant(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
     let level_round = request.level_round;
     let watermark = key.watermarks.get(&(request.chain, request.kind));
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
@@ -274,7 +274,7 @@ const fn check_enabled(key: &EnrolledKey) -> Result<(), Refusal> {
 ///
 /// The highest watermark of all kinds counts, because a kind may be idle for years. A first level
 /// above zero counts as a watermark. Without either, any level is allowed.
-fn limit_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
+fn check_rate(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
     let watermarks = Kind::ALL
         .iter()
         .filter_map(|kind| key.watermarks.get(&(request.chain, *kind)))
@@ -286,7 +286,7 @@ fn limit_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Re
     let latest = at_s.saturating_add(LEVELS_AHEAD_MAX);
     // No request moves the time so far ahead, so the clock was set back. The baker must not wait
     // for it.
-    let set_back = raised_at_s > latest.saturating_add(CLOCKS_APART_SECONDS);
+    let set_back = raised_at_s > latest.saturating_add(CLOCK_SKEW_SECONDS_MAX);
     let raised_at_s = if set_back { at_s } else { raised_at_s };
     let rise = check_rise(request, level, latest.saturating_sub(raised_at_s))?;
     let used = |seconds: u64| raised_at_s.saturating_add(rise.saturating_mul(seconds));
@@ -318,7 +318,7 @@ fn check_rise(request: &Advance, level: Level, limit: u64) -> Result<u64, Refusa
 ///
 /// **Invariant:** this never changes. After an upgrade, each node applies other entries that the old
 /// version has committed, and all must come to the same state.
-fn limit_one_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
+fn check_legacy_rate(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
     let watermark = key
         .watermarks
         .get(&(request.chain, request.kind))
@@ -334,7 +334,7 @@ fn limit_one_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64
 
 /// Limits the number of chains for a key that may sign on any chain, so that requests cannot fill
 /// the state.
-fn limit_chains(key: &EnrolledKey, chain: ChainId) -> Result<(), Refusal> {
+fn check_room_for_chain(key: &EnrolledKey, chain: ChainId) -> Result<(), Refusal> {
     let is_listed = matches!(key.policy.chains, Chains::Listed(_));
     if is_listed || key.watermarks.len() < CHAINS_MAX || key.highest(chain).is_some() {
         return Ok(());

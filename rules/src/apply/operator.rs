@@ -22,34 +22,40 @@ pub(super) fn apply(
     let only = command
         .key()
         .and_then(|key| state.keys.get(&key)?.policy.only_client());
-    let outcome = run(state, command, at_s)?;
+    let outcome = execute(state, command, at_s)?;
     if let Some(key) = command.key() {
-        bakers::follow_policy(state, key, only);
+        bakers::sync_records(state, key, only);
     }
     Ok(outcome)
 }
 
-fn run(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyOutcome, Refusal> {
+fn execute(
+    state: &mut State,
+    command: &OperatorCommand,
+    at_s: u64,
+) -> Result<ApplyOutcome, Refusal> {
     match command {
         OperatorCommand::Enroll(enrollment) => enroll(state, enrollment, at_s),
         OperatorCommand::Edit {
             key,
             generation,
             edit,
-        } => change(state, *key, *generation, |key| self::edit(key, edit, at_s)),
+        } => update_key(state, *key, *generation, |key| edit_policy(key, edit, at_s)),
         OperatorCommand::Disable { key, generation }
-        | OperatorCommand::Enable { key, generation } => change(state, *key, *generation, |key| {
-            key.enabled = matches!(command, OperatorCommand::Enable { .. });
-            Ok(())
-        }),
+        | OperatorCommand::Enable { key, generation } => {
+            update_key(state, *key, *generation, |key| {
+                key.enabled = matches!(command, OperatorCommand::Enable { .. });
+                Ok(())
+            })
+        }
         OperatorCommand::RaiseWatermark {
             key,
             generation,
             chain,
             kind,
             level,
-        } => change(state, *key, *generation, |key| {
-            raise(key, *chain, *kind, *level, at_s)
+        } => update_key(state, *key, *generation, |key| {
+            raise_watermarks(key, *chain, *kind, *level, at_s)
         }),
         OperatorCommand::Format { format } => {
             state.format = state.format.max(*format);
@@ -68,7 +74,7 @@ fn run(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyO
             for (key, chain, level) in signed {
                 if let Some(key) = state.keys.get_mut(key) {
                     // Refused if the key does not sign on this chain, or is already above the level.
-                    raise(key, *chain, None, *level, at_s).ok();
+                    raise_watermarks(key, *chain, None, *level, at_s).ok();
                 }
             }
             Ok(ApplyOutcome::Applied { generation: 0 })
@@ -77,7 +83,7 @@ fn run(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyO
 }
 
 /// Changes a copy of the key, so that a command is applied whole or not at all.
-fn change(
+fn update_key(
     state: &mut State,
     hash: PublicKeyHash,
     generation: u64,
@@ -175,14 +181,14 @@ fn import_watermarks(
         }
         let last = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
         first_level(key, import.chain)?;
-        for kind in kinds(import.kind) {
+        for kind in selected_kinds(import.kind) {
             close_up_to(key, import.chain, kind, last, at_s);
         }
     }
     check_chain_count(key)
 }
 
-fn edit(key: &mut EnrolledKey, edit: &Edit, at_s: u64) -> Result<(), Refusal> {
+fn edit_policy(key: &mut EnrolledKey, edit: &Edit, at_s: u64) -> Result<(), Refusal> {
     if let Some(signatures) = edit.signatures {
         change_signature_mode(key, signatures, at_s)?;
     }
@@ -262,7 +268,7 @@ fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(),
 }
 
 /// Closes every level up to `level`.
-fn raise(
+fn raise_watermarks(
     key: &mut EnrolledKey,
     chain: ChainId,
     kind: Option<Kind>,
@@ -272,18 +278,18 @@ fn raise(
     first_level(key, chain)?;
     let last = LevelRound::new(level, Round::MAX);
     let watermark = |kind| Some(key.watermarks.get(&(chain, kind))?.level_round);
-    let lowest = kinds(kind).map(watermark).min().flatten();
+    let lowest = selected_kinds(kind).map(watermark).min().flatten();
     if let Some(watermark) = lowest.filter(|lowest| *lowest >= last) {
         return Err(Refusal::AlreadyHigher { watermark });
     }
-    for kind in kinds(kind) {
+    for kind in selected_kinds(kind) {
         close_up_to(key, chain, kind, last, at_s);
     }
     check_chain_count(key)
 }
 
 /// Returns `kind`, or all kinds if there is none.
-fn kinds(kind: Option<Kind>) -> impl Iterator<Item = Kind> {
+fn selected_kinds(kind: Option<Kind>) -> impl Iterator<Item = Kind> {
     let all = Kind::ALL.iter().copied();
     all.filter(move |one| kind.is_none_or(|kind| kind == *one))
 }

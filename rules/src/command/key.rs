@@ -26,7 +26,7 @@ pub struct Enrollment {
 /// need not.
 #[derive(Deserialize, Serialize)]
 #[serde(remote = "Enrollment", deny_unknown_fields)]
-struct Flat {
+struct FlatEnrollment {
     generation: u64,
     public_key: PublicKey,
     #[serde(flatten)]
@@ -35,19 +35,19 @@ struct Flat {
 }
 
 impl Serialize for Enrollment {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        match to.is_human_readable() {
-            true => Flat::serialize(self, to),
-            false => Self::serialize(self, to),
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => FlatEnrollment::serialize(self, serializer),
+            false => Self::serialize(self, serializer),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Enrollment {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        match from.is_human_readable() {
-            true => Flat::deserialize(from),
-            false => Self::deserialize(from),
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match deserializer.is_human_readable() {
+            true => FlatEnrollment::deserialize(deserializer),
+            false => Self::deserialize(deserializer),
         }
     }
 }
@@ -85,18 +85,18 @@ pub struct Edit {
 
 impl Edit {
     /// Returns the edit that turns one policy into another.
-    pub fn between(now: &Policy, wanted: &Policy) -> Self {
-        fn changed<T: Clone + PartialEq>(now: &T, wanted: &T) -> Option<T> {
-            (now != wanted).then(|| wanted.clone())
+    pub fn between(current: &Policy, wanted: &Policy) -> Self {
+        fn changed<T: Clone + PartialEq>(current: &T, wanted: &T) -> Option<T> {
+            (current != wanted).then(|| wanted.clone())
         }
         Self {
-            role: changed(&now.role, &wanted.role),
-            signatures: changed(&now.signatures, &wanted.signatures),
-            kinds: changed(&now.kinds, &wanted.kinds),
-            operations: changed(&now.operations, &wanted.operations),
-            ballots: changed(&now.ballots, &wanted.ballots),
-            chains: changed(&now.chains, &wanted.chains),
-            authorized_keys: changed(&now.authorized_keys, &wanted.authorized_keys),
+            role: changed(&current.role, &wanted.role),
+            signatures: changed(&current.signatures, &wanted.signatures),
+            kinds: changed(&current.kinds, &wanted.kinds),
+            operations: changed(&current.operations, &wanted.operations),
+            ballots: changed(&current.ballots, &wanted.ballots),
+            chains: changed(&current.chains, &wanted.chains),
+            authorized_keys: changed(&current.authorized_keys, &wanted.authorized_keys),
         }
     }
 

@@ -249,8 +249,8 @@ impl OperatorCommand {
 
 /// Only for openraft's log.
 impl fmt::Display for Proposal {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{:?}", self.action)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.action)
     }
 }
 
@@ -268,26 +268,26 @@ impl Advance {
 }
 
 impl fmt::Display for OperatorCommand {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Enroll(enrollment) => write!(out, "enroll {}", enrollment.public_key.hash()),
-            Self::Edit { key, .. } => write!(out, "edit {key}"),
-            Self::Disable { key, .. } => write!(out, "disable {key}"),
-            Self::Enable { key, .. } => write!(out, "enable {key}"),
+            Self::Enroll(enrollment) => write!(f, "enroll {}", enrollment.public_key.hash()),
+            Self::Edit { key, .. } => write!(f, "edit {key}"),
+            Self::Disable { key, .. } => write!(f, "disable {key}"),
+            Self::Enable { key, .. } => write!(f, "enable {key}"),
             Self::RaiseWatermark {
                 key, chain, level, ..
             } => {
                 write!(
-                    out,
+                    f,
                     "raise the watermarks of {key} on {chain} to level {level}"
                 )
             }
-            Self::Format { format } => write!(out, "use format {format}"),
+            Self::Format { format } => write!(f, "use format {format}"),
             Self::ChangeNodes { join, leave } => {
                 let join: Vec<_> = join.iter().map(|member| &member.address).collect();
-                write!(out, "add nodes {join:?} and remove nodes {leave:?}")
+                write!(f, "add nodes {join:?} and remove nodes {leave:?}")
             }
-            Self::BackedUp { entry } => write!(out, "remember a backup up to entry {entry}"),
+            Self::BackedUp { entry } => write!(f, "remember a backup up to entry {entry}"),
             Self::LostCluster { id, add, .. } => {
                 let nodes: Vec<_> = add
                     .nodes
@@ -296,7 +296,7 @@ impl fmt::Display for OperatorCommand {
                     .collect();
                 let (id, orders) = (hex::encode(id), add.orders.len());
                 write!(
-                    out,
+                    f,
                     "remember the nodes {nodes:?} and {orders} signed orders to stop the lost cluster {id}"
                 )
             }

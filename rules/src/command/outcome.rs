@@ -234,8 +234,8 @@ pub enum LimitedItem {
 }
 
 impl std::fmt::Display for LimitedItem {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str(match self {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
             Self::Chains => "chains",
             Self::AuthorizedKeys => "authorized keys",
             Self::Imports => "imported watermarks",

@@ -5,32 +5,32 @@ use rules::command::{Action, ApplyOutcome, OperatorCommand, Record, Refusal};
 use tezos::Kind;
 
 use crate::requests::bakers::{authorize, baker, request};
-use crate::requests::{Agreed, enrollment, hash, signature};
+use crate::requests::{Cluster, enrollment, hash, signature};
 
-fn cluster(names: &str) -> Agreed {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.command(OperatorCommand::Format { format: 3 });
-    agreed.edit(authorize(names));
-    agreed
+fn cluster_with_bakers(names: &str) -> Cluster {
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.command(OperatorCommand::Format { format: 3 });
+    cluster.edit(authorize(names));
+    cluster
 }
 
 /// Plays steps for a key with the bakers A and B, with and without recorded signatures. A refusal follows a colon.
-fn play(table: &[(&str, &str)]) {
+fn run_traces(table: &[(&str, &str)]) {
     for ((name, steps), records) in table.iter().flat_map(|row| [(row, false), (row, true)]) {
-        let mut agreed = cluster("AB");
+        let mut cluster = cluster_with_bakers("AB");
         for step in steps.split(", ") {
             let (text, expected) = step.split_once(": ").unwrap_or((step, ""));
             let outcome = match text.split_once(' ').unwrap() {
-                ("authorize", names) => agreed.edit(authorize(names)),
-                ("disable", _) => agreed.disable(),
+                ("authorize", names) => cluster.edit(authorize(names)),
+                ("disable", _) => cluster.disable(),
                 ("close", level) => {
-                    agreed.raise(Some(Kind::Preattestation), level.parse().unwrap())
+                    cluster.raise(Some(Kind::Preattestation), level.parse().unwrap())
                 }
-                _ => agreed.action(request(text)),
+                _ => cluster.apply(request(text)),
             };
             if records && matches!(outcome, ApplyOutcome::Granted { .. }) {
                 let advance = request(text).advance().unwrap().clone();
-                agreed.action(Action::Record(Record {
+                cluster.apply(Action::Record(Record {
                     advance,
                     signature: signature(1),
                 }));
@@ -62,8 +62,8 @@ fn play(table: &[(&str, &str)]) {
 
 /// A model of octez has found these ways to a broken lock or a fork, each under a wrong rule.
 #[test]
-fn each_trace_of_the_model_is_refused_r47() {
-    play(&[
+fn traces_that_would_break_a_consensus_lock_are_refused_r47() {
+    run_traces(&[
         ("no rule", "B pre 1.1 Y, A att 1.0 X: late"),
         (
             "first come, with repeats",
@@ -102,7 +102,7 @@ fn each_trace_of_the_model_is_refused_r47() {
 
 #[test]
 fn bakers_that_agree_get_every_vote() {
-    play(&[
+    run_traces(&[
         (
             "first round",
             "A pre 1.0 X, A att 1.0 X, B pre 1.0 X, B att 1.0 X",
@@ -136,8 +136,8 @@ fn bakers_that_agree_get_every_vote() {
 }
 
 #[test]
-fn only_a_baker_itself_conflicts() {
-    play(&[
+fn a_conflict_is_reported_only_against_the_same_bakers_requests() {
+    run_traces(&[
         (
             "blocks",
             "A block 1.0 X, B block 1.0 Y: taken, A block 1.0 Y: Conflict, A block 2.0 X, B block 1.1 Y: late",
@@ -158,8 +158,8 @@ fn only_a_baker_itself_conflicts() {
 }
 
 #[test]
-fn the_rule_follows_the_authorized_keys() {
-    play(&[
+fn baker_records_follow_changes_to_the_authorized_keys() {
+    run_traces(&[
         (
             "added",
             "authorize A, - att 1.0 X, - pre 1.1 X, authorize AB, B pre 1.2 Y: waits for A, B att 1.0 X: late",
@@ -185,13 +185,13 @@ fn the_rule_follows_the_authorized_keys() {
 }
 
 #[test]
-fn format_2_keeps_its_rule_and_its_rows_r36() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.command(OperatorCommand::Format { format: 2 });
+fn format_2_neither_coordinates_nor_records_bakers_r36() {
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.command(OperatorCommand::Format { format: 2 });
     for (names, text) in [("A", "- att 1.0 X"), ("AB", "- pre 1.1 Y")] {
-        agreed.edit(authorize(names));
+        cluster.edit(authorize(names));
         assert!(matches!(
-            agreed.action(request(text)),
+            cluster.apply(request(text)),
             ApplyOutcome::Granted { .. }
         ));
     }
@@ -200,20 +200,20 @@ fn format_2_keeps_its_rule_and_its_rows_r36() {
         agreed: 2,
     };
     assert_eq!(
-        agreed.action(request("A att 2.0 X")),
+        cluster.apply(request("A att 2.0 X")),
         ApplyOutcome::Refused(refusal)
     );
-    assert!(agreed.state.keys[&hash()].bakers.is_empty());
+    assert!(cluster.state.keys[&hash()].bakers.is_empty());
 }
 
 #[test]
 fn a_preattestation_that_was_already_granted_needs_no_new_consent() {
-    play(&[("retry", "A pre 1.1 X, B att 1.1 X, A pre 1.1 X")]);
+    run_traces(&[("retry", "A pre 1.1 X, B att 1.1 X, A pre 1.1 X")]);
 }
 
 #[test]
 fn consent_applies_only_to_the_round_it_was_given_for_r47() {
-    play(&[(
+    run_traces(&[(
         "next round",
         "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, B pre 1.2 Y: waits for A",
     )]);
@@ -221,10 +221,10 @@ fn consent_applies_only_to_the_round_it_was_given_for_r47() {
 
 proptest! {
     #[test]
-    fn a_second_key_that_never_bakes_changes_no_answer(steps in prop::collection::vec("(block|pre|att) [1-3]\\.[0-2] [XY]", 0..40)) {
-        let (mut one, mut two) = (cluster("A"), cluster("AB"));
+    fn an_idle_second_baker_changes_no_outcome(steps in prop::collection::vec("(block|pre|att) [1-3]\\.[0-2] [XY]", 0..40)) {
+        let (mut one, mut two) = (cluster_with_bakers("A"), cluster_with_bakers("AB"));
         for step in steps {
-            prop_assert_eq!(one.action(request(&format!("- {step}"))), two.action(request(&format!("A {step}"))));
+            prop_assert_eq!(one.apply(request(&format!("- {step}"))), two.apply(request(&format!("A {step}"))));
         }
     }
 }

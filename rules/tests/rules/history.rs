@@ -8,20 +8,20 @@ use rules::command::{Action, Advance, ApplyOutcome, Enrollment, FORMAT, Operator
 use rules::state::{Policy, SignatureMode, State};
 use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 
-use crate::requests::steps::{Command, Step, chains, release, step};
-use crate::requests::{Agreed, MOST, enrollment, hash, level_round, signature};
+use crate::requests::steps::{Command, Step, chains, signature_mode, step};
+use crate::requests::{Cluster, I32_MAX, enrollment, hash, level_round, signature};
 
 type ChainKind = (ChainId, Kind);
 
 /// What was visible from outside the cluster.
 #[derive(Debug, Default)]
-struct Seen {
+struct Observer {
     granted: BTreeMap<(ChainKind, LevelRound), Digest>,
     modes: BTreeMap<(ChainKind, LevelRound), SignatureMode>,
     highest: BTreeMap<ChainKind, LevelRound>,
     closed: BTreeMap<ChainKind, LevelRound>,
     released: BTreeMap<(ChainKind, LevelRound), BTreeSet<Vec<u8>>>,
-    in_hand: Vec<(Advance, SignatureMode)>,
+    pending_grants: Vec<(Advance, SignatureMode)>,
 }
 
 proptest! {
@@ -30,94 +30,94 @@ proptest! {
     /// R1, R2, R14, R25, R35, P1, P2.
     #[test]
     fn no_history_signs_two_messages_at_a_level_and_round(
-        release in release(), chains in chains(), steps in prop::collection::vec(step(), 1..80),
+        mode in signature_mode(), chains in chains(), steps in prop::collection::vec(step(), 1..80),
     ) {
-        let policy = Policy { signatures: release, chains, ..enrollment().policy };
-        let mut agreed = Agreed::empty();
-        agreed.command(OperatorCommand::Format { format: FORMAT });
-        let enrolled = agreed.command(OperatorCommand::Enroll(Box::new(Enrollment { policy, ..enrollment() })));
+        let policy = Policy { signatures: mode, chains, ..enrollment().policy };
+        let mut cluster = Cluster::empty();
+        cluster.command(OperatorCommand::Format { format: FORMAT });
+        let enrolled = cluster.command(OperatorCommand::Enroll(Box::new(Enrollment { policy, ..enrollment() })));
         assert_eq!(enrolled, ApplyOutcome::Applied { generation: 1 });
 
-        let mut seen = Seen::default();
+        let mut observer = Observer::default();
         for step in steps {
-            let before = agreed.state.clone();
+            let before = cluster.state.clone();
             match step {
-                Step::Ask(action) => seen.ask(&mut agreed, action),
-                Step::Finish { skip, noise } => seen.finish(&mut agreed, skip, noise),
-                Step::Command { stale, what } => seen.command(&mut agreed, stale, &what),
-                Step::Pass { seconds } => agreed.now += u64::from(seconds),
+                Step::Ask(action) => observer.request(&mut cluster, action),
+                Step::Finish { skip, noise } => observer.finish(&mut cluster, skip, noise),
+                Step::Command { stale, what } => observer.command(&mut cluster, stale, &what),
+                Step::Pass { seconds } => cluster.now += u64::from(seconds),
             }
-            nothing_fell(&before, &agreed.state);
+            assert_monotonic(&before, &cluster.state);
         }
     }
 }
 
-impl Seen {
-    fn ask(&mut self, agreed: &mut Agreed, action: Action) {
+impl Observer {
+    fn request(&mut self, cluster: &mut Cluster, action: Action) {
         let advance = action.advance().unwrap().clone();
-        let (chain_kind, at) = ((advance.chain, advance.kind), advance.level_round);
-        let before = agreed.state.clone();
-        match agreed.action(action) {
+        let (chain_kind, position) = ((advance.chain, advance.kind), advance.level_round);
+        let before = cluster.state.clone();
+        match cluster.apply(action) {
             ApplyOutcome::Granted {
                 digest,
-                signatures: release,
+                signatures: mode,
             } => {
                 let key = &before.keys[&hash()];
                 assert!(key.enabled, "granted with a disabled key");
                 assert_eq!(digest, advance.digest, "granted another message");
                 assert!(
-                    Some(at.level) >= key.policy.chains.first_level(advance.chain),
+                    Some(position.level) >= key.policy.chains.first_level(advance.chain),
                     "granted below the first level"
                 );
                 assert!(
-                    self.highest.get(&chain_kind) <= Some(&at),
+                    self.highest.get(&chain_kind) <= Some(&position),
                     "granted below an earlier grant"
                 );
                 assert!(
-                    self.closed.get(&chain_kind) < Some(&at),
+                    self.closed.get(&chain_kind) < Some(&position),
                     "granted a closed level and round"
                 );
-                let first = *self.granted.entry((chain_kind, at)).or_insert(digest);
-                assert_eq!(first, digest, "granted two messages for {at}");
-                let first_mode = *self.modes.entry((chain_kind, at)).or_insert(release);
-                assert_eq!(first_mode, release, "granted two modes for {at}");
-                self.highest.insert(chain_kind, at);
-                self.in_hand.push((advance, release));
+                let first = *self.granted.entry((chain_kind, position)).or_insert(digest);
+                assert_eq!(first, digest, "granted two messages for {position}");
+                let first_mode = *self.modes.entry((chain_kind, position)).or_insert(mode);
+                assert_eq!(first_mode, mode, "granted two modes for {position}");
+                self.highest.insert(chain_kind, position);
+                self.pending_grants.push((advance, mode));
             }
             ApplyOutcome::Replayed { digest, signature } => {
                 assert_eq!(
-                    self.granted.get(&(chain_kind, at)),
+                    self.granted.get(&(chain_kind, position)),
                     Some(&digest),
                     "replayed what was never granted"
                 );
                 self.release(&advance, &signature);
-                assert_eq!(agreed.state, before, "a replay changed the state");
+                assert_eq!(cluster.state, before, "a replay changed the state");
             }
             ApplyOutcome::Refused(_) => {
-                assert_eq!(agreed.state, before, "a refusal changed the state")
+                assert_eq!(cluster.state, before, "a refusal changed the state")
             }
             other => panic!("an advance was answered with {other:?}"),
         }
     }
 
-    fn finish(&mut self, agreed: &mut Agreed, skip: usize, noise: u8) {
-        if self.in_hand.is_empty() {
+    fn finish(&mut self, cluster: &mut Cluster, skip: usize, noise: u8) {
+        if self.pending_grants.is_empty() {
             return;
         }
-        let (advance, release) = self.in_hand.remove(skip % self.in_hand.len());
-        match release {
+        let (advance, mode) = self.pending_grants.remove(skip % self.pending_grants.len());
+        match mode {
             SignatureMode::Deterministic => {
                 let [byte, ..] = advance.digest.0;
                 self.release(&advance, &signature(byte));
             }
-            SignatureMode::Recorded => self.record(agreed, advance, signature(100 + noise)),
+            SignatureMode::Recorded => self.record(cluster, advance, signature(100 + noise)),
             SignatureMode::Auto => panic!("a grant must have a definite mode"),
         }
     }
 
-    fn record(&mut self, agreed: &mut Agreed, advance: Advance, ours: Signature) {
-        let before = agreed.state.clone();
-        match agreed.action(Action::Record(Record {
+    fn record(&mut self, cluster: &mut Cluster, advance: Advance, ours: Signature) {
+        let before = cluster.state.clone();
+        match cluster.apply(Action::Record(Record {
             advance: advance.clone(),
             signature: ours,
         })) {
@@ -127,7 +127,7 @@ impl Seen {
                 self.release(&advance, &signature);
             }
             ApplyOutcome::Refused(_) => {
-                assert_eq!(agreed.state, before, "a refusal changed the state")
+                assert_eq!(cluster.state, before, "a refusal changed the state")
             }
             other => panic!("a record was answered with {other:?}"),
         }
@@ -148,18 +148,18 @@ impl Seen {
         );
     }
 
-    fn command(&mut self, agreed: &mut Agreed, stale: bool, command: &Command) {
-        let before = agreed.state.clone();
-        let generation = agreed.generation() - u64::from(stale);
-        let answer = agreed.command(command.at(generation));
-        match answer {
+    fn command(&mut self, cluster: &mut Cluster, stale: bool, command: &Command) {
+        let before = cluster.state.clone();
+        let generation = cluster.generation() - u64::from(stale);
+        let outcome = cluster.command(command.at(generation));
+        match outcome {
             ApplyOutcome::Applied { generation: now } => {
                 assert!(!stale, "a stale command was applied");
                 assert_eq!(now, generation + 1);
                 self.close(command);
             }
             ApplyOutcome::Refused(_) => {
-                assert_eq!(agreed.state, before, "a refusal changed the state")
+                assert_eq!(cluster.state, before, "a refusal changed the state")
             }
             other => panic!("a command was answered with {other:?}"),
         }
@@ -170,7 +170,7 @@ impl Seen {
             Command::Enroll { imports, .. } => imports
                 .iter()
                 .map(|import| {
-                    let round = import.round.map_or(MOST, |round| round.get());
+                    let round = import.round.map_or(I32_MAX, |round| round.get());
                     (
                         import.chain,
                         import.kind,
@@ -179,17 +179,17 @@ impl Seen {
                 })
                 .collect(),
             Command::Raise { chain, kind, level } => {
-                vec![(*chain, *kind, level_round(*level, MOST))]
+                vec![(*chain, *kind, level_round(*level, I32_MAX))]
             }
             Command::Edit { .. } | Command::Disable | Command::Enable => Vec::new(),
         };
-        for (chain, one, at) in closed {
+        for (chain, one, position) in closed {
             for kind in Kind::ALL
                 .iter()
                 .filter(|kind| one.is_none_or(|one| one == **kind))
             {
-                let highest = self.closed.entry((chain, *kind)).or_insert(at);
-                *highest = at.max(*highest);
+                let highest = self.closed.entry((chain, *kind)).or_insert(position);
+                *highest = position.max(*highest);
             }
         }
     }
@@ -197,7 +197,7 @@ impl Seen {
 
 /// R2: keys stay, generations and watermarks only rise, and at the same level and round a watermark
 /// only gains a signature.
-fn nothing_fell(before: &State, after: &State) {
+fn assert_monotonic(before: &State, after: &State) {
     for (hash, old) in &before.keys {
         let new = &after.keys[hash];
         assert!(new.generation >= old.generation);

@@ -5,11 +5,11 @@ use rules::log_format::{needed_by_command, needed_by_state, refusal_after_activa
 use rules::state::SignatureMode;
 
 use crate::requests::bakers::authorize;
-use crate::requests::{Agreed, enrollment, hash};
+use crate::requests::{Cluster, enrollment, hash};
 
-fn needed_by_edit(agreed: &Agreed, edit: Edit) -> u16 {
+fn needed_by_edit(cluster: &Cluster, edit: Edit) -> u16 {
     needed_by_command(
-        &agreed.state,
+        &cluster.state,
         &OperatorCommand::Edit {
             key: hash(),
             generation: 1,
@@ -35,7 +35,7 @@ fn a_command_needs_only_the_format_of_its_features_r36() {
 
     for (edit, format) in cases {
         assert_eq!(
-            needed_by_edit(&Agreed::with(enrollment()), edit.clone()),
+            needed_by_edit(&Cluster::with_key(enrollment()), edit.clone()),
             format,
             "{edit:?}"
         );
@@ -44,7 +44,7 @@ fn a_command_needs_only_the_format_of_its_features_r36() {
         enrollment.policy = edit.applied_to(enrollment.policy);
         let enroll = OperatorCommand::Enroll(Box::new(enrollment));
         assert_eq!(
-            needed_by_command(&Agreed::empty().state, &enroll),
+            needed_by_command(&Cluster::empty().state, &enroll),
             format,
             "{enroll:?}"
         );
@@ -53,14 +53,14 @@ fn a_command_needs_only_the_format_of_its_features_r36() {
 
 #[test]
 fn a_command_is_tried_with_the_format_that_it_needs() {
-    let agreed = Agreed::with(enrollment());
+    let cluster = Cluster::with_key(enrollment());
     let refusal = |generation| {
         let edit = Box::new(Edit {
             signatures: Some(SignatureMode::Auto),
             ..Edit::default()
         });
         refusal_after_activation(
-            &agreed.state,
+            &cluster.state,
             &OperatorCommand::Edit {
                 key: hash(),
                 generation,
@@ -76,25 +76,25 @@ fn a_command_is_tried_with_the_format_that_it_needs() {
 
 #[test]
 fn revoking_a_baker_needs_no_new_format() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.edit(authorize("ABC"));
-    assert_eq!(needed_by_edit(&agreed, authorize("AB")), 1);
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.edit(authorize("ABC"));
+    assert_eq!(needed_by_edit(&cluster, authorize("AB")), 1);
 }
 
 #[test]
 fn an_upgraded_state_needs_format_3_only_for_several_bakers_r36() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.state.format = 0;
-    agreed.edit(authorize("AA"));
-    assert_eq!(needed_by_state(&agreed.state), 1);
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.state.format = 0;
+    cluster.edit(authorize("AA"));
+    assert_eq!(needed_by_state(&cluster.state), 1);
 
-    agreed.edit(authorize("AB"));
-    assert_eq!(needed_by_state(&agreed.state), 3);
+    cluster.edit(authorize("AB"));
+    assert_eq!(needed_by_state(&cluster.state), 3);
 
     // Enabling the key must not open a window without the protection.
-    agreed.command(OperatorCommand::Disable {
+    cluster.command(OperatorCommand::Disable {
         key: hash(),
-        generation: agreed.generation(),
+        generation: cluster.generation(),
     });
-    assert_eq!(needed_by_state(&agreed.state), 3);
+    assert_eq!(needed_by_state(&cluster.state), 3);
 }

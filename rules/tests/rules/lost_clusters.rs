@@ -7,36 +7,36 @@ use rules::policy::{PolicyDecision, StopRequest, allow_stop_order};
 use tezos::{Curve, SecretKey};
 
 use crate::requests::lost_clusters::{ID, knows, lost_cluster, remember};
-use crate::requests::{Agreed, CHAIN, OTHER_CHAIN, enrollment, granted, hash, level};
+use crate::requests::{CHAIN, Cluster, OTHER_CHAIN, enrollment, granted, hash, level};
 
 #[test]
 fn a_lost_cluster_needs_format_2_r36() {
-    let mut agreed = Agreed::empty();
+    let mut cluster = Cluster::empty();
     let refused = Refusal::FormatNotAgreed {
         format: 2,
         agreed: 1,
     };
     assert_eq!(
-        agreed.command(remember(lost_cluster())),
+        cluster.command(remember(lost_cluster())),
         ApplyOutcome::Refused(refused)
     );
-    agreed.command(OperatorCommand::Format { format: 2 });
-    agreed.command(remember(lost_cluster()));
-    assert_eq!(agreed.state.lost_clusters[&ID], lost_cluster());
+    cluster.command(OperatorCommand::Format { format: 2 });
+    cluster.command(remember(lost_cluster()));
+    assert_eq!(cluster.state.lost_clusters[&ID], lost_cluster());
 }
 
 proptest! {
     /// Nodes learn at any time that an old node has stopped, and propose it again after a timeout.
     #[test]
-    fn a_node_that_has_stopped_is_never_looked_for_again(
+    fn a_fenced_node_is_never_reported_missing_again(
         reports in prop::collection::vec((1_u64..4, any::<bool>()), 1..12),
     ) {
-        let mut agreed = Agreed::empty();
-        agreed.command(OperatorCommand::Format { format: 2 });
+        let mut cluster = Cluster::empty();
+        cluster.command(OperatorCommand::Format { format: 2 });
         for (node, stopped) in &reports {
-            agreed.command(remember(knows(*node, *stopped, 6)));
+            cluster.command(remember(knows(*node, *stopped, 6)));
         }
-        let lost = &agreed.state.lost_clusters[&ID];
+        let lost = &cluster.state.lost_clusters[&ID];
         let missing: Vec<_> = lost.missing().map(|(id, _)| id).collect();
         for (node, _) in &reports {
             let has_stopped = reports.contains(&(*node, true));
@@ -51,7 +51,7 @@ fn only_a_key_of_the_old_cluster_can_stop_it() {
     let mut enrollment = enrollment();
     enrollment.public_key = secret.public_key().clone();
     let key = enrollment.public_key.hash();
-    let old = Agreed::with(enrollment);
+    let old = Cluster::with_key(enrollment);
     let order = StopOrder::new(ID);
     let signed = |secret: &SecretKey| [(key, secret.sign(order.bytes()))].into();
     assert!(order.is_signed(&old.state, &signed(&secret)));
@@ -59,58 +59,58 @@ fn only_a_key_of_the_old_cluster_can_stop_it() {
     assert!(!other.is_signed(&old.state, &signed(&secret)));
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     assert!(!order.is_signed(&old.state, &signed(&stranger)));
-    assert!(!order.is_signed(&Agreed::empty().state, &signed(&secret)));
+    assert!(!order.is_signed(&Cluster::empty().state, &signed(&secret)));
 }
 
 #[test]
-fn an_order_is_signed_only_for_a_cluster_that_was_replaced() {
-    let mut agreed = Agreed::with(enrollment());
+fn a_fencing_order_is_signed_only_for_a_replaced_cluster() {
+    let mut cluster = Cluster::with_key(enrollment());
     let request = StopRequest {
         key: hash(),
         cluster: ID,
     };
-    let allowed = |agreed: &Agreed| {
-        let decision = allow_stop_order(&agreed.state, &request);
+    let allowed = |cluster: &Cluster| {
+        let decision = allow_stop_order(&cluster.state, &request);
         matches!(decision, PolicyDecision::Other(_))
     };
-    assert!(!allowed(&agreed));
-    agreed.command(OperatorCommand::Format { format: 2 });
-    agreed.command(remember(lost_cluster()));
-    assert!(allowed(&agreed));
+    assert!(!allowed(&cluster));
+    cluster.command(OperatorCommand::Format { format: 2 });
+    cluster.command(remember(lost_cluster()));
+    assert!(allowed(&cluster));
 }
 
 #[test]
 fn levels_that_an_old_node_has_signed_are_closed() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.command(OperatorCommand::Format { format: 2 });
-    agreed.ask((10, 0), 1);
-    let stopped = |level_: u32| OperatorCommand::LostCluster {
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.command(OperatorCommand::Format { format: 2 });
+    cluster.request_block((10, 0), 1);
+    let stopped = |signed_level: u32| OperatorCommand::LostCluster {
         id: ID,
         add: Box::new(knows(1, true, 6)),
         signed: vec![
-            (hash(), CHAIN, level(level_)),
+            (hash(), CHAIN, level(signed_level)),
             (hash(), OTHER_CHAIN, level(99)),
         ],
     };
-    agreed.command(stopped(12));
-    assert_ne!(agreed.ask((12, 3), 2), granted(2));
-    assert_eq!(agreed.ask((13, 0), 2), granted(2));
+    cluster.command(stopped(12));
+    assert_ne!(cluster.request_block((12, 3), 2), granted(2));
+    assert_eq!(cluster.request_block((13, 0), 2), granted(2));
     // A late report changes nothing.
-    let before = agreed.state.keys.clone();
-    agreed.command(stopped(11));
-    assert_eq!(agreed.state.keys, before);
+    let before = cluster.state.keys.clone();
+    cluster.command(stopped(11));
+    assert_eq!(cluster.state.keys, before);
 }
 
 #[test]
-fn a_lost_cluster_has_few_orders() {
+fn the_number_of_fencing_signatures_is_limited() {
     let mut known = LostCluster::default();
     for _ in 0..=ORDERS_MAX {
         let secret = SecretKey::generate(Curve::Ed25519).unwrap();
         let key = secret.public_key().hash();
         known.orders.insert(key, secret.sign(b"order"));
     }
-    let mut agreed = Agreed::empty();
-    agreed.command(OperatorCommand::Format { format: 2 });
-    agreed.command(remember(known));
-    assert_eq!(agreed.state.lost_clusters[&ID].orders.len(), ORDERS_MAX);
+    let mut cluster = Cluster::empty();
+    cluster.command(OperatorCommand::Format { format: 2 });
+    cluster.command(remember(known));
+    assert_eq!(cluster.state.lost_clusters[&ID].orders.len(), ORDERS_MAX);
 }

@@ -20,6 +20,6 @@ mod names;
 mod nodes;
 mod operators;
 mod policy;
+mod rate_limit;
 mod requests;
-mod rises;
-mod table;
+mod watermarks;

@@ -8,7 +8,7 @@ use rules::state::{NodeStatus, State};
 
 use crate::requests::refused;
 
-const DONE: ApplyOutcome = ApplyOutcome::Applied { generation: 0 };
+const APPLIED: ApplyOutcome = ApplyOutcome::Applied { generation: 0 };
 
 fn member(key: u8) -> Member {
     Member {
@@ -18,9 +18,9 @@ fn member(key: u8) -> Member {
 }
 
 /// Applies a membership with these voters, in which `listed` are all nodes.
-fn membership(state: &mut State, voters: &[&[u64]], listed: &[u64]) {
+fn apply_membership(state: &mut State, voters: &[&[u64]], members: &[u64]) {
     let sets = voters.iter().map(|set| set.iter().copied().collect());
-    let nodes: BTreeMap<_, _> = listed
+    let nodes: BTreeMap<_, _> = members
         .iter()
         .map(|id| (*id, member(u8::try_from(*id).unwrap())))
         .collect();
@@ -29,7 +29,7 @@ fn membership(state: &mut State, voters: &[&[u64]], listed: &[u64]) {
 
 fn three_nodes() -> State {
     let mut state = State::default();
-    membership(&mut state, &[&[1, 2, 3]], &[1, 2, 3]);
+    apply_membership(&mut state, &[&[1, 2, 3]], &[1, 2, 3]);
     state
 }
 
@@ -51,24 +51,28 @@ fn statuses(state: &State) -> Vec<(u64, NodeStatus)> {
 fn a_replaced_node_is_removed_for_good_r10() {
     use NodeStatus::{Joining, Leaving, Removed, Voter};
     let mut state = three_nodes();
-    assert_eq!(change(&mut state, &[4], &[3]), DONE);
+    assert_eq!(change(&mut state, &[4], &[3]), APPLIED);
     let planned = [(1, Voter), (2, Voter), (3, Leaving), (4, Joining)];
     assert_eq!(statuses(&state), planned);
-    assert_eq!(change(&mut state, &[4], &[3]), DONE, "it is safe to repeat");
+    assert_eq!(
+        change(&mut state, &[4], &[3]),
+        APPLIED,
+        "it is safe to repeat"
+    );
     assert_eq!(statuses(&state), planned);
 
-    membership(&mut state, &[&[1, 2, 3], &[1, 2, 4]], &[1, 2, 3, 4]);
+    apply_membership(&mut state, &[&[1, 2, 3], &[1, 2, 4]], &[1, 2, 3, 4]);
     assert_eq!(statuses(&state), planned, "not complete yet");
-    membership(&mut state, &[&[1, 2, 4]], &[1, 2, 3, 4]);
-    membership(&mut state, &[&[1, 2, 4]], &[1, 2, 4]);
+    apply_membership(&mut state, &[&[1, 2, 4]], &[1, 2, 3, 4]);
+    apply_membership(&mut state, &[&[1, 2, 4]], &[1, 2, 4]);
     let complete = [(1, Voter), (2, Voter), (3, Removed), (4, Voter)];
     assert_eq!(statuses(&state), complete);
-    assert_eq!(change(&mut state, &[4], &[3]), DONE);
+    assert_eq!(change(&mut state, &[4], &[3]), APPLIED);
     assert_eq!(statuses(&state), complete);
 
     let removed = refused(Refusal::NodeRemoved { id: 3 });
     assert_eq!(change(&mut state, &[3], &[2]), removed);
-    assert_eq!(change(&mut state, &[5], &[1]), DONE);
+    assert_eq!(change(&mut state, &[5], &[1]), APPLIED);
     assert_eq!(
         statuses(&state)[4],
         (5, Joining),
@@ -96,15 +100,19 @@ fn a_cluster_has_1_3_or_5_nodes_r38() {
     );
     assert_eq!(statuses(&state).len(), 3, "nothing has changed");
 
-    assert_eq!(change(&mut state, &[4], &[3]), DONE);
+    assert_eq!(change(&mut state, &[4], &[3]), APPLIED);
     assert_eq!(
         change(&mut state, &[5], &[3]),
         size(4, &[4]),
         "node 4 is joining"
     );
-    assert_eq!(change(&mut state, &[5], &[4]), DONE, "it is replaced too");
-    assert_eq!(change(&mut state, &[6, 7], &[]), DONE);
-    assert_eq!(change(&mut state, &[], &[1, 2, 5, 6]), DONE);
+    assert_eq!(
+        change(&mut state, &[5], &[4]),
+        APPLIED,
+        "it is replaced too"
+    );
+    assert_eq!(change(&mut state, &[6, 7], &[]), APPLIED);
+    assert_eq!(change(&mut state, &[], &[1, 2, 5, 6]), APPLIED);
 }
 
 #[test]
@@ -113,14 +121,14 @@ fn a_node_changes_status_only_once_the_membership_reflects_it() {
     let mut state = three_nodes();
     change(&mut state, &[4], &[3]);
 
-    membership(&mut state, &[&[1, 2, 3]], &[1, 2, 3, 4]);
+    apply_membership(&mut state, &[&[1, 2, 3]], &[1, 2, 3, 4]);
     assert_eq!(
         statuses(&state)[2..],
         [(3, Leaving), (4, Joining)],
         "node 4 is only a learner"
     );
 
-    membership(&mut state, &[&[1, 2, 4]], &[1, 2, 3, 4]);
+    apply_membership(&mut state, &[&[1, 2, 4]], &[1, 2, 3, 4]);
     assert_eq!(
         statuses(&state)[2..],
         [(3, Leaving), (4, Voter)],

@@ -14,13 +14,13 @@ use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use super::{RandomnessError, SecretKey};
-use crate::text_and_binary::{TextAndBinary as _, exactly, forms_by_curve};
+use crate::encoding::{TextAndBinary as _, exact_array, impl_curve_encodings};
 use crate::{Curve, ParseError};
 
-const ROUNDS: u32 = 32_768;
-const SALT: usize = 8;
-const TAG: usize = 16;
-const SECRET: usize = 32;
+const PBKDF2_ROUNDS: u32 = 32_768;
+const SALT_LEN: usize = 8;
+const TAG_LEN: usize = 16;
+const SECRET_LEN: usize = 32;
 
 /// An encrypted secret key: `encrypted:edesk...`, `spesk`, `p2esk` or `BLesk`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -52,8 +52,8 @@ impl EncryptedSecretKey {
     /// # Errors
     /// Returns an error if the password is wrong or the data is not a key.
     pub fn decrypt(&self, password: &[u8]) -> Result<SecretKey, DecryptError> {
-        let (salt, sealed) = self.raw.split_at(SALT);
-        let (tag, ciphertext) = sealed.split_at(TAG);
+        let (salt, sealed) = self.raw.split_at(SALT_LEN);
+        let (tag, ciphertext) = sealed.split_at(TAG_LEN);
         let (mut cipher, mac) = secretbox(password, salt);
         if !bool::from(mac.compute_unpadded(ciphertext).as_slice().ct_eq(tag)) {
             return Err(DecryptError::Password(self.curve));
@@ -65,7 +65,7 @@ impl EncryptedSecretKey {
     }
 
     fn from_raw(curve: Curve, raw: &[u8]) -> Result<Self, ParseError> {
-        let raw: [u8; SALT + TAG + SECRET] = exactly(Self::WHAT, raw)?;
+        let raw: [u8; SALT_LEN + TAG_LEN + SECRET_LEN] = exact_array(Self::NAME, raw)?;
         let raw = raw.to_vec();
         Ok(Self { curve, raw })
     }
@@ -81,7 +81,7 @@ impl SecretKey {
     /// # Errors
     /// Returns an error if the system has no random numbers.
     pub fn encrypt(&self, password: &[u8]) -> Result<EncryptedSecretKey, RandomnessError> {
-        let mut salt = [0; SALT];
+        let mut salt = [0; SALT_LEN];
         getrandom::fill(&mut salt).map_err(RandomnessError::Source)?;
         let (mut cipher, mac) = secretbox(password, &salt);
         let mut sealed = self.to_raw();
@@ -97,7 +97,7 @@ impl SecretKey {
 /// stream are the key of the authenticator.
 fn secretbox(password: &[u8], salt: &[u8]) -> (XSalsa20, Poly1305) {
     let mut key = Zeroizing::new([0; 32]);
-    pbkdf2::pbkdf2_hmac::<Sha512>(password, salt, ROUNDS, key.as_mut_slice());
+    pbkdf2::pbkdf2_hmac::<Sha512>(password, salt, PBKDF2_ROUNDS, key.as_mut_slice());
     let mut cipher = XSalsa20::new((&*key).into(), &[0; 24].into());
     let mut mac_key = Zeroizing::new([0; 32]);
     cipher.apply_keystream(mac_key.as_mut_slice());
@@ -114,7 +114,7 @@ const fn prefix(curve: Curve) -> &'static [u8] {
     }
 }
 
-forms_by_curve!(
+impl_curve_encodings!(
     EncryptedSecretKey,
     "encrypted secret key",
     prefix,

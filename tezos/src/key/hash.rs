@@ -1,6 +1,6 @@
 //! Public key hashes.
 
-use crate::text_and_binary::{TextAndBinary as _, exactly, forms_by_curve};
+use crate::encoding::{TextAndBinary as _, exact_array, impl_curve_encodings};
 use crate::{Curve, ParseError};
 
 /// A public key hash, `tz1...` to `tz4...`: the curve and the BLAKE2b-160 hash of the raw public
@@ -20,7 +20,7 @@ impl PublicKeyHash {
     }
 
     fn from_raw(curve: Curve, raw: &[u8]) -> Result<Self, ParseError> {
-        let hash = exactly(Self::WHAT, raw)?;
+        let hash = exact_array(Self::NAME, raw)?;
         Ok(Self { curve, hash })
     }
 
@@ -60,7 +60,7 @@ const fn prefix(curve: Curve) -> &'static [u8] {
     }
 }
 
-forms_by_curve!(
+impl_curve_encodings!(
     PublicKeyHash,
     "public key hash",
     prefix,

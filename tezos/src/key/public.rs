@@ -4,7 +4,7 @@ use blst::BLST_ERROR;
 use k256::ecdsa::signature::hazmat::PrehashVerifier as _;
 
 use super::{POSSESSION_TAG, PublicKeyHash, SIGNATURE_TAG};
-use crate::text_and_binary::{TextAndBinary as _, forms_by_curve};
+use crate::encoding::{TextAndBinary as _, impl_curve_encodings};
 use crate::{Curve, Digest, ParseError, Signature, hash};
 
 /// A public key, `edpk...`, `sppk...`, `p2pk...` or `BLpk...`. It is always a valid point of its
@@ -46,7 +46,7 @@ impl PublicKey {
 
     /// Returns the hash of the key.
     pub fn hash(&self) -> PublicKeyHash {
-        PublicKeyHash::new(self.curve, hash::of_public_key(&self.raw))
+        PublicKeyHash::new(self.curve, hash::blake2b_160(&self.raw))
     }
 
     /// Returns the key as Tezos writes it after the tag: 32 bytes (Ed25519), 33 (ECDSA, compressed)
@@ -62,7 +62,7 @@ impl PublicKey {
     /// point that a key can have. That excludes the point at infinity, points outside the
     /// prime-order group (BLS) and points of small order (Ed25519).
     pub fn from_raw(curve: Curve, bytes: &[u8]) -> Result<Self, ParseError> {
-        let what = Self::WHAT;
+        let what = Self::NAME;
         let (expected, found) = (curve.public_key_len(), bytes.len());
         if found != expected {
             return Err(ParseError::Length {
@@ -176,4 +176,4 @@ const fn prefix(curve: Curve) -> &'static [u8] {
     }
 }
 
-forms_by_curve!(PublicKey, "public key", prefix, "edpk, sppk, p2pk or BLpk");
+impl_curve_encodings!(PublicKey, "public key", prefix, "edpk, sppk, p2pk or BLpk");

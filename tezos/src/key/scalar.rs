@@ -54,7 +54,7 @@ impl Scalar {
 
     /// Returns the weight of the value at `x` in the value at zero, for a polynomial that is known at `all`
     /// these places (Lagrange).
-    pub(super) fn weight_at_zero(x: u64, all: impl Iterator<Item = u64>) -> Option<Self> {
+    pub(super) fn lagrange_weight(x: u64, all: impl Iterator<Item = u64>) -> Option<Self> {
         let (mut above, mut below) = (Self::ONE, Self::ONE);
         for other in all.filter(|other| *other != x).map(Self::new) {
             above = above.mul(other);

@@ -37,7 +37,7 @@ pub enum RandomnessError {
 }
 
 /// The prefix of an `edsk` with both halves of the key pair.
-const ED25519_PAIR: &[u8] = &[0x2b, 0xf6, 0x4e, 0x07];
+const ED25519_PAIR_PREFIX: &[u8] = &[0x2b, 0xf6, 0x4e, 0x07];
 
 impl SecretKey {
     /// Creates a random key.
@@ -50,7 +50,7 @@ impl SecretKey {
         let key = match curve {
             Curve::Bls12_381 => blst::min_pk::SecretKey::key_gen(seed.as_slice(), &[])
                 .map_err(|_too_short| invalid(curve))
-                .and_then(|key| Self::own(Secret::Bls12_381(key))),
+                .and_then(|key| Self::from_secret(Secret::Bls12_381(key))),
             Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => {
                 Self::from_raw(curve, seed.as_slice())
             }
@@ -69,11 +69,11 @@ impl SecretKey {
         }
         let what = "secret key";
         let decoded = base58::decode(what, text.strip_prefix("unencrypted:").unwrap_or(text))?;
-        if let Some(pair) = decoded.strip_prefix(ED25519_PAIR) {
+        if let Some(pair) = decoded.strip_prefix(ED25519_PAIR_PREFIX) {
             let pair = pair.try_into().ok();
             let key =
                 pair.and_then(|pair| ed25519_dalek::SigningKey::from_keypair_bytes(pair).ok());
-            return Self::own(Secret::Ed25519(key.ok_or_else(|| invalid(Curve::Ed25519))?));
+            return Self::from_secret(Secret::Ed25519(key.ok_or_else(|| invalid(Curve::Ed25519))?));
         }
         for curve in Curve::ALL {
             if let Some(raw) = decoded.strip_prefix(prefix(*curve)) {
@@ -105,10 +105,10 @@ impl SecretKey {
                 key.ok().map(Secret::Bls12_381)
             }
         };
-        Self::own(secret.ok_or_else(|| invalid(curve))?)
+        Self::from_secret(secret.ok_or_else(|| invalid(curve))?)
     }
 
-    fn own(secret: Secret) -> Result<Self, ParseError> {
+    fn from_secret(secret: Secret) -> Result<Self, ParseError> {
         let secret = Box::new(secret);
         let (curve, raw) = match &*secret {
             Secret::Ed25519(key) => (Curve::Ed25519, key.verifying_key().to_bytes().to_vec()),
@@ -150,11 +150,11 @@ impl SecretKey {
                 key.sign(digest.as_bytes()).to_bytes().to_vec()
             }
             Secret::Secp256k1(key) => {
-                let signature: k256::ecdsa::Signature = deterministic(key, digest);
+                let signature: k256::ecdsa::Signature = sign_rfc6979(key, digest);
                 signature.to_bytes().to_vec()
             }
             Secret::P256(key) => {
-                let signature: p256::ecdsa::Signature = deterministic(key, digest);
+                let signature: p256::ecdsa::Signature = sign_rfc6979(key, digest);
                 signature.to_bytes().to_vec()
             }
             Secret::Bls12_381(key) => key.sign(message, SIGNATURE_TAG, &[]).compress().to_vec(),
@@ -220,13 +220,13 @@ const fn invalid(curve: Curve) -> ParseError {
     clippy::expect_used,
     reason = "RFC 6979 draws nonces until one gives a signature"
 )]
-fn deterministic<S>(key: &impl PrehashSigner<S>, digest: Digest) -> S {
+fn sign_rfc6979<S>(key: &impl PrehashSigner<S>, digest: Digest) -> S {
     key.sign_prehash(digest.as_bytes())
         .expect("every 32-byte digest has a signature")
 }
 
 impl fmt::Debug for SecretKey {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "SecretKey(of {})", self.public.hash())
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SecretKey(of {})", self.public.hash())
     }
 }

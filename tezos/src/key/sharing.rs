@@ -24,7 +24,7 @@ const HOLDERS_MAX: usize = 16;
 pub struct Sharing {
     public_key: PublicKey,
     /// The public keys of the other coefficients of the polynomial.
-    others: Vec<PublicKey>,
+    other_coefficients: Vec<PublicKey>,
     holders: BTreeSet<u64>,
     id: Digest,
 }
@@ -45,18 +45,21 @@ impl SplitNumber {
         Self {
             number,
             id,
-            signature: key.sign(Self::text(number, id).as_bytes()),
+            signature: key.sign(Self::signed_text(number, id).as_bytes()),
         }
     }
 
     /// Returns whether this key has signed it.
     pub fn is_of(&self, key: &PublicKey) -> bool {
-        key.verify(Self::text(self.number, self.id).as_bytes(), &self.signature)
-            .is_ok()
+        key.verify(
+            Self::signed_text(self.number, self.id).as_bytes(),
+            &self.signature,
+        )
+        .is_ok()
     }
 
     /// No message of Tezos starts with a `Q`.
-    fn text(number: u64, id: Digest) -> String {
+    fn signed_text(number: u64, id: Digest) -> String {
         format!("Quorate: split {number} is {id}.")
     }
 }
@@ -96,13 +99,13 @@ impl Sharing {
         }
         let fits = (2..=count).contains(&threshold) && threshold.saturating_mul(2) > count;
         let first = coefficients.split_first().filter(|_| fits);
-        let (public_key, others) = first.ok_or(SharingError::Threshold)?;
+        let (public_key, other_coefficients) = first.ok_or(SharingError::Threshold)?;
         let mut bytes = format!("quorate sharing 1: {threshold} of {count}").into_bytes();
         bytes.extend(coefficients.iter().flat_map(PublicKey::as_raw));
         bytes.extend(holders.iter().flat_map(|holder| holder.to_be_bytes()));
         Ok(Self {
             public_key: public_key.clone(),
-            others: others.to_vec(),
+            other_coefficients: other_coefficients.to_vec(),
             holders,
             id: Digest::of(&bytes),
         })
@@ -121,9 +124,9 @@ impl Sharing {
         if threshold > holders.len() {
             return Err(SharingError::Threshold);
         }
-        let random = (1..threshold).map(|_| SecretKey::generate(Curve::Bls12_381));
-        let random: Vec<_> = random.collect::<Result<_, _>>()?;
-        Self::split_with(key, &random, holders)
+        let random_coefficients = (1..threshold).map(|_| SecretKey::generate(Curve::Bls12_381));
+        let random_coefficients: Vec<_> = random_coefficients.collect::<Result<_, _>>()?;
+        Self::split_with(key, &random_coefficients, holders)
     }
 
     /// Splits a key with these further coefficients, which must be random and secret.
@@ -132,10 +135,10 @@ impl Sharing {
     /// Returns the errors of [`Self::new`].
     pub fn split_with(
         key: &SecretKey,
-        random: &[SecretKey],
+        random_coefficients: &[SecretKey],
         holders: &BTreeSet<u64>,
     ) -> Result<(Self, BTreeMap<u64, SecretKey>), SharingError> {
-        let polynomial = || std::iter::once(key).chain(random);
+        let polynomial = || std::iter::once(key).chain(random_coefficients);
         let public: Vec<_> = polynomial().map(|one| one.public_key().clone()).collect();
         let sharing = Self::new(&public, holders.clone())?;
         let mut shares = BTreeMap::new();
@@ -158,12 +161,12 @@ impl Sharing {
 
     /// Returns the public keys of all coefficients.
     pub fn coefficients(&self) -> impl Iterator<Item = &PublicKey> {
-        std::iter::once(&self.public_key).chain(&self.others)
+        std::iter::once(&self.public_key).chain(&self.other_coefficients)
     }
 
     /// Returns how many parts make a signature.
     pub const fn threshold(&self) -> usize {
-        self.others.len().saturating_add(1)
+        self.other_coefficients.len().saturating_add(1)
     }
 
     /// Returns the nodes that have a share.
@@ -198,7 +201,7 @@ impl Sharing {
         let (mut points, mut weights) = (Vec::new(), Vec::new());
         for (holder, part) in parts.clone() {
             let all = parts.clone().map(|(holder, _)| *holder);
-            weights.extend(Scalar::weight_at_zero(*holder, all)?.to_bytes());
+            weights.extend(Scalar::lagrange_weight(*holder, all)?.to_bytes());
             points.push(min_pk::Signature::sig_validate(part.as_raw(), true).ok()?);
         }
         (points.len() == self.threshold()).then(|| {

@@ -5,7 +5,7 @@ use super::{DecodeError, Header, Kind};
 use crate::{ChainId, Level, LevelRound, Round};
 
 /// The fitness version of Tenderbake (Octez, `constants_repr.ml`, `fitness_version_number`).
-const VERSION: u8 = 2;
+const FITNESS_VERSION: u8 = 2;
 
 /// The size of a fitness without and with a locked round: five items, each after its 32-bit length.
 const UNLOCKED_LEN: u32 = 33;
@@ -46,18 +46,18 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
 /// Reads the five items of the fitness: version, level, locked round, -1 - predecessor round, round. Returns
 /// the round.
 fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     let length = reader.u32("fitness")?;
     if length != UNLOCKED_LEN && length != LOCKED_LEN {
-        return Err(unexpected("length", at, length, "33 or 37"));
+        return Err(fitness_error("length", offset, length, "33 or 37"));
     }
-    read_length(reader, "version length", 1)?;
-    let at = reader.at();
+    expect_length(reader, "version length", 1)?;
+    let offset = reader.offset();
     let version = reader.u8("fitness version")?;
-    if version != VERSION {
-        return Err(unexpected("version", at, version.into(), "2"));
+    if version != FITNESS_VERSION {
+        return Err(fitness_error("version", offset, version.into(), "2"));
     }
-    read_length(reader, "level length", 4)?;
+    expect_length(reader, "level length", 4)?;
     let fitness_level: Level = reader.non_negative("fitness level")?;
     if fitness_level != level {
         return Err(DecodeError::Inconsistent(format!(
@@ -65,20 +65,20 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
         )));
     }
     let locked_round: Option<Round> = if length == LOCKED_LEN {
-        read_length(reader, "locked round length", 4)?;
+        expect_length(reader, "locked round length", 4)?;
         Some(reader.non_negative("locked round")?)
     } else {
-        read_length(reader, "locked round length", 0)?;
+        expect_length(reader, "locked round length", 0)?;
         None
     };
-    read_length(reader, "predecessor round length", 4)?;
-    let at = reader.at();
+    expect_length(reader, "predecessor round length", 4)?;
+    let offset = reader.offset();
     // In two's complement, -1 - x is the complement of x.
     if Round::new(!reader.u32("predecessor round")?).is_none() {
         let problem = "is not negative, as fitness stores it";
-        return Err(DecodeError::field("predecessor round", at, problem));
+        return Err(DecodeError::field("predecessor round", offset, problem));
     }
-    read_length(reader, "round length", 4)?;
+    expect_length(reader, "round length", 4)?;
     let round: Round = reader.non_negative("round")?;
     match locked_round {
         Some(locked) if locked >= round => Err(DecodeError::Inconsistent(format!(
@@ -89,22 +89,22 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
 }
 
 /// Reads the length of an item, which must be `expected`.
-fn read_length(
+fn expect_length(
     reader: &mut Reader<'_>,
     field: &'static str,
     expected: u32,
 ) -> Result<(), DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     match reader.u32(field)? {
         found if found == expected => Ok(()),
-        found => Err(unexpected(field, at, found, &expected.to_string())),
+        found => Err(fitness_error(field, offset, found, &expected.to_string())),
     }
 }
 
-fn unexpected(field: &'static str, at: usize, found: u32, expected: &str) -> DecodeError {
+fn fitness_error(field: &'static str, offset: usize, found: u32, expected: &str) -> DecodeError {
     DecodeError::Fitness {
         field,
-        at,
+        offset,
         problem: format!("is {found}, not {expected}"),
     }
 }

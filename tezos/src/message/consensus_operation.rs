@@ -24,7 +24,7 @@ pub(super) fn read(
     let chain = ChainId(reader.array("chain id")?);
     reader.slice("branch", 32)?;
     let tag = reader.u8("operation tag")?;
-    let bls_mode = read_layout(kind, tag, curve)?;
+    let bls_mode = is_bls_layout(kind, tag, curve)?;
     if !bls_mode {
         reader.slice("committee slot", 2)?;
     }
@@ -42,7 +42,7 @@ pub(super) fn read(
 }
 
 /// Returns whether the tag is for the layout of tz4 keys. It must match the kind and the key.
-fn read_layout(kind: Kind, tag: u8, curve: Curve) -> Result<bool, DecodeError> {
+fn is_bls_layout(kind: Kind, tag: u8, curve: Curve) -> Result<bool, DecodeError> {
     let (bls_mode, signers) = match (kind, tag) {
         (Kind::Preattestation, PREATTESTATION)
         | (Kind::Attestation, ATTESTATION | ATTESTATION_WITH_DAL) => (false, "tz1, tz2 and tz3"),

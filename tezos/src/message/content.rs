@@ -50,7 +50,7 @@ impl Content {
                 OperationName::DrainDelegate
             }
             17 => {
-                reader.sized("arbitrary bytes")?;
+                reader.length_prefixed("arbitrary bytes")?;
                 OperationName::FailingNoop
             }
             107 | 108 | 110 | 112 | 114 | 115 => {
@@ -60,7 +60,7 @@ impl Content {
                     is_manager: true,
                 });
             }
-            _ => return Err(not_signed(tag)),
+            _ => return Err(unsupported_operation(tag)),
         };
         Ok(Self {
             name,
@@ -93,7 +93,7 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationN
     }
     Ok(match tag {
         107 => {
-            read_proved_key(reader)?;
+            read_key_with_proof(reader)?;
             OperationName::Reveal
         }
         108 => transaction::read(reader, &source)?,
@@ -106,51 +106,51 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationN
             OperationName::SetDepositsLimit
         }
         114 => {
-            read_proved_key(reader)?;
+            read_key_with_proof(reader)?;
             OperationName::UpdateConsensusKey
         }
         115 => {
-            read_proved_key(reader)?;
+            read_key_with_proof(reader)?;
             OperationName::UpdateCompanionKey
         }
-        _ => return Err(not_signed(tag)),
+        _ => return Err(unsupported_operation(tag)),
     })
 }
 
 /// Reads a public key and, for tz4, its proof of possession.
-fn read_proved_key(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn read_key_with_proof(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     const PROOF: &str = "proof of possession";
     reader.public_key()?;
     reader.optional(PROOF, |reader| {
-        let at = reader.at();
-        match reader.sized(PROOF)?.len() {
+        let offset = reader.offset();
+        match reader.length_prefixed(PROOF)?.len() {
             96 => Ok(()),
-            found => Err(DecodeError::length(PROOF, at, found, "96")),
+            found => Err(DecodeError::length(PROOF, offset, found, "96")),
         }
     })?;
     Ok(())
 }
 
 fn read_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     let found = reader.u8("ballot")?;
     Ballot::from_code(found).map_err(|_unknown| {
-        DecodeError::unknown("ballot", at, found, "0 (yay), 1 (nay) and 2 (pass)")
+        DecodeError::unknown("ballot", offset, found, "0 (yay), 1 (nay) and 2 (pass)")
     })
 }
 
 fn read_proposals(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-    let at = reader.at();
-    let length = reader.sized("proposals")?.len();
+    let offset = reader.offset();
+    let length = reader.length_prefixed("proposals")?.len();
     if length.is_multiple_of(32) {
         return Ok(());
     }
     let expected = "a multiple of 32";
-    Err(DecodeError::length("proposals", at, length, expected))
+    Err(DecodeError::length("proposals", offset, length, expected))
 }
 
 /// Returns the error for an operation that is never signed, with its name if this version knows it.
-const fn not_signed(tag: u8) -> DecodeError {
+const fn unsupported_operation(tag: u8) -> DecodeError {
     let name = match tag {
         2 => "double_consensus_operation_evidence",
         3 => "double_baking_evidence",

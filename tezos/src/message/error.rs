@@ -11,15 +11,15 @@ pub enum DecodeError {
     #[error("can't sign empty data")]
     Empty,
     /// The message ends within a field.
-    #[error("the message ends in its {field} at byte {at}, short by {missing}")]
+    #[error("the message ends in its {field} at byte {offset}, short by {missing}")]
     Truncated {
         field: &'static str,
-        at: usize,
+        offset: usize,
         missing: usize,
     },
     /// The message continues after its last field.
-    #[error("the message should end at byte {at} and is longer by {count}")]
-    Trailing { at: usize, count: usize },
+    #[error("the message should end at byte {offset} and is longer by {count}")]
+    Trailing { offset: usize, count: usize },
     /// The first byte is that of a message which is never signed.
     #[error("magic byte 0x{magic:02X} not allowed: {reason}")]
     Magic { magic: u8, reason: String },
@@ -34,17 +34,17 @@ pub enum DecodeError {
         curve: Curve,
     },
     /// The fitness is not that of a known protocol.
-    #[error("the fitness is not that of {PROTOCOLS}: its {field} at byte {at} {problem}")]
+    #[error("the fitness is not that of {PROTOCOLS}: its {field} at byte {offset} {problem}")]
     Fitness {
         field: &'static str,
-        at: usize,
+        offset: usize,
         problem: String,
     },
     /// A field has a wrong value.
-    #[error("the {field} at byte {at} {problem}")]
+    #[error("the {field} at byte {offset} {problem}")]
     Field {
         field: &'static str,
-        at: usize,
+        offset: usize,
         problem: String,
     },
     /// Two fields do not fit together.
@@ -81,19 +81,23 @@ impl DecodeError {
             )
     }
 
-    pub(super) fn field(field: &'static str, at: usize, problem: impl Into<String>) -> Self {
+    pub(super) fn field(field: &'static str, offset: usize, problem: impl Into<String>) -> Self {
         Self::Field {
             field,
-            at,
+            offset,
             problem: problem.into(),
         }
     }
 
-    pub(super) fn length(field: &'static str, at: usize, found: usize, expected: &str) -> Self {
-        Self::field(field, at, format!("has {found} bytes, not {expected}"))
+    pub(super) fn length(field: &'static str, offset: usize, found: usize, expected: &str) -> Self {
+        Self::field(field, offset, format!("has {found} bytes, not {expected}"))
     }
 
-    pub(super) fn unknown(field: &'static str, at: usize, found: u8, known: &str) -> Self {
-        Self::field(field, at, format!("is {found}, this version knows {known}"))
+    pub(super) fn unknown(field: &'static str, offset: usize, found: u8, known: &str) -> Self {
+        Self::field(
+            field,
+            offset,
+            format!("is {found}, this version knows {known}"),
+        )
     }
 }

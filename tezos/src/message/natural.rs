@@ -6,21 +6,21 @@
 use super::DecodeError;
 use super::reader::Reader;
 
-const MORE: u8 = 0x80;
-const SIGN: u8 = 0x40;
+const CONTINUATION_BIT: u8 = 0x80;
+const SIGN_BIT: u8 = 0x40;
 
 /// Reads an `N` of at most 63 bits: an amount, fee, counter or limit.
 pub(super) fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<(), DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     for count in 1.. {
         let byte = reader.u8(field)?;
         if count > 9 {
             let problem = format!("is above {}", i64::MAX);
-            return Err(DecodeError::field(field, at, problem));
+            return Err(DecodeError::field(field, offset, problem));
         }
-        if byte & MORE == 0 {
+        if byte & CONTINUATION_BIT == 0 {
             if byte == 0 && count > 1 {
-                return Err(not_natural(field, at));
+                return Err(not_natural(field, offset));
             }
             break;
         }
@@ -30,20 +30,24 @@ pub(super) fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<(), D
 
 /// Reads a `Z` that is not negative: the bits of a set of any size.
 pub(super) fn read_bitset(reader: &mut Reader<'_>, field: &'static str) -> Result<(), DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     let mut byte = reader.u8(field)?;
-    if byte & SIGN != 0 {
-        return Err(not_natural(field, at));
+    if byte & SIGN_BIT != 0 {
+        return Err(not_natural(field, offset));
     }
-    while byte & MORE != 0 {
+    while byte & CONTINUATION_BIT != 0 {
         byte = reader.u8(field)?;
         if byte == 0 {
-            return Err(not_natural(field, at));
+            return Err(not_natural(field, offset));
         }
     }
     Ok(())
 }
 
-fn not_natural(field: &'static str, at: usize) -> DecodeError {
-    DecodeError::field(field, at, "is not a natural number in its shortest form")
+fn not_natural(field: &'static str, offset: usize) -> DecodeError {
+    DecodeError::field(
+        field,
+        offset,
+        "is not a natural number in its shortest form",
+    )
 }

@@ -5,8 +5,8 @@ use super::{ConsensusMessage, SignableMessage};
 use crate::{ChainId, Curve, LevelRound, base58};
 
 /// The prefixes of a block hash, `B...`, and of a payload hash, `vh...`.
-const BLOCK: &[u8] = &[0x01, 0x34];
-const PAYLOAD: &[u8] = &[0x01, 0x6a, 0xf2];
+const BLOCK_HASH_PREFIX: &[u8] = &[0x01, 0x34];
+const PAYLOAD_HASH_PREFIX: &[u8] = &[0x01, 0x6a, 0xf2];
 
 /// The fields of a preattestation in the JSON of an octez-node.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ impl Preattestation<'_> {
     pub fn message(&self, curve: Curve, chain: ChainId) -> Option<ConsensusMessage> {
         let mut bytes = vec![0x12];
         bytes.extend(chain.as_bytes());
-        bytes.extend(hash(BLOCK, self.branch)?);
+        bytes.extend(decode_hash(BLOCK_HASH_PREFIX, self.branch)?);
         if curve == Curve::Bls12_381 {
             bytes.push(BLS_PREATTESTATION);
         } else {
@@ -35,7 +35,7 @@ impl Preattestation<'_> {
         }
         bytes.extend(self.level_round.level.get().to_be_bytes());
         bytes.extend(self.level_round.round.get().to_be_bytes());
-        bytes.extend(hash(PAYLOAD, self.payload_hash)?);
+        bytes.extend(decode_hash(PAYLOAD_HASH_PREFIX, self.payload_hash)?);
         match SignableMessage::decode(curve, bytes).ok()? {
             SignableMessage::Consensus(message) => Some(message),
             SignableMessage::Operation(_) => None,
@@ -43,7 +43,7 @@ impl Preattestation<'_> {
     }
 }
 
-fn hash(prefix: &[u8], text: &str) -> Option<[u8; 32]> {
+fn decode_hash(prefix: &[u8], text: &str) -> Option<[u8; 32]> {
     let decoded = base58::decode("hash", text).ok()?;
     decoded.strip_prefix(prefix)?.try_into().ok()
 }

@@ -11,17 +11,20 @@ const KNOWN_CURVES: &str = "the curves 0 (tz1) to 3 (tz4)";
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(super) const fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, at: 0 }
+        Self {
+            rest: bytes,
+            offset: 0,
+        }
     }
 
     /// Returns where the next field starts.
-    pub(super) const fn at(&self) -> usize {
-        self.at
+    pub(super) const fn offset(&self) -> usize {
+        self.offset
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -36,12 +39,12 @@ impl<'a> Reader<'a> {
         let Some((taken, rest)) = self.rest.split_at_checked(count) else {
             return Err(DecodeError::Truncated {
                 field,
-                at: self.at,
+                offset: self.offset,
                 missing: count.saturating_sub(self.rest.len()),
             });
         };
         self.rest = rest;
-        self.at = self.at.saturating_add(count);
+        self.offset = self.offset.saturating_add(count);
         Ok(taken)
     }
 
@@ -67,9 +70,9 @@ impl<'a> Reader<'a> {
         &mut self,
         field: &'static str,
     ) -> Result<T, DecodeError> {
-        let at = self.at;
+        let offset = self.offset;
         T::try_from(self.u32(field)?)
-            .map_err(|_above_i32_max| DecodeError::field(field, at, "is negative"))
+            .map_err(|_above_i32_max| DecodeError::field(field, offset, "is negative"))
     }
 
     /// Reads an optional field: 0x00 if it is absent, or 0xff and the field.
@@ -78,19 +81,19 @@ impl<'a> Reader<'a> {
         field: &'static str,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, DecodeError> {
-        let at = self.at;
+        let offset = self.offset;
         match self.u8(field)? {
             0x00 => Ok(None),
             0xff => read(self).map(Some),
             found => {
                 let problem = format!("starts with 0x{found:02X}, not with 0x00 (absent) or 0xFF");
-                Err(DecodeError::field(field, at, problem))
+                Err(DecodeError::field(field, offset, problem))
             }
         }
     }
 
     /// Reads a 32-bit length and that many bytes.
-    pub(super) fn sized(&mut self, field: &'static str) -> Result<&'a [u8], DecodeError> {
+    pub(super) fn length_prefixed(&mut self, field: &'static str) -> Result<&'a [u8], DecodeError> {
         let length = self.u32(field)?;
         self.slice(field, usize::try_from(length).unwrap_or(usize::MAX))
     }
@@ -99,22 +102,24 @@ impl<'a> Reader<'a> {
         &mut self,
         field: &'static str,
     ) -> Result<PublicKeyHash, DecodeError> {
-        let at = self.at;
+        let offset = self.offset;
         let bytes: [u8; PublicKeyHash::LEN] = self.array(field)?;
         PublicKeyHash::from_bytes(&bytes).map_err(|_unknown_curve| {
             let [found, ..] = bytes;
-            DecodeError::unknown(field, at, found, KNOWN_CURVES)
+            DecodeError::unknown(field, offset, found, KNOWN_CURVES)
         })
     }
 
     /// Reads the tag of a curve and a public key.
     pub(super) fn public_key(&mut self) -> Result<PublicKey, DecodeError> {
-        let (field, at) = ("public key", self.at);
+        let (field, offset) = ("public key", self.offset);
         let found = self.u8(field)?;
         let curve = Curve::from_code(found)
-            .map_err(|_unknown| DecodeError::unknown(field, at, found, KNOWN_CURVES))?;
+            .map_err(|_unknown| DecodeError::unknown(field, offset, found, KNOWN_CURVES))?;
         PublicKey::from_raw(curve, self.slice(field, curve.public_key_len())?).map_err(
-            |_not_a_point| DecodeError::field(field, at, format!("is not a {curve} public key")),
+            |_not_a_point| {
+                DecodeError::field(field, offset, format!("is not a {curve} public key"))
+            },
         )
     }
 
@@ -124,7 +129,7 @@ impl<'a> Reader<'a> {
             Ok(())
         } else {
             Err(DecodeError::Trailing {
-                at: self.at,
+                offset: self.offset,
                 count: self.rest.len(),
             })
         }

@@ -6,7 +6,7 @@ use super::{DecodeError, OperationName};
 use crate::PublicKeyHash;
 
 /// The entrypoints that have a tag, in the order of their tags (Octez, `entrypoint_repr.ml`).
-const TAGGED: [&str; 10] = [
+const TAGGED_ENTRYPOINTS: [&str; 10] = [
     "default",
     "root",
     "do",
@@ -20,7 +20,7 @@ const TAGGED: [&str; 10] = [
 ];
 
 /// The tag of any other entrypoint. Its name follows.
-const NAMED: u8 = 255;
+const NAMED_ENTRYPOINT: u8 = 255;
 
 const NAME_LEN_MAX: u8 = 31;
 
@@ -34,7 +34,7 @@ pub(super) fn read(
     let account = read_destination(reader)?;
     let entrypoint = reader.optional("parameters", |reader| {
         let entrypoint = read_entrypoint(reader)?;
-        reader.sized("argument")?;
+        reader.length_prefixed("argument")?;
         Ok(entrypoint)
     })?;
     Ok(match entrypoint {
@@ -50,20 +50,20 @@ pub(super) fn read(
 fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, DecodeError> {
     const FIELD: &str = "destination";
     const PADDING: &str = "padding of the destination";
-    let at = reader.at();
+    let offset = reader.offset();
     match reader.u8(FIELD)? {
         0 => reader.public_key_hash(FIELD).map(Some),
         1 => {
             reader.slice(FIELD, 20)?;
-            let at = reader.at();
+            let offset = reader.offset();
             match reader.u8(PADDING)? {
                 0 => Ok(None),
-                found => Err(DecodeError::unknown(PADDING, at, found, "0")),
+                found => Err(DecodeError::unknown(PADDING, offset, found, "0")),
             }
         }
         found => {
             let known = "0 (an account) and 1 (a contract)";
-            Err(DecodeError::unknown(FIELD, at, found, known))
+            Err(DecodeError::unknown(FIELD, offset, found, known))
         }
     }
 }
@@ -71,25 +71,33 @@ fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, De
 /// Reads an entrypoint and returns its tag. A name that has a tag is refused.
 fn read_entrypoint(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
     const NAME: &str = "entrypoint name";
-    let at = reader.at();
+    let offset = reader.offset();
     match reader.u8("entrypoint")? {
-        tag if usize::from(tag) < TAGGED.len() => Ok(tag),
-        NAMED => {
-            let at = reader.at();
+        tag if usize::from(tag) < TAGGED_ENTRYPOINTS.len() => Ok(tag),
+        NAMED_ENTRYPOINT => {
+            let offset = reader.offset();
             let length = reader.u8(NAME)?;
             if length > NAME_LEN_MAX {
-                return Err(DecodeError::length(NAME, at, length.into(), "at most 31"));
+                return Err(DecodeError::length(
+                    NAME,
+                    offset,
+                    length.into(),
+                    "at most 31",
+                ));
             }
             let name = reader.slice(NAME, length.into())?;
-            if TAGGED.iter().any(|tagged| tagged.as_bytes() == name) {
+            if TAGGED_ENTRYPOINTS
+                .iter()
+                .any(|tagged| tagged.as_bytes() == name)
+            {
                 let problem = "has a tag of its own and must be written by it";
-                return Err(DecodeError::field(NAME, at, problem));
+                return Err(DecodeError::field(NAME, offset, problem));
             }
-            Ok(NAMED)
+            Ok(NAMED_ENTRYPOINT)
         }
         found => {
             let known = "0 to 9 and 255 (a name)";
-            Err(DecodeError::unknown("entrypoint", at, found, known))
+            Err(DecodeError::unknown("entrypoint", offset, found, known))
         }
     }
 }

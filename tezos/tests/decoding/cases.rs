@@ -3,12 +3,12 @@
 use serde_json::Value;
 use tezos::Curve;
 
-pub(crate) fn all() -> Value {
+pub(crate) fn load() -> Value {
     serde_json::from_str(include_str!("../../../tests/taquito/cases.json")).unwrap()
 }
 
-pub(crate) fn of(group: &str) -> Vec<Value> {
-    let entries = all()[group].as_array().unwrap().clone();
+pub(crate) fn group(group: &str) -> Vec<Value> {
+    let entries = load()[group].as_array().unwrap().clone();
     assert!(!entries.is_empty(), "no cases under {group}");
     entries
 }
@@ -40,12 +40,12 @@ pub(crate) fn curve(entry: &Value) -> Curve {
 pub(crate) fn to_base58(prefix: &[u8], content: &[u8]) -> String {
     use sha2::{Digest as _, Sha256};
     let body = [prefix, content].concat();
-    let sum = Sha256::digest(Sha256::digest(&body));
-    bs58::encode([body.as_slice(), &sum[..4]].concat()).into_string()
+    let checksum = Sha256::digest(Sha256::digest(&body));
+    bs58::encode([body.as_slice(), &checksum[..4]].concat()).into_string()
 }
 
 /// Returns the content of a base58check text, without the crate under test.
 pub(crate) fn from_base58(prefix_len: usize, text: &str) -> Vec<u8> {
-    let all = bs58::decode(text).into_vec().unwrap();
-    all[prefix_len..all.len().checked_sub(4).unwrap()].to_vec()
+    let decoded = bs58::decode(text).into_vec().unwrap();
+    decoded[prefix_len..decoded.len().checked_sub(4).unwrap()].to_vec()
 }

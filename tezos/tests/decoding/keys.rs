@@ -5,8 +5,8 @@ use tezos::{Curve, EncryptedSecretKey, ParseError, PublicKey, PublicKeyHash, Sec
 use crate::cases::{self, bytes, curve, text};
 
 #[test]
-fn every_key_has_the_public_key_and_hash_of_taquito() {
-    for entry in cases::of("keys") {
+fn derived_public_keys_and_hashes_match_taquito() {
+    for entry in cases::group("keys") {
         let key = SecretKey::parse(text(&entry, "secret_key")).unwrap();
         assert_eq!(key.public_key().curve(), curve(&entry));
         assert_eq!(key.public_key().to_string(), text(&entry, "public_key"));
@@ -29,7 +29,7 @@ fn every_key_has_the_public_key_and_hash_of_taquito() {
 
 #[test]
 fn a_secret_key_has_the_bytes_of_its_seed() {
-    for entry in cases::of("keys") {
+    for entry in cases::group("keys") {
         let seed = bytes(&entry, "seed_hex");
         let raw = match curve(&entry) {
             Curve::Bls12_381 => {
@@ -47,10 +47,10 @@ fn a_secret_key_has_the_bytes_of_its_seed() {
 
 #[test]
 fn an_encrypted_key_is_decrypted_only_with_its_password() {
-    for entry in &cases::of("encrypted_keys") {
-        let text_form = text(entry, "encrypted_secret_key");
-        let encrypted: EncryptedSecretKey = text_form.parse().unwrap();
-        assert_eq!(encrypted.to_string(), format!("encrypted:{text_form}"));
+    for entry in &cases::group("encrypted_keys") {
+        let encoded = text(entry, "encrypted_secret_key");
+        let encrypted: EncryptedSecretKey = encoded.parse().unwrap();
+        assert_eq!(encrypted.to_string(), format!("encrypted:{encoded}"));
         assert_eq!(
             encrypted.to_string().parse::<EncryptedSecretKey>().unwrap(),
             encrypted
@@ -69,7 +69,7 @@ fn an_encrypted_key_is_decrypted_only_with_its_password() {
             )
         );
         assert_eq!(
-            SecretKey::parse(text_form).unwrap_err(),
+            SecretKey::parse(encoded).unwrap_err(),
             ParseError::Encrypted
         );
         assert_eq!(
@@ -93,9 +93,9 @@ fn an_altered_encrypted_key_is_refused() {
         assert_eq!(opened.reveal(), key.reveal());
         sealed.decrypt(b"").unwrap_err();
 
-        let text_form = sealed.to_string();
-        let content = cases::from_base58(5, text_form.strip_prefix("encrypted:").unwrap());
-        let prefix = &bs58::decode(&text_form["encrypted:".len()..])
+        let encoded = sealed.to_string();
+        let content = cases::from_base58(5, encoded.strip_prefix("encrypted:").unwrap());
+        let prefix = &bs58::decode(&encoded["encrypted:".len()..])
             .into_vec()
             .unwrap()[..5];
         for byte in [0, 8, 24, 55] {
@@ -121,25 +121,25 @@ fn two_new_keys_differ() {
 
 #[test]
 fn nothing_that_is_printed_shows_a_secret_r32() {
-    let entry = &cases::of("keys")[0];
-    let text_form = text(entry, "secret_key");
-    let key = SecretKey::parse(text_form).unwrap();
+    let entry = &cases::group("keys")[0];
+    let encoded = text(entry, "secret_key");
+    let key = SecretKey::parse(encoded).unwrap();
     assert_eq!(
         format!("{key:?}"),
         format!("SecretKey(of {})", text(entry, "public_key_hash"))
     );
-    let mut mistyped = text_form.to_owned();
+    let mut mistyped = encoded.to_owned();
     mistyped.pop();
     mistyped.push('1');
     let error = SecretKey::parse(&mistyped).unwrap_err();
     for shown in [error.to_string(), format!("{error:?}")] {
-        assert!(!shown.contains(&text_form[..12]), "{shown}");
+        assert!(!shown.contains(&encoded[..12]), "{shown}");
     }
 }
 
 #[test]
 fn two_halves_of_different_ed25519_keys_are_refused() {
-    let entry = &cases::of("key_pairs")[0];
+    let entry = &cases::group("key_pairs")[0];
     let pair = text(entry, "secret_key");
     assert_eq!(
         SecretKey::parse(pair).unwrap().public_key().to_string(),
@@ -165,9 +165,9 @@ fn scalars_out_of_range_are_refused() {
         ([0x03, 0x96, 0xc0, 0x28], Curve::Bls12_381),
     ] {
         for raw in [[0; 32], [0xff; 32]] {
-            let text_form = cases::to_base58(&prefix, &raw);
+            let encoded = cases::to_base58(&prefix, &raw);
             assert_eq!(
-                SecretKey::parse(&text_form).unwrap_err(),
+                SecretKey::parse(&encoded).unwrap_err(),
                 ParseError::Invalid {
                     what: "secret key",
                     curve
@@ -238,10 +238,10 @@ fn a_hash_of_an_unknown_curve_is_refused() {
         PublicKeyHash::from_bytes(&tz5).unwrap_err().to_string(),
         "public key hash has the curve tag 4, this version knows 0 (tz1) to 3 (tz4)"
     );
-    let text_form = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
-    assert!(text_form.starts_with("tz5"));
+    let encoded = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
+    assert!(encoded.starts_with("tz5"));
     assert_eq!(
-        text_form.parse::<PublicKeyHash>().unwrap_err().to_string(),
+        encoded.parse::<PublicKeyHash>().unwrap_err().to_string(),
         "public key hash does not start with tz1, tz2, tz3 or tz4"
     );
 }

@@ -8,8 +8,8 @@ use crate::cases::{self, bytes};
 
 /// Returns a valid block with a locked round (level 7, round 5, locked in round 2) or a valid
 /// attestation, both from the cases, to be changed byte by byte.
-fn genuine(kind: &str, locked: &Value) -> Vec<u8> {
-    let entries = cases::of("consensus");
+fn valid_message(kind: &str, locked: &Value) -> Vec<u8> {
+    let entries = cases::group("consensus");
     let entry = entries
         .iter()
         .find(|entry| entry["kind"] == kind && entry["locked_round"] == *locked);
@@ -17,34 +17,38 @@ fn genuine(kind: &str, locked: &Value) -> Vec<u8> {
 }
 
 fn locked_block() -> Vec<u8> {
-    genuine("block", &json!(2))
+    valid_message("block", &json!(2))
 }
 
 fn attestation() -> Vec<u8> {
-    genuine("attestation", &Value::Null)
+    valid_message("attestation", &Value::Null)
 }
 
-fn altered(mut message: Vec<u8>, at: usize, change: &[u8]) -> Result<SignableMessage, DecodeError> {
-    message[at..at + change.len()].copy_from_slice(change);
+fn altered(
+    mut message: Vec<u8>,
+    offset: usize,
+    change: &[u8],
+) -> Result<SignableMessage, DecodeError> {
+    message[offset..offset + change.len()].copy_from_slice(change);
     SignableMessage::decode(Curve::Ed25519, message)
 }
 
 /// The position of a change, the new bytes, and the expected reason for the refusal.
 type Change<'a> = (usize, &'a [u8], &'a str);
 
-fn check(message: &[u8], changes: &[Change<'_>]) {
+fn assert_refused(message: &[u8], changes: &[Change<'_>]) {
     SignableMessage::decode(Curve::Ed25519, message.to_vec()).unwrap();
-    for (at, change, why) in changes {
-        let refused = altered(message.to_vec(), *at, change).unwrap_err();
-        let why = why.replace("{protocols}", PROTOCOLS);
-        assert_eq!(refused.to_string(), why, "byte {at}");
+    for (offset, change, expected) in changes {
+        let refused = altered(message.to_vec(), *offset, change).unwrap_err();
+        let expected = expected.replace("{protocols}", PROTOCOLS);
+        assert_eq!(refused.to_string(), expected, "byte {offset}");
     }
 }
 
 #[test]
-fn an_unknown_fitness_is_refused_with_its_wrong_part() {
+fn a_fitness_error_names_the_invalid_field() {
     const HEAD: &str = "the fitness is not that of {protocols}: its ";
-    for (at, change, part) in [
+    for (offset, change, part) in [
         (
             83,
             &[0, 0, 0, 38][..],
@@ -66,13 +70,16 @@ fn an_unknown_fitness_is_refused_with_its_wrong_part() {
         ),
         (116, &[0, 0, 0, 5], "round length at byte 116 is 5, not 4"),
     ] {
-        check(&locked_block(), &[(at, change, &format!("{HEAD}{part}"))]);
+        assert_refused(
+            &locked_block(),
+            &[(offset, change, &format!("{HEAD}{part}"))],
+        );
     }
 }
 
 #[test]
 fn impossible_levels_and_rounds_are_refused_r35() {
-    check(
+    assert_refused(
         &locked_block(),
         &[
             (5, &[0x80, 0, 0, 7], "the level at byte 5 is negative"),
@@ -134,7 +141,7 @@ fn the_round_of_a_block_is_that_of_its_fitness() {
 #[test]
 fn attestations_with_a_wrong_tag_or_key_are_refused_r35() {
     let no_such = "in any protocol this version knows ({protocols})";
-    check(
+    assert_refused(
         &attestation(),
         &[
             (
@@ -163,8 +170,8 @@ fn attestations_with_a_wrong_tag_or_key_are_refused_r35() {
 }
 
 #[test]
-fn a_dal_bitset_has_one_form() {
-    let with = |dal: &[u8]| {
+fn a_dal_bitset_must_be_canonical() {
+    let decode_with_bitset = |dal: &[u8]| {
         let mut message = attestation();
         message[37] = 23;
         message.extend(dal);
@@ -177,7 +184,7 @@ fn a_dal_bitset_has_one_form() {
         &[0xbf, 0xff, 0x7f],
         &[0x80, 0x80, 0x20],
     ] {
-        with(good).unwrap();
+        decode_with_bitset(good).unwrap();
     }
     // Other encodings of zero and one, minus zero, minus one.
     for bad in [
@@ -188,22 +195,22 @@ fn a_dal_bitset_has_one_form() {
         &[0x41],
     ] {
         assert_eq!(
-            with(bad).unwrap_err().to_string(),
+            decode_with_bitset(bad).unwrap_err().to_string(),
             "the DAL bitset at byte 80 is not a natural number in its shortest form"
         );
     }
     assert_eq!(
-        with(&[0x80]).unwrap_err().to_string(),
+        decode_with_bitset(&[0x80]).unwrap_err().to_string(),
         "the message ends in its DAL bitset at byte 81, short by 1"
     );
     assert_eq!(
-        with(&[0x01, 0x00]).unwrap_err().to_string(),
+        decode_with_bitset(&[0x01, 0x00]).unwrap_err().to_string(),
         "the message should end at byte 81 and is longer by 1"
     );
 }
 
 #[test]
-fn unknown_and_old_messages_are_refused_with_their_byte() {
+fn an_unsupported_magic_byte_is_named_in_the_error() {
     let refused = |bytes: &[u8]| {
         SignableMessage::decode(Curve::P256, bytes.to_vec())
             .unwrap_err()

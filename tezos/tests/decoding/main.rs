@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod cases;
 #[cfg(test)]
-mod forms;
+mod generators;
 #[cfg(test)]
 mod keys;
 #[cfg(test)]
@@ -23,8 +23,8 @@ mod properties;
 #[cfg(test)]
 mod seeds;
 #[cfg(test)]
+mod serialization;
+#[cfg(test)]
 mod sharing;
 #[cfg(test)]
 mod signatures;
-#[cfg(test)]
-mod written;

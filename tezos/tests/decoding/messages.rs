@@ -31,7 +31,7 @@ fn tag(entry: &Value) -> u8 {
 fn every_consensus_message_is_decoded() {
     let (mut tags, mut block_lengths, mut rebuilt) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for entry in cases::of("consensus") {
+    for entry in cases::group("consensus") {
         let (message, tag) = (bytes(&entry, "message_hex"), tag(&entry));
         for curve in signers(tag).0 {
             let decoded = SignableMessage::decode(*curve, message.clone());
@@ -69,8 +69,8 @@ fn every_consensus_message_is_decoded() {
 }
 
 #[test]
-fn a_key_cannot_sign_the_layout_of_other_keys() {
-    for entry in cases::of("consensus") {
+fn a_consensus_layout_must_match_the_keys_curve() {
+    for entry in cases::group("consensus") {
         let tag = tag(&entry);
         let (curves, signers) = signers(tag);
         for &curve in Curve::ALL.iter().filter(|curve| !curves.contains(curve)) {
@@ -87,9 +87,9 @@ fn a_key_cannot_sign_the_layout_of_other_keys() {
 }
 
 #[test]
-fn every_operation_of_taquito_gets_its_name() {
+fn operations_forged_by_taquito_are_identified() {
     let mut unseen = OperationName::ALL.to_vec();
-    for entry in cases::of("operations") {
+    for entry in cases::group("operations") {
         let decoded = SignableMessage::decode(Curve::Ed25519, bytes(&entry, "message_hex"));
         let Ok(SignableMessage::Operation(operation)) = decoded else {
             panic!("{entry}: {decoded:?}")
@@ -98,7 +98,9 @@ fn every_operation_of_taquito_gets_its_name() {
             panic!("{entry}: {operation:?}")
         };
         let name: OperationName = text(&entry, "name").parse().unwrap();
-        let ballot: Option<Ballot> = entry["ballot"].as_str().map(|it| it.parse().unwrap());
+        let ballot: Option<Ballot> = entry["ballot"]
+            .as_str()
+            .map(|ballot| ballot.parse().unwrap());
         assert_eq!(
             (content.name(), content.ballot()),
             (name, ballot),
@@ -112,7 +114,7 @@ fn every_operation_of_taquito_gets_its_name() {
 
 #[test]
 fn other_operations_are_refused_with_their_name() {
-    for entry in cases::of("refused_operations") {
+    for entry in cases::group("refused_operations") {
         let decoded = SignableMessage::decode(Curve::Ed25519, bytes(&entry, "message_hex"));
         let Err(DecodeError::OperationRefused { tag: found, name }) = decoded else {
             panic!("{entry}: {decoded:?}")
@@ -123,7 +125,7 @@ fn other_operations_are_refused_with_their_name() {
 
 #[test]
 fn a_ballot_cannot_hide_a_refused_operation() {
-    let operations = cases::of("operations");
+    let operations = cases::group("operations");
     let ballot = operations.iter().find(|entry| entry["name"] == "ballot");
     let message = [bytes(ballot.unwrap(), "message_hex"), vec![7]].concat();
     assert_eq!(
@@ -137,7 +139,7 @@ fn a_ballot_cannot_hide_a_refused_operation() {
 
 #[test]
 fn emmy_blocks_are_refused() {
-    for entry in cases::of("emmy_blocks") {
+    for entry in cases::group("emmy_blocks") {
         let decoded = SignableMessage::decode(Curve::Bls12_381, bytes(&entry, "message_hex"));
         assert_eq!(
             decoded.unwrap_err().to_string(),
@@ -149,7 +151,7 @@ fn emmy_blocks_are_refused() {
 
 #[test]
 fn a_block_after_the_magic_byte_of_operations_is_refused() {
-    let mut message = bytes(&cases::of("emmy_blocks")[0], "message_hex");
+    let mut message = bytes(&cases::group("emmy_blocks")[0], "message_hex");
     message[0] = 0x03;
     // This byte of the predecessor is not the tag of any operation.
     let tag = message[33];
@@ -161,7 +163,7 @@ fn a_block_after_the_magic_byte_of_operations_is_refused() {
 
 #[test]
 fn a_socket_frame_of_octez_has_a_message_and_a_key_hash() {
-    for entry in cases::of("socket_frames") {
+    for entry in cases::group("socket_frames") {
         let frame = bytes(&entry, "frame_hex");
         // Two bytes of length, the tag of the request, a version tag, the hash, the signature
         // version, and four bytes of length.

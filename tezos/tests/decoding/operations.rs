@@ -4,7 +4,7 @@ use tezos::Curve;
 use tezos::message::{DecodeError, PROTOCOLS, SignableMessage};
 
 const SOURCE: [u8; 21] = [1; 21];
-const MONEY: [u8; 4] = [1, 2, 3, 4];
+const FEE_AND_LIMITS: [u8; 4] = [1, 2, 3, 4];
 
 fn operation(contents: &[&[u8]]) -> Result<SignableMessage, DecodeError> {
     let message = [&[0x03][..], &[7; 32], &contents.concat()].concat();
@@ -13,10 +13,18 @@ fn operation(contents: &[&[u8]]) -> Result<SignableMessage, DecodeError> {
 
 /// Returns a transaction from `SOURCE` to `destination` with these parameters.
 fn transaction(destination: &[u8], parameters: &[u8]) -> Vec<u8> {
-    [&[108][..], &SOURCE, &MONEY, &[0], destination, parameters].concat()
+    [
+        &[108][..],
+        &SOURCE,
+        &FEE_AND_LIMITS,
+        &[0],
+        destination,
+        parameters,
+    ]
+    .concat()
 }
 
-fn oneself() -> Vec<u8> {
+fn own_account() -> Vec<u8> {
     [&[0][..], &SOURCE].concat()
 }
 
@@ -58,7 +66,7 @@ fn every_other_operation_is_refused_with_its_tag() {
 }
 
 #[test]
-fn staking_is_a_transaction_to_oneself_and_only_that() {
+fn only_a_transaction_to_the_source_counts_as_staking() {
     let other = [&[0][..], &[2; 21]].concat();
     let contract = [&[1][..], &[1; 20], &[0]].concat();
     for (tag, name) in [
@@ -68,12 +76,13 @@ fn staking_is_a_transaction_to_oneself_and_only_that() {
         (9, "set_delegate_parameters"),
     ] {
         let parameters = [0xff, tag, 0, 0, 0, 2, 3, 11];
-        let to = |destination: &[u8]| operation(&[&transaction(destination, &parameters)]).unwrap();
-        assert_eq!(names(&to(&oneself())), [name]);
+        let transfer =
+            |destination: &[u8]| operation(&[&transaction(destination, &parameters)]).unwrap();
+        assert_eq!(names(&transfer(&own_account())), [name]);
         // A key that may only stake must not be able to call a contract's "stake" and send tez with
         // it.
-        assert_eq!(names(&to(&other)), ["transaction"]);
-        assert_eq!(names(&to(&contract)), ["transaction"]);
+        assert_eq!(names(&transfer(&other)), ["transaction"]);
+        assert_eq!(names(&transfer(&contract)), ["transaction"]);
         // There is no second encoding of the same call either.
         let spelled = [
             &[0xff, 255, u8::try_from(name.len()).unwrap()],
@@ -81,27 +90,27 @@ fn staking_is_a_transaction_to_oneself_and_only_that() {
             &[0; 4],
         ];
         assert_eq!(
-            operation(&[&transaction(&oneself(), &spelled.concat())])
+            operation(&[&transaction(&own_account(), &spelled.concat())])
                 .unwrap_err()
                 .to_string(),
             "the entrypoint name at byte 84 has a tag of its own and must be written by it"
         );
     }
     assert_eq!(
-        names(&operation(&[&transaction(&oneself(), &[0])]).unwrap()),
+        names(&operation(&[&transaction(&own_account(), &[0])]).unwrap()),
         ["transaction"]
     );
 }
 
 #[test]
-fn only_operations_of_an_account_owner_can_be_batched() {
-    let to = transaction(&oneself(), &[0]);
-    let delegation = [&[110][..], &SOURCE, &MONEY, &[0]].concat();
-    let batch = operation(&[&delegation, &to, &to]).unwrap();
+fn only_manager_operations_can_be_batched() {
+    let transfer = transaction(&own_account(), &[0]);
+    let delegation = [&[110][..], &SOURCE, &FEE_AND_LIMITS, &[0]].concat();
+    let batch = operation(&[&delegation, &transfer, &transfer]).unwrap();
     assert_eq!(names(&batch), ["delegation", "transaction", "transaction"]);
     let drain = [&[9][..], &SOURCE, &SOURCE, &SOURCE].concat();
     assert_eq!(names(&operation(&[&drain]).unwrap()), ["drain_delegate"]);
-    for [first, second] in [[&drain, &to], [&to, &drain]] {
+    for [first, second] in [[&drain, &transfer], [&transfer, &drain]] {
         assert_eq!(
             operation(&[first, second]).unwrap_err().to_string(),
             "drain_delegate must be alone in its message, which has 2 operations"
@@ -109,78 +118,90 @@ fn only_operations_of_an_account_owner_can_be_batched() {
     }
 }
 
-fn reason(content: &[u8]) -> String {
+fn decode_error(content: &[u8]) -> String {
     operation(&[content]).unwrap_err().to_string()
 }
 
 #[test]
-fn the_fields_of_an_operation_have_one_form() {
-    let with = |rest: &[u8]| reason(&[&[110][..], &SOURCE, rest].concat());
+fn operation_fields_must_be_canonical() {
+    let delegation_error = |rest: &[u8]| decode_error(&[&[110][..], &SOURCE, rest].concat());
     assert_eq!(
-        with(&[0x80, 0x00]),
+        delegation_error(&[0x80, 0x00]),
         "the fee at byte 55 is not a natural number in its shortest form"
     );
     assert_eq!(
-        with(&[0xff; 10]),
+        delegation_error(&[0xff; 10]),
         "the fee at byte 55 is above 9223372036854775807"
     );
     assert_eq!(
-        with(&[1, 2, 3, 4, 1]),
+        delegation_error(&[1, 2, 3, 4, 1]),
         "the delegate at byte 59 starts with 0x01, not with 0x00 (absent) or 0xFF"
     );
     assert_eq!(
-        with(&[&MONEY[..], &[0xff, 4], &[0; 20]].concat()),
+        delegation_error(&[&FEE_AND_LIMITS[..], &[0xff, 4], &[0; 20]].concat()),
         "the delegate at byte 60 is 4, this version knows the curves 0 (tz1) to 3 (tz4)"
     );
     assert_eq!(
-        with(&MONEY),
+        delegation_error(&FEE_AND_LIMITS),
         "the message ends in its delegate at byte 59, short by 1"
     );
 }
 
 #[test]
-fn a_transaction_is_refused_with_its_wrong_field_r35() {
+fn a_transaction_error_names_the_invalid_field_r35() {
     assert_eq!(
-        reason(&transaction(&[&[1][..], &[1; 20], &[9]].concat(), &[0])),
+        decode_error(&transaction(&[&[1][..], &[1; 20], &[9]].concat(), &[0])),
         "the padding of the destination at byte 81 is 9, this version knows 0"
     );
     assert_eq!(
-        reason(&transaction(&[2; 22], &[0])),
+        decode_error(&transaction(&[2; 22], &[0])),
         "the destination at byte 60 is 2, this version knows 0 (an account) and 1 (a contract)"
     );
     assert_eq!(
-        reason(&transaction(&oneself(), &[0xff, 10])),
+        decode_error(&transaction(&own_account(), &[0xff, 10])),
         "the entrypoint at byte 83 is 10, this version knows 0 to 9 and 255 (a name)"
     );
     assert_eq!(
-        reason(&transaction(&oneself(), &[0xff, 255, 32])),
+        decode_error(&transaction(&own_account(), &[0xff, 255, 32])),
         "the entrypoint name at byte 84 has 32 bytes, not at most 31"
     );
 }
 
 #[test]
-fn an_operation_is_refused_with_its_wrong_field_r35() {
+fn an_operation_error_names_the_invalid_field_r35() {
     let ballot = [&[6][..], &SOURCE, &[0, 0, 0, 1], &[5; 32], &[3]].concat();
     assert_eq!(
-        reason(&ballot),
+        decode_error(&ballot),
         "the ballot at byte 91 is 3, this version knows 0 (yay), 1 (nay) and 2 (pass)"
     );
     let period = [&[6][..], &SOURCE, &[0x80, 0, 0, 1], &[5; 32], &[2]].concat();
-    assert_eq!(reason(&period), "the voting period at byte 55 is negative");
+    assert_eq!(
+        decode_error(&period),
+        "the voting period at byte 55 is negative"
+    );
     let proposals = [&[5][..], &SOURCE, &[0, 0, 0, 1], &[0, 0, 0, 33], &[5; 33]].concat();
     assert_eq!(
-        reason(&proposals),
+        decode_error(&proposals),
         "the proposals at byte 59 has 33 bytes, not a multiple of 32"
     );
     // A length that no message has is refused before that much memory is allocated.
     let endless = [&[17][..], &[0xff; 4], &[5; 33]].concat();
     assert_eq!(
-        reason(&endless),
+        decode_error(&endless),
         "the message ends in its arbitrary bytes at byte 38, short by 4294967262"
     );
-    let reveal = [&[107][..], &SOURCE, &MONEY, &[2], &[2], &[0xff; 32], &[0]].concat();
+    let reveal = [
+        &[107][..],
+        &SOURCE,
+        &FEE_AND_LIMITS,
+        &[2],
+        &[2],
+        &[0xff; 32],
+        &[0],
+    ]
+    .concat();
     assert_eq!(
-        reason(&reveal),
+        decode_error(&reveal),
         "the public key at byte 59 is not a p256 public key"
     );
 }

@@ -9,12 +9,12 @@ use tezos::{
     Signature,
 };
 
-use crate::written::operations::operations;
-use crate::written::{Says, Written, any_curve, any_message, block, consensus_operation};
+use crate::generators::operations::operations;
+use crate::generators::{Expected, Sample, any_curve, any_message, block, consensus_operation};
 
-fn decode(written: &Written) -> SignableMessage {
-    SignableMessage::decode(written.curve, written.bytes.clone())
-        .unwrap_or_else(|error| panic!("{error}: {written:?}"))
+fn decode(sample: &Sample) -> SignableMessage {
+    SignableMessage::decode(sample.curve, sample.bytes.clone())
+        .unwrap_or_else(|error| panic!("{error}: {sample:?}"))
 }
 
 /// The prefixes of a tz1 hash, a chain id, two public keys and a signature, and an empty one.
@@ -37,12 +37,12 @@ fn check_any_bytes(curve: Curve, bytes: &[u8]) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn a_message_is_decoded_to_what_was_written(written in any_message()) {
-        let decoded = decode(&written);
-        prop_assert_eq!(decoded.bytes(), &written.bytes);
-        prop_assert_eq!(decoded.digest(), Digest::of(&written.bytes));
-        match (&decoded, &written.says) {
-            (SignableMessage::Consensus(consensus), Says::Consensus { magic, chain, level, round, bls_mode }) => {
+    fn a_message_is_decoded_to_what_was_written(sample in any_message()) {
+        let decoded = decode(&sample);
+        prop_assert_eq!(decoded.bytes(), &sample.bytes);
+        prop_assert_eq!(decoded.digest(), Digest::of(&sample.bytes));
+        match (&decoded, &sample.expected) {
+            (SignableMessage::Consensus(consensus), Expected::Consensus { magic, chain, level, round, bls_mode }) => {
                 let kind = match magic {
                     0x11 => Kind::Block,
                     0x12 => Kind::Preattestation,
@@ -54,7 +54,7 @@ proptest! {
                 prop_assert_eq!(consensus.level_round().round.get(), *round);
                 prop_assert_eq!(consensus.bls_mode(), *bls_mode);
             }
-            (SignableMessage::Operation(operation), Says::Operations { names, ballots, .. }) => {
+            (SignableMessage::Operation(operation), Expected::Operations { names, ballots, .. }) => {
                 let contents = operation.contents();
                 let found: Vec<_> = contents.iter().map(|content| content.name()).collect();
                 prop_assert_eq!(&found, names);
@@ -67,28 +67,28 @@ proptest! {
 
     #[test]
     fn a_consensus_message_of_another_length_is_refused_r35(
-        written in prop_oneof![block(), consensus_operation()],
-        more in vec(any::<u8>(), 1..40),
+        sample in prop_oneof![block(), consensus_operation()],
+        extra in vec(any::<u8>(), 1..40),
     ) {
-        for end in 0..written.bytes.len() {
-            let cut = SignableMessage::decode(written.curve, written.bytes[..end].to_vec());
+        for end in 0..sample.bytes.len() {
+            let cut = SignableMessage::decode(sample.curve, sample.bytes[..end].to_vec());
             prop_assert!(cut.is_err(), "cut at {}", end);
         }
-        let longer = [&written.bytes[..], &more].concat();
-        let trailing = DecodeError::Trailing { at: written.bytes.len(), count: more.len() };
-        prop_assert_eq!(SignableMessage::decode(written.curve, longer), Err(trailing));
+        let longer = [&sample.bytes[..], &extra].concat();
+        let trailing = DecodeError::Trailing { offset: sample.bytes.len(), count: extra.len() };
+        prop_assert_eq!(SignableMessage::decode(sample.curve, longer), Err(trailing));
     }
 
     /// A list of operations has no length, so a cut between two of them gives a shorter list. Every
     /// other cut is refused.
     #[test]
-    fn operations_can_only_be_cut_between_two_of_them(
-        written in operations(),
-        more in any::<u8>(),
+    fn a_truncated_batch_decodes_only_at_an_operation_boundary(
+        sample in operations(),
+        extra in any::<u8>(),
     ) {
-        let Says::Operations { names, ends, .. } = &written.says else { unreachable!() };
-        for end in 0..written.bytes.len() {
-            let cut = SignableMessage::decode(written.curve, written.bytes[..end].to_vec());
+        let Expected::Operations { names, ends, .. } = &sample.expected else { unreachable!() };
+        for end in 0..sample.bytes.len() {
+            let cut = SignableMessage::decode(sample.curve, sample.bytes[..end].to_vec());
             match ends.iter().position(|whole| *whole == end) {
                 None => prop_assert!(cut.is_err(), "cut at {}", end),
                 Some(last) => {
@@ -100,17 +100,17 @@ proptest! {
                 }
             }
         }
-        let longer = [&written.bytes[..], &[more]].concat();
-        prop_assert!(SignableMessage::decode(written.curve, longer).is_err());
+        let longer = [&sample.bytes[..], &[extra]].concat();
+        prop_assert!(SignableMessage::decode(sample.curve, longer).is_err());
     }
 
     #[test]
-    fn every_flipped_bit_is_refused_or_is_another_message_r4(written in any_message()) {
-        let digest = decode(&written).digest();
-        let mut bytes = written.bytes.clone();
+    fn every_flipped_bit_is_refused_or_is_another_message_r4(sample in any_message()) {
+        let digest = decode(&sample).digest();
+        let mut bytes = sample.bytes.clone();
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
-            if let Ok(other) = SignableMessage::decode(written.curve, bytes.clone()) {
+            if let Ok(other) = SignableMessage::decode(sample.curve, bytes.clone()) {
                 prop_assert_ne!(other.digest(), digest);
             }
             bytes[bit / 8] ^= 1 << (bit % 8);
@@ -127,18 +127,18 @@ proptest! {
 
     #[test]
     fn any_bytes_after_a_valid_start_are_decoded_or_refused(
-        written in any_message(),
-        from in any::<prop::sample::Index>(),
+        sample in any_message(),
+        cut in any::<prop::sample::Index>(),
         other in vec(any::<u8>(), 0..120),
     ) {
-        let at = from.index(written.bytes.len());
-        let mut bytes = written.bytes[..at].to_vec();
+        let offset = cut.index(sample.bytes.len());
+        let mut bytes = sample.bytes[..offset].to_vec();
         bytes.extend(other);
-        check_any_bytes(written.curve, &bytes)?;
+        check_any_bytes(sample.curve, &bytes)?;
     }
 
     #[test]
-    fn any_text_is_refused_or_is_the_only_form_of_a_value(text in ".{0,120}") {
+    fn arbitrary_text_parses_only_if_it_is_canonical(text in ".{0,120}") {
         macro_rules! check {
             ($($type:ty),+) => {$(
                 if let Ok(parsed) = text.parse::<$type>() {
@@ -151,7 +151,7 @@ proptest! {
     }
 
     #[test]
-    fn any_valid_checksum_is_refused_or_is_the_only_form(
+    fn valid_base58check_parses_only_if_it_is_canonical(
         bytes in vec(any::<u8>(), 0..110),
         prefix in proptest::sample::select(PREFIXES),
     ) {
@@ -172,13 +172,13 @@ proptest! {
 
     #[test]
     fn one_wrong_character_in_a_hash_is_refused(
-        at in 0..36_usize,
-        to in proptest::sample::select(&b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"[..]),
+        offset in 0..36_usize,
+        replacement in proptest::sample::select(&b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"[..]),
     ) {
         let text = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
         let mut other = text.as_bytes().to_vec();
-        prop_assume!(other[at] != to);
-        other[at] = to;
+        prop_assume!(other[offset] != replacement);
+        other[offset] = replacement;
         let other = String::from_utf8(other).unwrap();
         prop_assert!(other.parse::<PublicKeyHash>().is_err());
     }

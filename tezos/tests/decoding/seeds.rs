@@ -9,7 +9,7 @@ use tezos::Digest;
 use tezos::message::SignableMessage;
 
 use crate::cases;
-use crate::written::any_message;
+use crate::generators::any_message;
 
 /// `tests/scripts/fuzz.sh` sets this to the directory for the seeds.
 const DIRECTORY: &str = "QUORATE_FUZZ_SEEDS";
@@ -19,12 +19,12 @@ fn each_fuzz_target_gets_seeds() {
     let (mut payload, mut words) = (Vec::new(), Vec::new());
     let (mut runner, messages) = (TestRunner::deterministic(), any_message());
     for _ in 0..100 {
-        let written = messages.new_tree(&mut runner).unwrap().current();
-        SignableMessage::decode(written.curve, written.bytes.clone()).unwrap();
-        payload.push(written.bytes);
+        let sample = messages.new_tree(&mut runner).unwrap().current();
+        SignableMessage::decode(sample.curve, sample.bytes.clone()).unwrap();
+        payload.push(sample.bytes);
     }
-    let all = cases::all();
-    let groups = all.as_object().unwrap().values();
+    let vectors = cases::load();
+    let groups = vectors.as_object().unwrap().values();
     let entries = groups.flat_map(|group| group.as_array().unwrap());
     for (field, value) in entries.flat_map(|entry| entry.as_object().unwrap()) {
         let Some(text) = value.as_str() else { continue };

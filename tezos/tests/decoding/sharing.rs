@@ -13,7 +13,10 @@ fn generate() -> SecretKey {
 }
 
 /// Returns the parts of each group of holders, also of the empty one.
-fn groups(shares: &BTreeMap<u64, SecretKey>, message: &[u8]) -> Vec<BTreeMap<u64, Signature>> {
+fn partial_signature_subsets(
+    shares: &BTreeMap<u64, SecretKey>,
+    message: &[u8],
+) -> Vec<BTreeMap<u64, Signature>> {
     let parts: Vec<_> = shares
         .iter()
         .map(|(id, share)| (*id, share.sign(message)))
@@ -22,20 +25,20 @@ fn groups(shares: &BTreeMap<u64, SecretKey>, message: &[u8]) -> Vec<BTreeMap<u64
         let chosen = parts
             .iter()
             .enumerate()
-            .filter(|(at, _)| bits >> at & 1 == 1);
+            .filter(|(offset, _)| bits >> offset & 1 == 1);
         chosen.map(|(_, part)| part.clone()).collect()
     };
     (0..1 << parts.len()).map(group).collect()
 }
 
 #[test]
-fn every_large_enough_group_makes_the_signature_of_the_key() {
+fn any_threshold_of_shares_reproduces_the_full_keys_signature() {
     let key = generate();
     let five = [1, 2, 7, 300, u64::MAX];
     for (threshold, holders) in [(2, &five[..3]), (3, &five), (4, &five)] {
         let holders = BTreeSet::from_iter(holders.iter().copied());
         let (sharing, shares) = Sharing::split(&key, threshold, &holders).unwrap();
-        for parts in groups(&shares, MESSAGE) {
+        for parts in partial_signature_subsets(&shares, MESSAGE) {
             let expected = (parts.len() >= threshold).then(|| key.sign(MESSAGE));
             assert_eq!(sharing.combine(&parts), expected, "{:?}", parts.keys());
         }
@@ -51,9 +54,9 @@ fn every_large_enough_group_makes_the_signature_of_the_key() {
 }
 
 #[test]
-fn shares_make_the_signatures_of_taquito() {
-    let mut made = 0;
-    for entry in cases::of("signatures") {
+fn threshold_signatures_match_taquito() {
+    let mut reproduced = 0;
+    for entry in cases::group("signatures") {
         let Some(secret) = entry["secret_key"]
             .as_str()
             .filter(|_| curve(&entry) == Curve::Bls12_381)
@@ -62,18 +65,18 @@ fn shares_make_the_signatures_of_taquito() {
         };
         let key = SecretKey::parse(secret).unwrap();
         let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
-        for parts in groups(&shares, &bytes(&entry, "message_hex"))
+        for parts in partial_signature_subsets(&shares, &bytes(&entry, "message_hex"))
             .iter()
-            .filter(|it| it.len() == 2)
+            .filter(|parts| parts.len() == 2)
         {
             assert_eq!(
                 sharing.combine(parts).unwrap().to_string(),
                 text(&entry, "signature")
             );
-            made += 1;
+            reproduced += 1;
         }
     }
-    assert!(made >= 3);
+    assert!(reproduced >= 3);
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn fewer_shares_than_the_threshold_make_no_signature() {
 }
 
 #[test]
-fn the_shares_of_two_splits_do_not_fit_together() {
+fn shares_from_different_splits_cannot_be_combined() {
     let key = generate();
     let split = || Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
     let ((old, old_shares), (new, new_shares)) = (split(), split());
@@ -102,7 +105,7 @@ fn the_shares_of_two_splits_do_not_fit_together() {
 }
 
 #[test]
-fn a_part_must_be_a_point_of_a_holder() {
+fn a_partial_signature_must_be_a_valid_point_from_a_holder() {
     let key = generate();
     let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
     let own = (2, shares[&2].sign(MESSAGE));
@@ -116,7 +119,7 @@ fn a_part_must_be_a_point_of_a_holder() {
 }
 
 #[test]
-fn a_split_that_gives_away_the_key_is_refused() {
+fn unsafe_split_parameters_are_refused() {
     let key = generate();
     let split = |threshold, holders: &[u64]| {
         Sharing::split(&key, threshold, &holders.iter().copied().collect()).unwrap_err()

@@ -9,8 +9,8 @@ use crate::cases::{self, bytes, curve, text};
 
 #[test]
 fn signatures_of_taquito_are_reproduced_and_verified_r14() {
-    let mut made = 0;
-    for entry in cases::of("signatures") {
+    let mut reproduced = 0;
+    for entry in cases::group("signatures") {
         let (curve, message) = (curve(&entry), bytes(&entry, "message_hex"));
         assert_eq!(Digest::of(&message).to_string(), text(&entry, "digest"));
         let signature = Signature::parse(curve, text(&entry, "signature")).unwrap();
@@ -32,17 +32,17 @@ fn signatures_of_taquito_are_reproduced_and_verified_r14() {
                 "signing twice gives one signature"
             );
             assert_eq!(ours, signature, "{entry}");
-            made += 1;
+            reproduced += 1;
         }
         assert_eq!(public.hash().to_string(), text(&entry, "public_key_hash"));
     }
     // The other two are from a public chain.
-    assert_eq!((made, cases::of("signatures").len()), (31, 33));
+    assert_eq!((reproduced, cases::group("signatures").len()), (31, 33));
 }
 
 #[test]
 fn a_high_s_is_refused_and_can_be_normalized() {
-    for entry in cases::of("twins") {
+    for entry in cases::group("twins") {
         let (curve, message) = (curve(&entry), bytes(&entry, "message_hex"));
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         let low = Signature::from_raw(curve, &bytes(&entry, "low")).unwrap();
@@ -58,7 +58,7 @@ fn a_high_s_is_refused_and_can_be_normalized() {
 }
 
 #[test]
-fn no_bit_of_message_or_signature_can_change() {
+fn flipping_any_bit_invalidates_a_signature() {
     for curve in Curve::ALL {
         let key = SecretKey::generate(*curve).unwrap();
         let message = b"\x13 and some bytes";
@@ -89,7 +89,7 @@ fn no_bit_of_message_or_signature_can_change() {
 }
 
 #[test]
-fn a_signature_of_another_curve_is_refused_as_that() {
+fn verification_reports_a_curve_mismatch() {
     let [ed, p256] = [Curve::Ed25519, Curve::P256].map(|curve| SecretKey::generate(curve).unwrap());
     assert_eq!(
         ed.public_key().verify(b"m", &p256.sign(b"m")),
@@ -117,7 +117,7 @@ fn a_generic_signature_needs_a_curve() {
 }
 
 #[test]
-fn ecdsa_signatures_out_of_range_are_no_signatures() {
+fn out_of_range_ecdsa_signatures_are_rejected() {
     for curve in [Curve::Secp256k1, Curve::P256] {
         let good = SecretKey::generate(curve).unwrap().sign(b"m");
         for half in [0..32, 32..64] {
@@ -133,7 +133,7 @@ fn ecdsa_signatures_out_of_range_are_no_signatures() {
 
 #[test]
 fn proofs_of_taquito_are_reproduced_and_verified() {
-    for entry in cases::of("proofs") {
+    for entry in cases::group("proofs") {
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         let possession = ProofOfPossession::new(&public, None).unwrap();
         assert_eq!(possession.bytes(), public.as_raw());
@@ -164,18 +164,19 @@ fn a_proof_is_never_a_signature_and_a_signature_never_a_proof() {
 }
 
 #[test]
-fn a_proof_can_be_over_another_tz4_key_and_over_no_other() {
+fn a_proof_can_cover_another_key_only_if_both_are_tz4() {
     let key = SecretKey::generate(Curve::Bls12_381).unwrap();
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let over = ProofOfPossession::new(key.public_key(), Some(other.public_key().clone())).unwrap();
-    assert_eq!(over.bytes(), other.public_key().as_raw());
-    let proof = key.prove_possession(over.bytes()).unwrap();
+    let possession =
+        ProofOfPossession::new(key.public_key(), Some(other.public_key().clone())).unwrap();
+    assert_eq!(possession.bytes(), other.public_key().as_raw());
+    let proof = key.prove_possession(possession.bytes()).unwrap();
     key.public_key()
-        .verify_possession(over.bytes(), &proof)
+        .verify_possession(possession.bytes(), &proof)
         .unwrap();
     other
         .public_key()
-        .verify_possession(over.bytes(), &proof)
+        .verify_possession(possession.bytes(), &proof)
         .unwrap_err();
 
     let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -184,12 +185,12 @@ fn a_proof_can_be_over_another_tz4_key_and_over_no_other() {
         ProofOfPossession::new(key.public_key(), Some(tz1.public_key().clone())),
         None
     );
-    assert_eq!(tz1.prove_possession(over.bytes()), None);
+    assert_eq!(tz1.prove_possession(possession.bytes()), None);
 }
 
 #[test]
-fn the_bytes_to_authenticate_are_those_of_octez() {
-    for entry in cases::of("authentications") {
+fn the_authentication_message_matches_octez() {
+    for entry in cases::group("authentications") {
         let key: PublicKeyHash = text(&entry, "request_pkh").parse().unwrap();
         let message = authentication::authentication_message(&key, &bytes(&entry, "data_hex"));
         assert_eq!(message, bytes(&entry, "bytes_to_sign_hex"));
@@ -204,7 +205,7 @@ fn the_bytes_to_authenticate_are_those_of_octez() {
 
 #[test]
 fn a_block_hash_covers_the_signature() {
-    for entry in cases::of("block_hashes") {
+    for entry in cases::group("block_hashes") {
         let header = bytes(&entry, "signed_header_hex");
         let hash = |bytes: &[u8]| cases::to_base58(&[0x01, 0x34], Digest::of(bytes).as_bytes());
         assert_eq!(hash(&header), text(&entry, "block_hash"));

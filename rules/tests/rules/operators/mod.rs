@@ -10,23 +10,23 @@ use rules::state::{CHAINS_MAX, Chains, KEYS_MAX, KeyRole, Policy, SignatureMode}
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::requests::{
-    Agreed, MOST, OTHER_CHAIN, bls_key, closed, enrollment, granted, hash, import, key, level,
+    Cluster, I32_MAX, OTHER_CHAIN, bls_key, closed, enrollment, granted, hash, import, key, level,
     level_round, recorded, refused,
 };
 
 #[test]
 fn a_command_for_another_generation_is_refused() {
-    let mut agreed = Agreed::with(enrollment());
+    let mut cluster = Cluster::with_key(enrollment());
     let late = OperatorCommand::Enroll(Box::new(enrollment()));
     let generation = |expected, actual| refused(Refusal::Generation { expected, actual });
     assert_eq!(
-        agreed.command(late.clone()),
+        cluster.command(late.clone()),
         generation(0, 1),
         "a repeated enrollment"
     );
-    assert_eq!(agreed.disable(), ApplyOutcome::Applied { generation: 2 });
+    assert_eq!(cluster.disable(), ApplyOutcome::Applied { generation: 2 });
     assert_eq!(
-        agreed.command(late),
+        cluster.command(late),
         generation(0, 2),
         "a late enrollment undoes no disable"
     );
@@ -34,30 +34,30 @@ fn a_command_for_another_generation_is_refused() {
         key: hash(),
         generation: 1,
     };
-    assert_eq!(agreed.command(late), generation(1, 2));
-    assert_eq!(agreed.ask((1, 0), 1), refused(Refusal::Disabled));
+    assert_eq!(cluster.command(late), generation(1, 2));
+    assert_eq!(cluster.request_block((1, 0), 1), refused(Refusal::Disabled));
 }
 
 #[test]
 fn a_refused_command_changes_nothing() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.ask((10, 0), 1);
-    let before = agreed.state.clone();
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.request_block((10, 0), 1);
+    let before = cluster.state.clone();
     // The signature mode could change, but the companion role cannot. So neither does.
-    let answer = agreed.edit(Edit {
+    let outcome = cluster.edit(Edit {
         signatures: Some(SignatureMode::Deterministic),
         role: Some(KeyRole::Companion),
         ..Edit::default()
     });
-    assert_eq!(answer, refused(Refusal::CompanionPolicy));
-    assert_eq!(agreed.state, before);
+    assert_eq!(outcome, refused(Refusal::CompanionPolicy));
+    assert_eq!(cluster.state, before);
 }
 
 #[test]
 fn a_known_key_is_enrolled_again_only_while_it_is_disabled() {
-    let mut agreed = Agreed::with(enrollment());
+    let mut cluster = Cluster::with_key(enrollment());
     assert_eq!(
-        agreed.enroll_again(enrollment()),
+        cluster.enroll_again(enrollment()),
         refused(Refusal::AlreadyEnrolled)
     );
     let importing = Enrollment {
@@ -65,54 +65,58 @@ fn a_known_key_is_enrolled_again_only_while_it_is_disabled() {
         ..enrollment()
     };
     assert_eq!(
-        agreed.enroll_again(importing.clone()),
+        cluster.enroll_again(importing.clone()),
         refused(Refusal::ImportIntoEnabled)
     );
-    agreed.disable();
+    cluster.disable();
     assert_eq!(
-        agreed.enroll_again(importing),
+        cluster.enroll_again(importing),
         ApplyOutcome::Applied { generation: 3 }
     );
-    assert_eq!(agreed.ask((11, 0), 1), granted(1), "it is in service again");
+    assert_eq!(
+        cluster.request_block((11, 0), 1),
+        granted(1),
+        "it is in service again"
+    );
 }
 
 #[test]
 fn a_disabled_key_keeps_its_watermarks() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.ask((10, 0), 1);
-    agreed.record((10, 0), 1, 7);
-    let watermark = agreed.watermark(Kind::Block).cloned();
-    agreed.disable();
-    agreed.enroll_again(enrollment());
-    assert_eq!(agreed.watermark(Kind::Block).cloned(), watermark);
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.request_block((10, 0), 1);
+    cluster.record((10, 0), 1, 7);
+    let watermark = cluster.watermark(Kind::Block).cloned();
+    cluster.disable();
+    cluster.enroll_again(enrollment());
+    assert_eq!(cluster.watermark(Kind::Block).cloned(), watermark);
     let conflict = refused(Refusal::Conflict {
         level_round: level_round(10, 0),
     });
-    assert_eq!(agreed.ask((10, 0), 2), conflict);
+    assert_eq!(cluster.request_block((10, 0), 2), conflict);
 }
 
 #[test]
 fn a_new_signature_mode_closes_the_next_level() {
-    let mut agreed = Agreed::with(Enrollment {
+    let mut cluster = Cluster::with_key(Enrollment {
         policy: Policy {
             signatures: SignatureMode::Deterministic,
             ..enrollment().policy
         },
         ..enrollment()
     });
-    agreed.ask((10, 3), 1);
+    cluster.request_block((10, 3), 1);
     let mode = Some(SignatureMode::Recorded);
-    agreed.edit(Edit {
+    cluster.edit(Edit {
         signatures: mode,
         ..Edit::default()
     });
     let (requested, watermark) = (level_round(10, 3), level_round(11, 0));
     assert_eq!(
-        agreed.watermark(Kind::Block),
-        Some(&closed(watermark, agreed.now))
+        cluster.watermark(Kind::Block),
+        Some(&closed(watermark, cluster.now))
     );
     assert_eq!(
-        agreed.ask((10, 3), 1),
+        cluster.request_block((10, 3), 1),
         refused(Refusal::BelowWatermark {
             requested,
             watermark
@@ -120,27 +124,27 @@ fn a_new_signature_mode_closes_the_next_level() {
         "not granted again"
     );
     assert_eq!(
-        agreed.record((10, 3), 1, 7),
+        cluster.record((10, 3), 1, 7),
         refused(Refusal::Overtaken {
             requested,
             watermark
         })
     );
     assert_eq!(
-        agreed.ask((11, 0), 1),
+        cluster.request_block((11, 0), 1),
         refused(Refusal::Closed {
             level_round: watermark
         })
     );
-    assert_eq!(agreed.ask((11, 1), 1), granted(1));
-    assert_eq!(agreed.record((11, 1), 1, 7), recorded(1, 7));
-    let before = agreed.state.keys[&hash()].watermarks.clone();
-    agreed.edit(Edit {
+    assert_eq!(cluster.request_block((11, 1), 1), granted(1));
+    assert_eq!(cluster.record((11, 1), 1, 7), recorded(1, 7));
+    let before = cluster.state.keys[&hash()].watermarks.clone();
+    cluster.edit(Edit {
         signatures: mode,
         ..Edit::default()
     });
     assert_eq!(
-        agreed.state.keys[&hash()].watermarks,
+        cluster.state.keys[&hash()].watermarks,
         before,
         "the same mode closes nothing"
     );
@@ -148,18 +152,18 @@ fn a_new_signature_mode_closes_the_next_level() {
 
 #[test]
 fn enrolling_in_another_mode_closes_the_next_level() {
-    let mut agreed = Agreed::with(Enrollment {
+    let mut cluster = Cluster::with_key(Enrollment {
         policy: Policy {
             signatures: SignatureMode::Deterministic,
             ..enrollment().policy
         },
         ..enrollment()
     });
-    agreed.ask((10, 0), 1);
-    agreed.disable();
-    agreed.enroll_again(enrollment());
+    cluster.request_block((10, 0), 1);
+    cluster.disable();
+    cluster.enroll_again(enrollment());
     assert_eq!(
-        agreed.ask((11, 0), 1),
+        cluster.request_block((11, 0), 1),
         refused(Refusal::Closed {
             level_round: level_round(11, 0)
         })
@@ -167,41 +171,41 @@ fn enrolling_in_another_mode_closes_the_next_level() {
 }
 
 #[test]
-fn the_signature_mode_stays_at_the_highest_level_r35() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.ask((MOST, 0), 1);
+fn the_signature_mode_cannot_change_at_the_maximum_level_r35() {
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.request_block((I32_MAX, 0), 1);
     let edit = Edit {
         signatures: Some(SignatureMode::Deterministic),
         ..Edit::default()
     };
     assert_eq!(
-        agreed.edit(edit),
+        cluster.edit(edit),
         refused(Refusal::NoLevelAbove {
-            watermark: level_round(MOST, 0)
+            watermark: level_round(I32_MAX, 0)
         })
     );
 }
 
 #[test]
 fn a_raised_watermark_allows_the_next_level() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.ask((10, 0), 1);
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.request_block((10, 0), 1);
     let limit = 1000;
-    let jump = Refusal::TooFarAhead {
+    let too_far = Refusal::TooFarAhead {
         requested: level_round(90_000, 0),
         watermark: level(10),
         limit,
     };
-    assert_eq!(agreed.ask((90_000, 0), 2), refused(jump));
+    assert_eq!(cluster.request_block((90_000, 0), 2), refused(too_far));
     assert_eq!(
-        agreed.raise(None, 89_999),
+        cluster.raise(None, 89_999),
         ApplyOutcome::Applied { generation: 2 }
     );
-    assert_eq!(agreed.ask((90_000, 0), 2), granted(2));
+    assert_eq!(cluster.request_block((90_000, 0), 2), granted(2));
     for kind in [Kind::Preattestation, Kind::Attestation] {
         assert_eq!(
-            agreed.watermark(kind),
-            Some(&closed(level_round(89_999, MOST), agreed.now)),
+            cluster.watermark(kind),
+            Some(&closed(level_round(89_999, I32_MAX), cluster.now)),
             "{kind}"
         );
     }
@@ -209,32 +213,32 @@ fn a_raised_watermark_allows_the_next_level() {
 
 #[test]
 fn one_kind_can_be_raised_and_nothing_can_be_lowered() {
-    let mut agreed = Agreed::with(enrollment());
-    agreed.ask((10, 0), 1);
+    let mut cluster = Cluster::with_key(enrollment());
+    cluster.request_block((10, 0), 1);
     assert_eq!(
-        agreed.raise(Some(Kind::Block), 9),
+        cluster.raise(Some(Kind::Block), 9),
         refused(Refusal::AlreadyHigher {
             watermark: level_round(10, 0)
         })
     );
     assert_eq!(
-        agreed.raise(Some(Kind::Attestation), 50),
+        cluster.raise(Some(Kind::Attestation), 50),
         ApplyOutcome::Applied { generation: 2 }
     );
     assert_eq!(
-        agreed
+        cluster
             .watermark(Kind::Block)
             .map(|watermark| watermark.level_round),
         Some(level_round(10, 0))
     );
-    assert_eq!(agreed.watermark(Kind::Preattestation), None);
+    assert_eq!(cluster.watermark(Kind::Preattestation), None);
     assert_eq!(
-        agreed.raise(None, 9),
+        cluster.raise(None, 9),
         ApplyOutcome::Applied { generation: 3 },
         "one kind has no watermark yet"
     );
     assert_eq!(
-        agreed
+        cluster
             .watermark(Kind::Block)
             .map(|watermark| watermark.level_round),
         Some(level_round(10, 0)),
@@ -254,31 +258,31 @@ fn a_companion_key_must_be_bls_and_sign_only_attestations() {
             public_key,
             ..enrollment()
         };
-        Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
+        Cluster::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
     };
     let (vote, block) = (Kind::Attestation, Kind::Block);
     assert_eq!(
         companion(bls_key(), &[vote]),
         ApplyOutcome::Applied { generation: 1 }
     );
-    let no = refused(Refusal::CompanionPolicy);
-    assert_eq!(companion(bls_key(), &[vote, block]), no);
-    assert_eq!(companion(key(), &[vote]), no);
+    let expected = refused(Refusal::CompanionPolicy);
+    assert_eq!(companion(bls_key(), &[vote, block]), expected);
+    assert_eq!(companion(key(), &[vote]), expected);
 }
 
 #[test]
 fn the_size_of_a_command_is_limited() {
-    let too_many = |what, limit| {
+    let too_many = |item, limit| {
         refused(Refusal::TooMany {
-            item: what,
+            item,
             count: limit + 1,
             limit,
         })
     };
     let enroll =
-        |enrollment| Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)));
+        |enrollment| Cluster::empty().command(OperatorCommand::Enroll(Box::new(enrollment)));
     let authorized = vec![key(); AUTHORIZED_KEYS_MAX + 1];
-    let answer = enroll(Enrollment {
+    let outcome = enroll(Enrollment {
         policy: Policy {
             authorized_keys: authorized,
             ..enrollment().policy
@@ -286,17 +290,17 @@ fn the_size_of_a_command_is_limited() {
         ..enrollment()
     });
     assert_eq!(
-        answer,
+        outcome,
         too_many(LimitedItem::AuthorizedKeys, AUTHORIZED_KEYS_MAX)
     );
     let imports = vec![import(1, None); IMPORTS_MAX + 1];
-    let answer = enroll(Enrollment {
+    let outcome = enroll(Enrollment {
         imports,
         ..enrollment()
     });
-    assert_eq!(answer, too_many(LimitedItem::Imports, IMPORTS_MAX));
-    let mut agreed = Agreed::empty();
-    let one_more = || Enrollment {
+    assert_eq!(outcome, too_many(LimitedItem::Imports, IMPORTS_MAX));
+    let mut cluster = Cluster::empty();
+    let random_enrollment = || Enrollment {
         public_key: SecretKey::generate(Curve::Ed25519)
             .unwrap()
             .public_key()
@@ -304,22 +308,22 @@ fn the_size_of_a_command_is_limited() {
         ..enrollment()
     };
     for _ in 0..KEYS_MAX {
-        agreed.command(OperatorCommand::Enroll(Box::new(one_more())));
+        cluster.command(OperatorCommand::Enroll(Box::new(random_enrollment())));
     }
-    let answer = agreed.command(OperatorCommand::Enroll(Box::new(one_more())));
-    assert_eq!(answer, too_many(LimitedItem::Keys, KEYS_MAX));
+    let outcome = cluster.command(OperatorCommand::Enroll(Box::new(random_enrollment())));
+    assert_eq!(outcome, too_many(LimitedItem::Keys, KEYS_MAX));
 }
 
 #[test]
 fn the_agreed_format_only_rises() {
-    let mut agreed = Agreed::empty();
+    let mut cluster = Cluster::empty();
     assert_eq!(
-        agreed.command(OperatorCommand::Format { format: FORMAT }),
+        cluster.command(OperatorCommand::Format { format: FORMAT }),
         ApplyOutcome::Applied { generation: 0 }
     );
-    agreed.command(OperatorCommand::Format { format: 0 });
-    assert_eq!(agreed.state.format, FORMAT);
-    assert_eq!(Round::MAX.get(), MOST);
+    cluster.command(OperatorCommand::Format { format: 0 });
+    assert_eq!(cluster.state.format, FORMAT);
+    assert_eq!(Round::MAX.get(), I32_MAX);
 }
 
 #[test]
@@ -330,7 +334,7 @@ fn the_number_of_listed_chains_is_limited() {
             .map(|number| (ChainId(number.to_be_bytes()), level(1)));
         let mut enrollment = enrollment();
         enrollment.policy.chains = Chains::Listed(chains.collect());
-        Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
+        Cluster::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
     };
     assert_eq!(enroll(CHAINS_MAX), ApplyOutcome::Applied { generation: 1 });
 

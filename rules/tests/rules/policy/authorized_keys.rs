@@ -157,7 +157,7 @@ fn a_listener_that_requires_authentication_refuses_keys_without_authorized_keys(
         authorized_only: true,
     };
     assert_eq!(
-        refusal(policy::allow_possession(&baker.agreed.state, &proof)),
+        refusal(policy::allow_possession(&baker.cluster.state, &proof)),
         Some(Refusal::NoAuthorizedKeys)
     );
 }

@@ -33,7 +33,7 @@ fn a_key_may_have_signed_only_what_its_watermark_covers() {
         panic!("{decoded:?}")
     };
     let same = Advance::new(&requests::key(), &vote);
-    let may_have_signed = |agreed: &Agreed| agreed.state.keys[&same.key].may_have_signed(&vote);
+    let may_have_signed = |cluster: &Cluster| cluster.state.keys[&same.key].may_have_signed(&vote);
 
     for (case, grant, expected) in [
         ("the same message", same.clone(), true),
@@ -71,18 +71,18 @@ fn a_key_may_have_signed_only_what_its_watermark_covers() {
             false,
         ),
     ] {
-        let mut agreed = Agreed::with(enrollment());
-        agreed.advance(grant);
-        assert_eq!(may_have_signed(&agreed), expected, "after granting {case}");
+        let mut cluster = Cluster::with_key(enrollment());
+        cluster.advance(grant);
+        assert_eq!(may_have_signed(&cluster), expected, "after granting {case}");
     }
 
     for (level, expected) in [(9, false), (10, true), (11, true)] {
-        let agreed = Agreed::with(Enrollment {
+        let cluster = Cluster::with_key(Enrollment {
             imports: vec![requests::import(level, Some(0))],
             ..enrollment()
         });
         assert_eq!(
-            may_have_signed(&agreed),
+            may_have_signed(&cluster),
             expected,
             "after importing level {level}"
         );

@@ -9,7 +9,7 @@ use rules::state::{KeyRole, Policy};
 use tezos::message::SignableMessage;
 use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature, authentication};
 
-use crate::requests::{self, Agreed, CHAIN, OTHER_CHAIN, level_round, listed, message};
+use crate::requests::{self, CHAIN, Cluster, OTHER_CHAIN, level_round, listed, message};
 
 /// Returns a baker's key that may sign from level 1 on.
 fn enrollment() -> Enrollment {
@@ -48,7 +48,7 @@ fn ballot(vote: u8) -> Vec<u8> {
 }
 
 struct Baker {
-    agreed: Agreed,
+    cluster: Cluster,
     key: PublicKey,
 }
 
@@ -60,7 +60,7 @@ impl Baker {
             ..enrollment
         };
         Self {
-            agreed: Agreed::with(enrollment),
+            cluster: Cluster::with_key(enrollment),
             key,
         }
     }
@@ -76,14 +76,14 @@ impl Baker {
     }
 
     fn allowed(&self, request: &Request) -> PolicyDecision {
-        match policy::allow(&self.agreed.state, request) {
+        match policy::allow(&self.cluster.state, request) {
             PolicyDecision::Refused(refusal) => panic!("refused: {refusal}"),
             allowed => allowed,
         }
     }
 
     fn refused(&self, request: &Request) -> Refusal {
-        refusal(policy::allow(&self.agreed.state, request)).expect("a refusal")
+        refusal(policy::allow(&self.cluster.state, request)).expect("a refusal")
     }
 
     fn prove(&self, bls_pk: Option<&PublicKey>, requester: Requester) -> Option<Refusal> {
@@ -93,7 +93,7 @@ impl Baker {
             requester,
             authorized_only: false,
         };
-        refusal(policy::allow_possession(&self.agreed.state, &request))
+        refusal(policy::allow_possession(&self.cluster.state, &request))
     }
 }
 
@@ -133,12 +133,12 @@ fn a_listed_chain_without_a_first_level_is_refused() {
         key: baker.key.hash(),
         ..requests::block(level_round(1, 0), message(1))
     };
-    baker.agreed.advance(advance);
+    baker.cluster.advance(advance);
     baker.allowed(&baker.request(vote()));
 }
 
 #[test]
-fn an_allowed_message_is_a_consensus_message_or_another() {
+fn the_policy_distinguishes_consensus_messages_from_operations() {
     let operations = [OperationName::Ballot].into();
     let votes = [Ballot::Yay].into();
     let baker = Baker::new(
@@ -244,16 +244,16 @@ fn a_companion_key_signs_only_tz4_attestations() {
 fn only_tz4_keys_need_signature_version_2_or_3() {
     let bls = SecretKey::generate(Curve::Bls12_381).unwrap();
     let baker = Baker::new(&bls, enrollment());
-    let with = |version| Request {
+    let with_version = |version| Request {
         version,
         ..baker.request(attestation(Curve::Bls12_381, 0x13, 41))
     };
     for version in [None, Some(2), Some(3)] {
-        baker.allowed(&with(version));
+        baker.allowed(&with_version(version));
     }
     for version in [0, 1, 4] {
         assert_eq!(
-            baker.refused(&with(Some(version))),
+            baker.refused(&with_version(Some(version))),
             Refusal::VersionNotSupported { version }
         );
     }
@@ -284,7 +284,7 @@ fn only_bls_keys_prove_possession_of_bls_keys() {
     );
     assert_eq!(tz1.prove(None, client()), Some(Refusal::NotBlsKey));
     let unknown = Baker {
-        agreed: tz1.agreed,
+        cluster: tz1.cluster,
         key: tz4.key,
     };
     assert_eq!(
@@ -308,7 +308,7 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
         },
     );
     let another = other.public_key();
-    let ask = |bls_pk: Option<&PublicKey>, authentication: Option<String>| {
+    let prove = |bls_pk: Option<&PublicKey>, authentication: Option<String>| {
         baker.prove(bls_pk, Requester::Client { authentication })
     };
     let sign = |secret: &SecretKey, key: &PublicKey, bls_pk: Option<&PublicKey>| {
@@ -317,8 +317,8 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
     };
 
     for bls_pk in [None, Some(another)] {
-        assert_eq!(ask(bls_pk, None), Some(Refusal::NotAuthenticated));
-        assert_eq!(ask(bls_pk, sign(&client, &baker.key, bls_pk)), None);
+        assert_eq!(prove(bls_pk, None), Some(Refusal::NotAuthenticated));
+        assert_eq!(prove(bls_pk, sign(&client, &baker.key, bls_pk)), None);
         let signing = authentication::authentication_message(
             &baker.key.hash(),
             bls_pk.map_or(&[], PublicKey::as_raw),
@@ -331,7 +331,7 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
             sign(&client, &baker.key, Some(&baker.key)),
             Some(client.sign(&signing).to_string()),
         ] {
-            assert_eq!(ask(bls_pk, wrong), Some(Refusal::BadAuthentication));
+            assert_eq!(prove(bls_pk, wrong), Some(Refusal::BadAuthentication));
         }
     }
     assert_eq!(baker.prove(None, Requester::Operator), None);
@@ -343,7 +343,7 @@ fn policy_ignores_whether_a_key_is_enabled_p4() {
     let mut baker = Baker::new(&tz1(), enrollment());
     let key = baker.key.hash();
     baker
-        .agreed
+        .cluster
         .command(OperatorCommand::Disable { key, generation: 1 });
     baker.allowed(&baker.request(attestation(Curve::Ed25519, 0x13, 21)));
 }

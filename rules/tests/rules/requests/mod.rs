@@ -19,7 +19,7 @@ use tezos::{
 
 pub(crate) const CHAIN: ChainId = ChainId([1, 2, 3, 4]);
 pub(crate) const OTHER_CHAIN: ChainId = ChainId([9, 9, 9, 9]);
-pub(crate) const MOST: u32 = 2_147_483_647;
+pub(crate) const I32_MAX: u32 = 2_147_483_647;
 
 /// The key `bootstrap1` of every Tezos sandbox.
 pub(crate) fn key() -> PublicKey {
@@ -87,13 +87,13 @@ pub(crate) fn enrollment() -> Enrollment {
     }
 }
 
-pub(crate) fn block(at: LevelRound, of: Digest) -> Advance {
+pub(crate) fn block(position: LevelRound, payload: Digest) -> Advance {
     Advance {
         key: hash(),
         chain: CHAIN,
         kind: Kind::Block,
-        level_round: at,
-        digest: of,
+        level_round: position,
+        digest: payload,
     }
 }
 
@@ -107,12 +107,12 @@ pub(crate) fn import(level: u32, round: Option<u32>) -> ImportedWatermark {
 }
 
 /// The replicated state, and the clock of its leader.
-pub(crate) struct Agreed {
+pub(crate) struct Cluster {
     pub(crate) state: State,
     pub(crate) now: u64,
 }
 
-impl Agreed {
+impl Cluster {
     /// Returns a state without keys.
     pub(crate) fn empty() -> Self {
         Self {
@@ -122,14 +122,14 @@ impl Agreed {
     }
 
     /// Returns a state with one key, enrolled as in `enrollment`.
-    pub(crate) fn with(enrollment: Enrollment) -> Self {
-        let mut agreed = Self::empty();
-        let answer = agreed.command(OperatorCommand::Enroll(Box::new(enrollment)));
-        assert_eq!(answer, ApplyOutcome::Applied { generation: 1 });
-        agreed
+    pub(crate) fn with_key(enrollment: Enrollment) -> Self {
+        let mut cluster = Self::empty();
+        let outcome = cluster.command(OperatorCommand::Enroll(Box::new(enrollment)));
+        assert_eq!(outcome, ApplyOutcome::Applied { generation: 1 });
+        cluster
     }
 
-    pub(crate) fn action(&mut self, action: Action) -> ApplyOutcome {
+    pub(crate) fn apply(&mut self, action: Action) -> ApplyOutcome {
         rules::apply(
             &mut self.state,
             &Proposal {
@@ -140,33 +140,38 @@ impl Agreed {
     }
 
     pub(crate) fn advance(&mut self, advance: Advance) -> ApplyOutcome {
-        self.action(Action::Advance(advance))
+        self.apply(Action::Advance(advance))
     }
 
     /// Requests a signature for a block.
-    pub(crate) fn ask(&mut self, at: (u32, u32), of: u8) -> ApplyOutcome {
-        self.advance(block(level_round(at.0, at.1), message(of)))
+    pub(crate) fn request_block(&mut self, position: (u32, u32), payload: u8) -> ApplyOutcome {
+        self.advance(block(level_round(position.0, position.1), message(payload)))
     }
 
     /// Records a signature for a block.
-    pub(crate) fn record(&mut self, at: (u32, u32), of: u8, by: u8) -> ApplyOutcome {
-        let advance = block(level_round(at.0, at.1), message(of));
-        self.action(Action::Record(Record {
+    pub(crate) fn record(
+        &mut self,
+        position: (u32, u32),
+        payload: u8,
+        signature_byte: u8,
+    ) -> ApplyOutcome {
+        let advance = block(level_round(position.0, position.1), message(payload));
+        self.apply(Action::Record(Record {
             advance,
-            signature: signature(by),
+            signature: signature(signature_byte),
         }))
     }
 
-    pub(crate) fn permit(&mut self, key: PublicKeyHash, what: PermitSubject) -> ApplyOutcome {
-        self.action(Action::Permit(PermitRequest {
+    pub(crate) fn permit(&mut self, key: PublicKeyHash, subject: PermitSubject) -> ApplyOutcome {
+        self.apply(Action::Permit(PermitRequest {
             key,
             digest: message(1),
-            subject: what,
+            subject,
         }))
     }
 
     pub(crate) fn command(&mut self, command: OperatorCommand) -> ApplyOutcome {
-        self.action(Action::Command(command))
+        self.apply(Action::Command(command))
     }
 
     pub(crate) fn edit(&mut self, edit: Edit) -> ApplyOutcome {
@@ -223,24 +228,24 @@ impl Agreed {
     }
 }
 
-pub(crate) fn granted(of: u8) -> ApplyOutcome {
+pub(crate) fn granted(payload: u8) -> ApplyOutcome {
     ApplyOutcome::Granted {
-        digest: message(of),
+        digest: message(payload),
         signatures: SignatureMode::Recorded,
     }
 }
 
-pub(crate) fn recorded(of: u8, by: u8) -> ApplyOutcome {
+pub(crate) fn recorded(payload: u8, signature_byte: u8) -> ApplyOutcome {
     ApplyOutcome::Recorded {
-        digest: message(of),
-        signature: signature(by),
+        digest: message(payload),
+        signature: signature(signature_byte),
     }
 }
 
-pub(crate) fn replayed(of: u8, by: u8) -> ApplyOutcome {
+pub(crate) fn replayed(payload: u8, signature_byte: u8) -> ApplyOutcome {
     ApplyOutcome::Replayed {
-        digest: message(of),
-        signature: signature(by),
+        digest: message(payload),
+        signature: signature(signature_byte),
     }
 }
 
@@ -248,9 +253,9 @@ pub(crate) fn refused(refusal: Refusal) -> ApplyOutcome {
     ApplyOutcome::Refused(refusal)
 }
 
-pub(crate) fn closed(at: LevelRound, raised_at_s: u64) -> HighWatermark {
+pub(crate) fn closed(position: LevelRound, raised_at_s: u64) -> HighWatermark {
     HighWatermark {
-        level_round: at,
+        level_round: position,
         state: WatermarkState::Closed,
         raised_at_s,
     }

@@ -5,7 +5,7 @@ use rules::command::{Action, Advance, Edit, Enrollment, ImportedWatermark, Opera
 use rules::state::{Chains, Policy, SignatureMode};
 use tezos::{ChainId, Kind};
 
-use super::{CHAIN, MOST, OTHER_CHAIN, enrollment, hash, level, level_round, listed, message};
+use super::{CHAIN, I32_MAX, OTHER_CHAIN, enrollment, hash, level, level_round, listed, message};
 
 /// One step of a history. Requests and commands are committed in the order of the history, so a
 /// repeated, late or outdated one is a step that comes later.
@@ -32,12 +32,12 @@ pub(crate) enum Step {
 pub(crate) enum Command {
     Enroll {
         chains: Chains,
-        release: SignatureMode,
+        signatures: SignatureMode,
         imports: Vec<ImportedWatermark>,
     },
     Edit {
         chains: Option<Chains>,
-        release: Option<SignatureMode>,
+        signatures: Option<SignatureMode>,
     },
     Disable,
     Enable,
@@ -54,22 +54,22 @@ impl Command {
         match self.clone() {
             Self::Enroll {
                 chains,
-                release,
+                signatures,
                 imports,
             } => OperatorCommand::Enroll(Box::new(Enrollment {
                 generation,
                 policy: Policy {
                     chains,
-                    signatures: release,
+                    signatures,
                     ..enrollment().policy
                 },
                 imports,
                 ..enrollment()
             })),
-            Self::Edit { chains, release } => {
+            Self::Edit { chains, signatures } => {
                 let edit = Box::new(Edit {
                     chains,
-                    signatures: release,
+                    signatures,
                     ..Edit::default()
                 });
                 OperatorCommand::Edit {
@@ -133,10 +133,10 @@ fn command() -> impl Strategy<Value = Command> {
             round: r.map(|r| level_round(0, r).round),
         });
     prop_oneof![
-        3 => (chains(), release(), prop::collection::vec(import, 0..3))
-            .prop_map(|(chains, release, imports)| Command::Enroll { chains, release, imports }),
-        3 => (prop::option::of(chains()), prop::option::of(release()))
-            .prop_map(|(chains, release)| Command::Edit { chains, release }),
+        3 => (chains(), signature_mode(), prop::collection::vec(import, 0..3))
+            .prop_map(|(chains, signatures, imports)| Command::Enroll { chains, signatures, imports }),
+        3 => (prop::option::of(chains()), prop::option::of(signature_mode()))
+            .prop_map(|(chains, signatures)| Command::Edit { chains, signatures }),
         3 => Just(Command::Disable),
         3 => Just(Command::Enable),
         1 => (chain(), prop::option::of(kind()), any_level())
@@ -160,7 +160,7 @@ fn kind() -> impl Strategy<Value = Kind> {
     prop_oneof![3 => Just(Kind::Block), 1 => Just(Kind::Attestation)]
 }
 
-pub(crate) fn release() -> impl Strategy<Value = SignatureMode> {
+pub(crate) fn signature_mode() -> impl Strategy<Value = SignatureMode> {
     prop_oneof![
         Just(SignatureMode::Deterministic),
         Just(SignatureMode::Recorded),
@@ -169,9 +169,9 @@ pub(crate) fn release() -> impl Strategy<Value = SignatureMode> {
 }
 
 fn any_level() -> impl Strategy<Value = u32> {
-    prop_oneof![12 => 0..4u32, 1 => Just(MOST - 1), 1 => Just(MOST)]
+    prop_oneof![12 => 0..4u32, 1 => Just(I32_MAX - 1), 1 => Just(I32_MAX)]
 }
 
 fn round() -> impl Strategy<Value = u32> {
-    prop_oneof![6 => 0..3u32, 1 => Just(MOST)]
+    prop_oneof![6 => 0..3u32, 1 => Just(I32_MAX)]
 }

@@ -31,12 +31,12 @@ impl Client {
             .take(self.nodes.len());
         let mut attempts = Vec::new();
         for (number, node) in in_turn {
-            let response = self.send(node.at(path), json).await;
+            let response = self.send(node.url(path), json).await;
             let node = node.clone();
             let (status, body) = match response {
                 Ok(response) => response,
                 Err(error) => {
-                    let why = causes(&error);
+                    let why = describe_failure(&error);
                     attempts.push(ClientError::NoResponse { node, why });
                     continue;
                 }
@@ -105,7 +105,7 @@ fn error_text(body: &[u8]) -> String {
 }
 
 /// Returns the whole chain of causes, because reqwest shows only the first.
-fn causes(error: &reqwest::Error) -> String {
+fn describe_failure(error: &reqwest::Error) -> String {
     let mut text = if error.is_timeout() {
         "no response in time".to_owned()
     } else {

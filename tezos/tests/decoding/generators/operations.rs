@@ -8,13 +8,13 @@ use proptest::prelude::*;
 use serde_json::Value;
 use tezos::{Ballot, OperationName};
 
-use super::{Says, Written, any_curve, non_negative, optional, sized};
+use super::{Expected, Sample, any_curve, non_negative, optional, sized};
 use crate::cases;
 
 /// One operation: its bytes and its kind.
-type OneOperation = (Vec<u8>, OperationName, Option<Ballot>);
+type EncodedOperation = (Vec<u8>, OperationName, Option<Ballot>);
 
-fn hash() -> impl Strategy<Value = Vec<u8>> {
+fn key_hash() -> impl Strategy<Value = Vec<u8>> {
     (0..4_u8, any::<[u8; 20]>()).prop_map(|(tag, hash)| [&[tag][..], &hash].concat())
 }
 
@@ -30,13 +30,13 @@ fn natural(mut value: u64) -> Vec<u8> {
 }
 
 fn any_natural() -> impl Strategy<Value = Vec<u8>> {
-    const MOST: u64 = 9_223_372_036_854_775_807;
-    prop_oneof![Just(0), Just(MOST), 0..1000_u64, 0..=MOST].prop_map(natural)
+    const MAX: u64 = 9_223_372_036_854_775_807;
+    prop_oneof![Just(0), Just(MAX), 0..1000_u64, 0..=MAX].prop_map(natural)
 }
 
 /// Public keys of the four curves with their tag. They are slow to make, so they are from the cases.
 fn public_key() -> impl Strategy<Value = Vec<u8>> {
-    static KEYS: LazyLock<Vec<Value>> = LazyLock::new(|| cases::of("keys"));
+    static KEYS: LazyLock<Vec<Value>> = LazyLock::new(|| cases::group("keys"));
     proptest::sample::select(KEYS.as_slice()).prop_map(|entry| {
         let key = cases::text(&entry, "public_key");
         let tag = ["ed", "sp", "p2", "BL"]
@@ -57,20 +57,22 @@ fn entrypoint() -> impl Strategy<Value = Vec<u8>> {
 
 fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)> {
     (
-        hash(),
+        key_hash(),
         any_natural(),
         prop_oneof![
             Just(None),
-            hash().prop_map(|hash| Some([vec![0], hash].concat())),
+            key_hash().prop_map(|hash| Some([vec![0], hash].concat())),
             any::<[u8; 20]>().prop_map(|hash| Some([&[1][..], &hash, &[0]].concat())),
         ],
         option::of((entrypoint(), vec(any::<u8>(), 0..40))),
     )
         .prop_map(|(source, amount, destination, parameters)| {
-            let oneself = [vec![0], source.clone()].concat();
-            let to_oneself = destination.as_ref().is_none_or(|other| *other == oneself);
+            let own_account = [vec![0], source.clone()].concat();
+            let is_to_self = destination
+                .as_ref()
+                .is_none_or(|other| *other == own_account);
             let name = match &parameters {
-                Some((entrypoint, _)) if to_oneself => match entrypoint[..] {
+                Some((entrypoint, _)) if is_to_self => match entrypoint[..] {
                     [6] => OperationName::Stake,
                     [7] => OperationName::Unstake,
                     [8] => OperationName::FinalizeUnstake,
@@ -81,14 +83,19 @@ fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)>
             };
             let parameters =
                 parameters.map(|(entrypoint, argument)| [entrypoint, sized(&argument)].concat());
-            let body = [amount, destination.unwrap_or(oneself), optional(parameters)].concat();
+            let body = [
+                amount,
+                destination.unwrap_or(own_account),
+                optional(parameters),
+            ]
+            .concat();
             (108, source, body, name)
         })
 }
 
-fn manager() -> impl Strategy<Value = OneOperation> {
+fn manager_operation() -> impl Strategy<Value = EncodedOperation> {
     let with_key = |tag, name| {
-        (hash(), public_key(), option::of(vec(any::<u8>(), 96))).prop_map(
+        (key_hash(), public_key(), option::of(vec(any::<u8>(), 96))).prop_map(
             move |(source, key, proof)| {
                 let proof = optional(proof.map(|proof| sized(&proof)));
                 (tag, source, [key, proof].concat(), name)
@@ -100,10 +107,10 @@ fn manager() -> impl Strategy<Value = OneOperation> {
         1 => with_key(107, OperationName::Reveal),
         1 => with_key(114, OperationName::UpdateConsensusKey),
         1 => with_key(115, OperationName::UpdateCompanionKey),
-        1 => (hash(), option::of(hash())).prop_map(|(source, delegate)| {
+        1 => (key_hash(), option::of(key_hash())).prop_map(|(source, delegate)| {
             (110, source, optional(delegate), OperationName::Delegation)
         }),
-        1 => (hash(), option::of(any_natural())).prop_map(|(source, limit)| {
+        1 => (key_hash(), option::of(any_natural())).prop_map(|(source, limit)| {
             (112, source, optional(limit), OperationName::SetDepositsLimit)
         }),
     ];
@@ -116,21 +123,21 @@ fn manager() -> impl Strategy<Value = OneOperation> {
     })
 }
 
-fn alone() -> impl Strategy<Value = OneOperation> {
+fn standalone_operation() -> impl Strategy<Value = EncodedOperation> {
     let ballots = [(0, Ballot::Yay), (1, Ballot::Nay), (2, Ballot::Pass)];
     prop_oneof![
         (non_negative(), any::<[u8; 32]>()).prop_map(|(level, nonce)| {
             let bytes = [&[1][..], &level.to_be_bytes(), &nonce].concat();
             (bytes, OperationName::SeedNonceRevelation, None)
         }),
-        (hash(), non_negative(), vec(any::<[u8; 32]>(), 0..4)).prop_map(
+        (key_hash(), non_negative(), vec(any::<[u8; 32]>(), 0..4)).prop_map(
             |(source, period, hashes)| {
                 let hashes = sized(&hashes.concat());
                 let bytes = [&[5][..], &source, &period.to_be_bytes(), &hashes].concat();
                 (bytes, OperationName::Proposals, None)
             }
         ),
-        (hash(), non_negative(), any::<[u8; 32]>(), 0..3_usize).prop_map(
+        (key_hash(), non_negative(), any::<[u8; 32]>(), 0..3_usize).prop_map(
             move |(source, period, proposal, ballot)| {
                 let (code, ballot) = ballots[ballot];
                 let bytes = [&[6][..], &source, &period.to_be_bytes(), &proposal, &[code]].concat();
@@ -144,7 +151,7 @@ fn alone() -> impl Strategy<Value = OneOperation> {
                 None,
             )
         }),
-        vec(hash(), 3).prop_map(|hashes| {
+        vec(key_hash(), 3).prop_map(|hashes| {
             (
                 [vec![9], hashes.concat()].concat(),
                 OperationName::DrainDelegate,
@@ -166,11 +173,11 @@ prop_compose! {
         curve in any_curve(),
         branch in any::<[u8; 32]>(),
         list in prop_oneof![
-            alone().prop_map(|one| vec![one]),
-            manager().prop_map(|one| vec![one]),
-            vec(manager(), 2..4),
+            standalone_operation().prop_map(|operation| vec![operation]),
+            manager_operation().prop_map(|operation| vec![operation]),
+            vec(manager_operation(), 2..4),
         ],
-    ) -> Written {
+    ) -> Sample {
         let mut bytes = [&[0x03][..], &branch].concat();
         let mut ends = Vec::new();
         for (content, _, _) in &list {
@@ -179,6 +186,6 @@ prop_compose! {
         }
         let names = list.iter().map(|(_, name, _)| *name).collect();
         let ballots = list.iter().map(|(_, _, ballot)| *ballot).collect();
-        Written { curve, bytes, says: Says::Operations { names, ballots, ends } }
+        Sample { curve, bytes, expected: Expected::Operations { names, ballots, ends } }
     }
 }

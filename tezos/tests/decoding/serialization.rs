@@ -23,7 +23,7 @@ fn from_binary<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, bincode::error::D
     bincode::serde::decode_from_slice(bytes, bincode::config::standard()).map(|(value, _)| value)
 }
 
-fn both_ways<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, text: &str) {
+fn assert_round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, text: &str) {
     assert_eq!(serde_json::to_string(value).unwrap(), text);
     assert_eq!(json::<T>(text).unwrap(), *value);
     assert_eq!(from_binary::<T>(&binary(value)).unwrap(), *value);
@@ -38,13 +38,13 @@ fn values_are_text_in_json_and_bytes_in_bincode() {
     for curve in Curve::ALL {
         let key = SecretKey::generate(*curve).unwrap();
         let public = key.public_key().clone();
-        both_ways(&public, &quoted(&public));
-        both_ways(&public.hash(), &quoted(public.hash()));
+        assert_round_trips(&public, &quoted(&public));
+        assert_round_trips(&public.hash(), &quoted(public.hash()));
         let signature = key.sign(b"m");
-        both_ways(&signature, &quoted(&signature));
+        assert_round_trips(&signature, &quoted(&signature));
         let sealed = key.encrypt(b"p").unwrap();
-        both_ways(&sealed, &quoted(&sealed));
-        both_ways(curve, &quoted(curve));
+        assert_round_trips(&sealed, &quoted(&sealed));
+        assert_round_trips(curve, &quoted(curve));
 
         assert_eq!(
             binary(&public.hash()),
@@ -56,16 +56,16 @@ fn values_are_text_in_json_and_bytes_in_bincode() {
             [&[len + 1, curve.code()], signature.as_raw()].concat()
         );
     }
-    both_ways(&ChainId::MAINNET, "\"NetXdQprcVkpaWU\"");
+    assert_round_trips(&ChainId::MAINNET, "\"NetXdQprcVkpaWU\"");
     assert_eq!(binary(&ChainId::MAINNET), [4, 0x7a, 0x06, 0xa7, 0x70]);
-    both_ways(&Digest::of(b""), &quoted(Digest::of(b"")));
+    assert_round_trips(&Digest::of(b""), &quoted(Digest::of(b"")));
     let level_round = LevelRound::new(Level::new(7).unwrap(), Round::new(2).unwrap());
-    both_ways(&level_round, "{\"level\":7,\"round\":2}");
+    assert_round_trips(&level_round, "{\"level\":7,\"round\":2}");
     assert_eq!(binary(&level_round), [7, 2]);
-    both_ways(&Kind::Preattestation, "\"preattestation\"");
-    both_ways(&Ballot::Pass, "\"pass\"");
+    assert_round_trips(&Kind::Preattestation, "\"preattestation\"");
+    assert_round_trips(&Ballot::Pass, "\"pass\"");
     for name in OperationName::ALL {
-        both_ways(name, &quoted(name));
+        assert_round_trips(name, &quoted(name));
     }
 }
 
@@ -84,8 +84,8 @@ fn values_can_be_keys_of_a_json_map() {
 
 #[test]
 fn the_stored_codes_never_change() {
-    fn codes<T: Serialize>(all: &[T]) -> Vec<u8> {
-        all.iter().map(|value| binary(value)[1]).collect()
+    fn codes<T: Serialize>(values: &[T]) -> Vec<u8> {
+        values.iter().map(|value| binary(value)[1]).collect()
     }
     assert_eq!(codes(Curve::ALL), [0, 1, 2, 3]);
     assert_eq!(codes(Kind::ALL), [0, 1, 2]);

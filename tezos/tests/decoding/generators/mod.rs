@@ -12,14 +12,14 @@ use operations::operations;
 
 /// A message, and the expected result of decoding it.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
+pub(crate) struct Sample {
     pub(crate) curve: Curve,
     pub(crate) bytes: Vec<u8>,
-    pub(crate) says: Says,
+    pub(crate) expected: Expected,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Says {
+pub(crate) enum Expected {
     Consensus {
         magic: u8,
         chain: [u8; 4],
@@ -36,15 +36,15 @@ pub(crate) enum Says {
 
 /// Generates a level or a round, often one of the bounds.
 pub(crate) fn non_negative() -> impl Strategy<Value = u32> {
-    const MOST: u32 = 2_147_483_647;
-    prop_oneof![2 => Just(0), 1 => Just(MOST), 2 => 0..16_u32, 4 => 0..=MOST]
+    const MAX: u32 = 2_147_483_647;
+    prop_oneof![2 => Just(0), 1 => Just(MAX), 2 => 0..16_u32, 4 => 0..=MAX]
 }
 
 fn sized(bytes: &[u8]) -> Vec<u8> {
     [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
 }
 
-fn item(number: u32) -> Vec<u8> {
+fn fitness_item(number: u32) -> Vec<u8> {
     sized(&number.to_be_bytes())
 }
 
@@ -71,17 +71,17 @@ prop_compose! {
         let locked = locked.filter(|_| round > 0);
         let items = [
             sized(&[2]),
-            item(level),
-            locked.map_or_else(|| sized(&[]), item),
-            item(u32::MAX - predecessor_round),
-            item(round),
+            fitness_item(level),
+            locked.map_or_else(|| sized(&[]), fitness_item),
+            fitness_item(u32::MAX - predecessor_round),
+            fitness_item(round),
         ];
         sized(&items.concat())
     }
 }
 
 prop_compose! {
-    fn slot_and_fitness()(level in non_negative(), round in non_negative())(
+    fn block_position()(level in non_negative(), round in non_negative())(
         fitness in fitness(level, round),
         payload_round in 0..=round,
         level in Just(level),
@@ -95,7 +95,7 @@ prop_compose! {
     pub(crate) fn block()(
         curve in any_curve(),
         chain in any::<[u8; 4]>(),
-        (level, round, fitness, payload_round) in slot_and_fitness(),
+        (level, round, fitness, payload_round) in block_position(),
         protocol_level in any::<u8>(),
         predecessor in any::<[u8; 32]>(),
         timestamp in any::<[u8; 8]>(),
@@ -104,7 +104,7 @@ prop_compose! {
         proof_of_work in any::<[u8; 8]>(),
         nonce in option::of(any::<[u8; 32]>()),
         votes in any::<u8>(),
-    ) -> Written {
+    ) -> Sample {
         let [operations, context, payload] = hashes;
         let bytes = [
             &[0x11][..],
@@ -124,13 +124,13 @@ prop_compose! {
             &[votes],
         ]
         .concat();
-        let says = Says::Consensus { magic: 0x11, chain, level, round, bls_mode: false };
-        Written { curve, bytes, says }
+        let expected = Expected::Consensus { magic: 0x11, chain, level, round, bls_mode: false };
+        Sample { curve, bytes, expected }
     }
 }
 
 /// Returns the bytes of a bitset: six bits, then seven in each byte. The last byte is not zero.
-fn dal() -> impl Strategy<Value = Vec<u8>> {
+fn dal_bitset() -> impl Strategy<Value = Vec<u8>> {
     (0..64_u8, vec(0..128_u8, 0..120)).prop_map(|(first, rest)| {
         let mut groups = vec![first];
         groups.extend(rest);
@@ -161,8 +161,8 @@ prop_compose! {
         level in non_negative(),
         round in non_negative(),
         payload_hash in any::<[u8; 32]>(),
-        dal in dal(),
-    ) -> Written {
+        dal in dal_bitset(),
+    ) -> Sample {
         let bls_mode = tag >= 40;
         let committee_slot = committee_slot.to_be_bytes();
         let bytes = [
@@ -177,11 +177,11 @@ prop_compose! {
             if tag == 23 { &dal } else { &[] },
         ]
         .concat();
-        Written { curve, bytes, says: Says::Consensus { magic, chain, level, round, bls_mode } }
+        Sample { curve, bytes, expected: Expected::Consensus { magic, chain, level, round, bls_mode } }
     }
 }
 
 /// Generates any valid message.
-pub(crate) fn any_message() -> impl Strategy<Value = Written> {
+pub(crate) fn any_message() -> impl Strategy<Value = Sample> {
     prop_oneof![block(), consensus_operation(), operations()]
 }

@@ -14,7 +14,7 @@ use crate::ParseError;
 /// A value with a text form (`Display`, `FromStr`) and a binary form.
 pub(crate) trait TextAndBinary: Display + FromStr<Err = ParseError> + Sized {
     /// The name of the type in errors.
-    const WHAT: &'static str;
+    const NAME: &'static str;
 
     /// Returns the binary form.
     fn to_binary(&self) -> Vec<u8>;
@@ -45,35 +45,35 @@ pub(crate) fn deserialize<'de, T: TextAndBinary, D: Deserializer<'de>>(
 }
 
 /// Implements both serde traits for a [`TextAndBinary`] type.
-macro_rules! serde_in_two_forms {
+macro_rules! impl_serde {
     ($type:ty) => {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                $crate::text_and_binary::serialize(self, serializer)
+                $crate::encoding::serialize(self, serializer)
             }
         }
 
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                $crate::text_and_binary::deserialize(deserializer)
+                $crate::encoding::deserialize(deserializer)
             }
         }
     };
 }
 
-pub(crate) use serde_in_two_forms;
+pub(crate) use impl_serde;
 
 /// Implements the text and binary forms of a type with values of all curves, which has `curve`,
 /// `as_raw` and `from_raw`.
 ///
 /// The text is in Base58Check, with the prefix that `$prefix` returns for the curve, and maybe
-/// `$before` in front of it. The binary form has the code of the curve, then the raw bytes.
-macro_rules! forms_by_curve {
-    ($type:ident, $what:literal, $prefix:path, $letters:literal $(, after $before:literal)?) => {
+/// `$scheme` in front of it. The binary form has the code of the curve, then the raw bytes.
+macro_rules! impl_curve_encodings {
+    ($type:ident, $label:literal, $prefix:path, $known_prefixes:literal $(, after $scheme:literal)?) => {
         impl std::fmt::Display for $type {
-            fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 let text = $crate::base58::encode($prefix(self.curve()), self.as_raw());
-                out.pad(&[$($before,)? text.as_str()].concat())
+                f.pad(&[$($scheme,)? text.as_str()].concat())
             }
         }
 
@@ -81,29 +81,29 @@ macro_rules! forms_by_curve {
             type Err = $crate::ParseError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                $(let text = text.strip_prefix($before).unwrap_or(text);)?
-                let decoded = $crate::base58::decode($what, text)?;
+                $(let text = text.strip_prefix($scheme).unwrap_or(text);)?
+                let decoded = $crate::base58::decode($label, text)?;
                 for curve in $crate::Curve::ALL {
                     if let Some(raw) = decoded.strip_prefix($prefix(*curve)) {
                         return Self::from_raw(*curve, raw);
                     }
                 }
                 Err($crate::ParseError::Form {
-                    what: $what,
-                    problem: concat!("does not start with ", $letters),
+                    what: $label,
+                    problem: concat!("does not start with ", $known_prefixes),
                 })
             }
         }
 
-        impl $crate::text_and_binary::TextAndBinary for $type {
-            const WHAT: &'static str = $what;
+        impl $crate::encoding::TextAndBinary for $type {
+            const NAME: &'static str = $label;
 
             fn to_binary(&self) -> Vec<u8> {
                 [&[self.curve().code()], self.as_raw()].concat()
             }
 
             fn from_binary(bytes: &[u8]) -> Result<Self, $crate::ParseError> {
-                let what = $what;
+                let what = $label;
                 let problem = "is empty";
                 let (tag, raw) = bytes
                     .split_first()
@@ -114,14 +114,14 @@ macro_rules! forms_by_curve {
             }
         }
 
-        $crate::text_and_binary::serde_in_two_forms!($type);
+        $crate::encoding::impl_serde!($type);
     };
 }
 
-pub(crate) use forms_by_curve;
+pub(crate) use impl_curve_encodings;
 
 /// Returns `bytes` as an array, if the length is `N`.
-pub(crate) fn exactly<const N: usize>(
+pub(crate) fn exact_array<const N: usize>(
     what: &'static str,
     bytes: &[u8],
 ) -> Result<[u8; N], ParseError> {
