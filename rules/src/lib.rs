@@ -1,13 +1,18 @@
-//! What may be signed: the state that all nodes agree on, the commands that change it, and the policy of a key.
+//! The rules that decide what a Quorate cluster can sign.
 //!
-//! Every node runs [`apply()`] for each committed entry. Read that first, and then [`policy`].
+//! A request is first checked against its key's signing [`policy`]. If it passes, the leader
+//! proposes a log entry ([`command`]). Once that entry is committed, every node passes it to
+//! [`apply()`], which makes the actual decision and updates the replicated [`state`].
 //!
-//! **Invariant:** this crate knows no disk, network, clock or runtime.
+//! **Invariant:** this crate never accesses the disk, the network, a clock or an async runtime.
 
 #![warn(missing_docs)]
 
 mod apply;
 pub mod command;
+pub mod fencing;
+mod format;
+pub mod health;
 pub mod log_format;
 pub mod lost_cluster;
 pub mod member;
@@ -16,4 +21,4 @@ pub mod names;
 pub mod policy;
 pub mod state;
 
-pub use apply::*;
+pub use apply::{SIZES, apply, apply_membership, check_granted};

@@ -22,8 +22,11 @@ pub const INITIAL_FORMAT: u16 = 1;
 
 /// Returns the format that a state needs. It exceeds the active one only after an upgrade.
 pub fn needed_by_state(state: &State) -> u16 {
-    let formats = state.keys.values().map(|key| needed_by_bakers(&key.policy));
-    formats.fold(state.format.max(INITIAL_FORMAT), u16::max)
+    state
+        .keys
+        .values()
+        .map(|key| needed_by_bakers(&key.policy))
+        .fold(state.format.max(INITIAL_FORMAT), u16::max)
 }
 
 /// Returns the format that should be active before a command is proposed.

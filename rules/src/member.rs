@@ -1,4 +1,4 @@
-//! A member of the cluster, and the fingerprint that identifies it.
+//! How a cluster member is reached and identified.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,26 +7,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::Address;
 
-/// A member of the cluster.
+pub use crate::health::{DiskHealth, Power};
+
+/// The address and identity of a node, as stored in the Raft membership.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Member {
-    /// `host:port` of the peer listener.
+    /// The address on which the node accepts peer connections.
     #[serde(deserialize_with = "Address::stored")]
     pub address: Address,
-    /// The hash of the node's TLS key. It identifies the node.
+    /// The node's identity, which stays the same if its address changes.
     pub fingerprint: Fingerprint,
 }
 
-/// The SHA-256 hash of a node's public TLS key. `quorate init` creates the key together with the
-/// data directory, so a node that lost its data has another fingerprint.
+/// The SHA-256 hash of a node's public TLS key.
+///
+/// `quorate init` creates the key together with the data directory, so a node that has lost its
+/// data comes back with a different fingerprint and can't pose as the same voter.
 #[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Fingerprint(pub [u8; 32]);
 
-/// The text is not a fingerprint: 64 hexadecimal digits, with or without `sha256:` before them.
+/// The input isn't 64 hexadecimal digits with an optional `sha256:` prefix.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("not a fingerprint: expected sha256: and 64 hexadecimal digits, found {found:?}")]
 pub struct ParseFingerprintError {
-    /// The text.
+    /// The rejected input.
     pub found: String,
 }
 
@@ -34,13 +38,14 @@ impl FromStr for Fingerprint {
     type Err = ParseFingerprintError;
 
     fn from_str(text: &str) -> Result<Self, ParseFingerprintError> {
+        let digits = text.strip_prefix("sha256:").unwrap_or(text);
         let mut bytes = [0; 32];
-        hex::decode_to_slice(text.strip_prefix("sha256:").unwrap_or(text), &mut bytes).map_err(
-            |_not_64_digits| ParseFingerprintError {
+        match hex::decode_to_slice(digits, &mut bytes) {
+            Ok(()) => Ok(Self(bytes)),
+            Err(_) => Err(ParseFingerprintError {
                 found: text.to_owned(),
-            },
-        )?;
-        Ok(Self(bytes))
+            }),
+        }
     }
 }
 
@@ -76,38 +81,4 @@ impl<'de> Deserialize<'de> for Fingerprint {
             Deserialize::deserialize(deserializer).map(Self)
         }
     }
-}
-
-/// The power supply of the machine, as far as it is known.
-// The aliases are the names in the JSON of a node of 4fcf674 that still runs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Power {
-    /// Not known.
-    #[default]
-    #[serde(alias = "Unknown")]
-    Unknown,
-    /// Mains power.
-    #[serde(alias = "Mains")]
-    Mains,
-    /// A battery. A leader transfers leadership.
-    #[serde(alias = "Battery")]
-    Battery,
-    /// A battery that is almost empty. This has the same effect.
-    #[serde(alias = "LowBattery")]
-    LowBattery,
-}
-
-/// The state of the disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DiskHealth {
-    /// No problem.
-    #[default]
-    Healthy,
-    /// Fsyncs take longer than the configured times allow.
-    Slow,
-    /// There is too little space left to sign.
-    Full,
-    /// There will soon be too little space left.
-    AlmostFull,
 }

@@ -1,8 +1,8 @@
-//! Mistakes that are built in on purpose, to prove that the simulation notices each of them
-//! (`make chaos-mutants`).
+//! Deliberate bugs, used to verify that the simulator detects each of them (`make chaos-mutants`).
 //!
-//! One thread has at most one active mutant, and only in a build with the feature `mutants`, which
-//! only the tests of `chaos` use. Without it, [`active`] always returns `false`.
+//! Product code calls [`active`] wherever a bug can be injected. That is a constant `false` unless
+//! the `mutants` feature is enabled, which only the tests of `chaos` do. With the feature, each
+//! thread can activate one mutant at a time.
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
 compile_error!("the feature `mutants` builds faults into Quorate: a release build cannot have it");
@@ -12,17 +12,17 @@ pub use switch::{ActiveMutant, activate, active};
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $mutant:ident = $name:literal,)+) => {
-        /// A mistake.
+        /// A bug that a test can inject.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Mutant {
             $($(#[$doc])* $mutant,)+
         }
 
         impl Mutant {
-            /// All mutants.
+            /// Every mutant, in declaration order.
             pub const ALL: [Self; [$(Self::$mutant),+].len()] = [$(Self::$mutant),+];
 
-            /// Returns the name in texts.
+            /// Returns the name that selects this mutant and identifies it in reports.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$mutant => $name,)+ }
             }
@@ -35,25 +35,25 @@ mutants! {
     AppendNotSynced = "append not synced",
     /// Acknowledge a vote before it is synced.
     VoteNotSynced = "vote not synced",
-    /// Do not sync what a start reads.
+    /// Trust the files read at startup without syncing them first.
     RestartTrustsPageCache = "restart trusts the page cache",
-    /// Sign when the entry is proposed, before a majority has it.
+    /// Sign as soon as the entry is proposed, before a quorum has stored it.
     ReleaseBeforeCommit = "release before commit",
-    /// Decide by the state before the entry, and not by the result of applying it.
+    /// Decide from the state before the entry, instead of from the outcome of applying it.
     DecisionFromLocalState = "decision from local state",
     /// Accept a node that lost everything but its key.
     WipedDiskAccepted = "wiped disk accepted",
-    /// Forget what a peer said when it restarts.
+    /// Forget a peer's reported progress when it restarts, so that a rollback goes unnoticed.
     OlderDiskAccepted = "older disk accepted",
     /// Let two processes use one data directory.
     CloneAccepted = "clone accepted",
-    /// Trust the next boot of a node while the one before it still runs.
+    /// Trust a node's new process while its previous process is still running.
     EndAssumed = "end of a process assumed",
     /// Let a restarted leader resume its term without an election.
     LeaderRestoreLeftOn = "leader restore left on",
     /// Release a signature that must be recorded first.
     RecordSkipped = "record skipped",
-    /// Replace the recorded signature by a later one.
+    /// Overwrite the recorded signature with a later one.
     SecondRecordWins = "second record wins",
     /// Let a retry change the mode of a message that was already granted.
     LastEntryDecidesMode = "auto: last entry decides",
@@ -67,17 +67,17 @@ mutants! {
     PurgeBeforeSnapshotDurable = "purge before the snapshot is durable",
     /// Write older high watermarks into a snapshot.
     SnapshotWithStaleWatermark = "snapshot with a stale watermark",
-    /// Let a follower decide by its own state.
+    /// Let a follower decide requests from its local state.
     FollowerSigns = "follower signs",
     /// Grant levels below the first one.
     FirstLevelIgnored = "first level ignored",
-    /// Report a key as disabled when that is proposed.
+    /// Report a key as disabled before the command is committed.
     DisableAnsweredBeforeCommitted = "disable answered before it is committed",
     /// Record a signature without checking the policy again.
     RecordNotGated = "record not gated",
-    /// Apply a command whatever the generation of the key.
+    /// Apply a command regardless of the key's generation.
     GenerationIgnored = "generation ignored",
-    /// Sign again at the watermark of another signer.
+    /// Ignore the watermarks imported from another signer.
     ImportNotClosed = "import not closed",
     /// Give a new node the id of a removed one.
     IdReused = "id reused",
@@ -95,69 +95,69 @@ mutants! {
     RecoveredFromBackup = "recovered from the backup alone",
     /// Let the nodes of a lost cluster sign when they return.
     OldNodesNotStopped = "old nodes not stopped",
-    /// Believe the signature on a card.
+    /// Accept the signature in a cluster announcement without verifying it.
     CardSignatureUnverified = "signature on a card not verified",
-    /// Give way to a stranger for as long as it calls.
+    /// Defer to an unknown cluster for as long as it keeps announcing itself.
     GivesWayForEver = "new key gives way permanently",
-    /// Wait for a removed node as for a member.
+    /// Defer to a removed node as if it were still a member.
     RemovedNodePinned = "removed node makes the cluster wait",
-    /// Acknowledge entries after the report of what was signed.
+    /// Let a fenced node acknowledge entries after it has reported its highest signed levels.
     ReportsBeforeStop = "old node reports before it stops",
-    /// Stop without saying what was signed.
+    /// Let a fenced node stop without reporting its highest signed levels.
     HandoverEmpty = "old node hands over no levels",
-    /// Look only for the old nodes in the backup.
+    /// Fence only the old nodes that the backup lists.
     MembersNotHandedOver = "members not handed over",
-    /// Stop without telling the other members.
+    /// Obey a fencing order without relaying it to the other members.
     OrderNotPassedOn = "order not passed on",
     /// Forget the address of a node that was removed or has stopped.
     StoppedNodesNotCalled = "stopped nodes not called",
-    /// Lead after a start without listening for other clusters.
+    /// Lead right after startup, without first listening for competing clusters.
     NoWaitAtStart = "no wait at the start",
-    /// Leave out the old levels only with the first level.
+    /// Rely on the first level alone in a recovery, without closing the old cluster's levels.
     HeadNotClosed = "recovery closes no levels",
     /// Apply an entry differently on one node.
     OneStateDiffers = "one state differs",
-    /// Look for another signer with a state that no majority has confirmed.
+    /// Report another signer without confirming with a quorum that the local state is current.
     OwnSignatureAccused = "other signer found without confirmation",
-    /// Sign with a share whatever this node's own state says.
+    /// Produce a partial signature regardless of this node's own state.
     PartNotGranted = "part for whatever the leader asks for",
     /// Sign with a share before the entry that grants the message is applied.
     PartBeforeApplied = "part before the entry is applied",
-    /// Sign with a share without looking at the baker's signature.
+    /// Produce a partial signature without authenticating the baker.
     BakerNotChecked = "signature of the baker not checked",
-    /// Take the keys of the baker from the replicated state.
+    /// Authenticate requests for partial signatures against the replicated authorized keys.
     BakersFromState = "keys of the baker from the replicated state",
     /// Sign an operation with a share.
     OperationWithShare = "operation signed with a share",
-    /// Let openraft give up a message after one heartbeat.
+    /// Time out Raft messages after one heartbeat interval.
     RaftImpatient = "raft gives up after one heartbeat",
-    /// Let a new leader find the end of each log by halving.
+    /// Let a new leader run a full binary search for the end of each follower's log.
     SearchNotEnded = "search of the log not ended",
     /// Search the whole log of a node that took no part in the election.
     SearchEndedOnlyForVoters = "search of the log ended only for voters",
-    /// End that search with a conflict that openraft takes for a response of the peer.
+    /// Cut the log search short with a conflict that openraft counts as the peer's own response.
     SearchConfirmsLeader = "end of the search confirms the leader",
-    /// Leave out messages although openraft pauses before each of them.
+    /// Keep skipping redundant messages even though openraft backs off before each one.
     BackoffNotEnded = "backoff not ended",
-    /// Tell openraft of the conflict of a message that has overtaken another.
+    /// Report a conflict to openraft that was caused only by reordered messages.
     EarlyConflictPassedOn = "conflict of an early message passed on",
     /// Tell openraft that a peer has lost an acknowledged entry.
     LostEntryPassedOn = "lost entry passed on",
-    /// Grant a pre-vote although the leader is heard.
+    /// Grant a pre-vote while still in contact with the leader.
     LeaderNotMissed = "pre-vote while the leader is heard",
-    /// Vote after a start without time for the hello of a far node.
+    /// Vote after startup before a high-latency peer's status message can have arrived.
     ListensTooShort = "started node listens too short",
-    /// Move the leader to a follower although others get requests too.
+    /// Don't restart the wait before a leadership transfer when the preferred successor changes.
     AskerNotReset = "leader moves for two bakers",
-    /// Count a node as a spare because it sends hellos.
+    /// Count a node toward fault tolerance merely because it sends status messages.
     HellosCounted = "hellos counted",
-    /// Count nodes as spares that cannot reach each other.
+    /// Count nodes toward fault tolerance even if they can't reach each other.
     ReachNotChecked = "reach not checked",
-    /// Count a node that gets no entries.
+    /// Count a node toward fault tolerance even if it receives no entries.
     BehindCounted = "node without entries counted",
-    /// Give an idle cluster nothing to store.
+    /// Append no empty entries while the cluster is idle.
     NoEmptyEntry = "no empty entry",
-    /// Send hellos that pass a link which loses full packets.
+    /// Never pad status messages, so that a link that drops large packets looks healthy.
     HelloNotPadded = "hello not padded",
     /// Let a leader stay while its disk hangs.
     StuckLeaderStays = "stuck leader stays",
@@ -183,9 +183,9 @@ mutants! {
     NoCommitDelay = "no commit delay",
     /// Ignore the commit that an earlier attempt at the same request has started.
     RetryStartsOver = "retry starts over",
-    /// Forget that a second baker got the same message.
+    /// Forget that a second baker received the same message.
     RepeatNotNoted = "bakers: repeat not noted",
-    /// Give a baker an attestation after another one got a later preattestation.
+    /// Grant an attestation after another baker has received a later preattestation.
     LateAttestationGiven = "bakers: late attestation given",
     /// Take a request for another payload as consent.
     AnyBytesConsent = "bakers: any bytes count as consent",
@@ -193,9 +193,9 @@ mutants! {
     OneConsentEnough = "bakers: one consent is enough",
     /// Do not wait for a baker that has attested a later level.
     LaterLevelIgnored = "bakers: baker at a later level ignored",
-    /// Leave the records of the bakers out of a snapshot.
+    /// Omit the baker records from snapshots.
     SnapshotWithoutBakers = "bakers: missing in a snapshot",
-    /// Report a conflict of a baker with itself as `other_baker`.
+    /// Report a baker's conflict with its own request as `other_baker`.
     OwnConflictExcused = "bakers: own conflict excused",
 }
 
@@ -231,7 +231,7 @@ mod switch {
         }
     }
 
-    /// A mutant that is active until this is dropped.
+    /// A guard that deactivates the mutant when dropped. It must stay on the activating thread.
     #[derive(Debug)]
     #[must_use = "the mutant is active as long as this lives"]
     pub struct ActiveMutant {

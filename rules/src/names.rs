@@ -1,6 +1,10 @@
-//! Addresses, names and versions. They come from other machines, and go into files and commands.
+//! Validated addresses, node names and version strings.
 //!
-//! **Invariant:** none of them can hold a space, a quote, a `$` or a hidden character.
+//! These values arrive from other machines and end up in configuration files and shell commands, so
+//! they are restricted to harmless characters when they are parsed.
+//!
+//! **Invariant:** none of these types can contain a space, a quote, a `$` or an invisible
+//! character.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,12 +14,12 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize};
 use tezos::typed::trim;
 
-/// The usual port for other nodes.
+/// The default port for peer connections.
 pub const PEERS_PORT: u16 = 7101;
 
-/// Defines a text that `$read` has accepted.
+/// Defines a string newtype that is validated by `$parse`, whether it's parsed or deserialized.
 macro_rules! validated_string {
-    ($(#[$doc:meta])* $name:ident, $read:expr, $error:literal) => {
+    ($(#[$doc:meta])* $name:ident, $parse:expr, $error:literal) => {
         $(#[$doc])*
         #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
         #[serde(try_from = "String")]
@@ -25,7 +29,7 @@ macro_rules! validated_string {
             type Err = &'static str;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                $read(text).map(Self).ok_or($error)
+                $parse(text).map(Self).ok_or($error)
             }
         }
 
@@ -55,33 +59,60 @@ macro_rules! validated_string {
 
 validated_string! {
     /// `host:port`, with brackets around an IPv6 address.
-    Address, address, "this is not HOST:PORT"
+    Address, parse_address, "this is not HOST:PORT"
 }
 
 validated_string! {
-    /// The name of a node. It starts with a letter and has no dot, so it is neither an id nor an address.
+    /// A node's lowercase name. It starts with a letter and contains no dots, so it can't be
+    /// mistaken for a node ID or an IP address.
     NodeName,
-    |text: &str| (is_word(text, "-", 32) && text.starts_with(char::is_alphabetic)).then(|| text.to_ascii_lowercase()),
-    "this is no name; write a letter from a to z, then up to 31 such letters, digits and dashes"
+    parse_node_name,
+    "this is no name; write a letter from a to z, then up to 31 such letters, digits and \
+     dashes"
 }
 
 validated_string! {
-    /// A version of Quorate.
-    Version, |text: &str| is_word(text, ".+-", 32).then(|| text.to_owned()), "this is no version"
+    /// A Quorate version, such as `0.7.0`.
+    Version, parse_version, "this is no version"
 }
 
-fn is_word(text: &str, more: &str, length_max: usize) -> bool {
+fn parse_address(text: &str) -> Option<String> {
+    let (host, port) = text.rsplit_once(':')?;
+
+    // `parse` alone would accept a leading `+`.
+    let is_valid_port = is_token(port, "", 5) && port.parse::<u16>().is_ok_and(|port| port > 0);
+    if !is_valid_port {
+        return None;
+    }
+
+    // A leading dash would look like an option on a command line.
+    let is_host_name = is_token(host, "._-", 253) && !host.starts_with('-');
+    if !is_host_name && text.parse::<SocketAddr>().is_err() {
+        return None;
+    }
+    Some(text.to_owned())
+}
+
+fn parse_node_name(text: &str) -> Option<String> {
+    if !is_token(text, "-", 32) || !text.starts_with(char::is_alphabetic) {
+        return None;
+    }
+    Some(text.to_ascii_lowercase())
+}
+
+fn parse_version(text: &str) -> Option<String> {
+    if !is_token(text, ".+-", 32) {
+        return None;
+    }
+    Some(text.to_owned())
+}
+
+/// Returns whether `text` consists of 1 to `length_max` ASCII letters, digits and `punctuation`.
+fn is_token(text: &str, punctuation: &str, length_max: usize) -> bool {
     (1..=length_max).contains(&text.len())
         && text
             .chars()
-            .all(|c| c.is_ascii_alphanumeric() || more.contains(c))
-}
-
-fn address(text: &str) -> Option<String> {
-    let (host, port) = text.rsplit_once(':')?;
-    let is_name = is_word(host, "._-", 253) && !host.starts_with('-');
-    let is_port = is_word(port, "", 5) && port.parse::<u16>().is_ok_and(|port| port > 0);
-    (is_port && (is_name || text.parse::<SocketAddr>().is_ok())).then(|| text.to_owned())
+            .all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
 impl Version {
@@ -97,7 +128,7 @@ impl From<SocketAddr> for Address {
     }
 }
 
-/// An address at which nothing answers (RFC 6761).
+/// A placeholder that never resolves (RFC 6761).
 impl Default for Address {
     fn default() -> Self {
         Self("invalid:1".to_owned())
@@ -105,32 +136,54 @@ impl Default for Address {
 }
 
 impl Address {
-    /// Reads an address as people type and copy it: with a scheme, a user, a slash or the length of a prefix, and
-    /// without brackets or the usual `port`.
-    pub fn typed(text: &str, port: u16) -> Result<Self, &'static str> {
-        let text = trim(text).trim_end_matches([',', ';']);
-        let text = text.split_once("://").map_or(text, |(_scheme, rest)| rest);
-        let (text, path) = text.split_once('/').unwrap_or((text, ""));
-        let text = text.rsplit('@').next().unwrap_or(text);
-        if !path.is_empty() && path.parse::<u8>().is_err() {
-            return Err("this address has a path; leave out the slash and what follows it");
+    /// Parses an address that a user typed or pasted.
+    ///
+    /// The port and the brackets around an IPv6 address are optional. A URL scheme, a `user@`
+    /// prefix, a trailing slash and a CIDR prefix length are ignored.
+    pub fn typed(text: &str, default_port: u16) -> Result<Self, &'static str> {
+        let mut text = trim(text).trim_end_matches([',', ';']);
+        if let Some((_scheme, rest)) = text.split_once("://") {
+            text = rest;
         }
-        match text.trim_matches(['[', ']']).parse() {
-            Ok(ip) => Ok(SocketAddr::new(ip, port).into()),
-            Err(_other) => text.parse().or_else(|_no_port| format!("{text}:{port}").parse()),
+        if let Some((authority, path)) = text.split_once('/') {
+            let is_prefix_length = path.parse::<u8>().is_ok();
+            if !path.is_empty() && !is_prefix_length {
+                return Err("this address has a path; leave out the slash and what follows it");
+            }
+            text = authority;
         }
-        .map_err(|_neither| "this is no address; write an IP address or a host name, as in 10.0.0.1 or [fd00::1]:7101")
+        if let Some((_user, rest)) = text.rsplit_once('@') {
+            text = rest;
+        }
+
+        if let Ok(ip) = text.trim_matches(['[', ']']).parse() {
+            return Ok(SocketAddr::new(ip, default_port).into());
+        }
+        if let Ok(address) = text.parse() {
+            return Ok(address);
+        }
+        format!("{text}:{default_port}")
+            .parse()
+            .map_err(|_invalid| {
+                "this is no address; write an IP address or a host name, as in 10.0.0.1 or \
+             [fd00::1]:7101"
+            })
     }
 
-    /// Reads an address in the log or in a snapshot. Versions up to 0.6.0 stored any text, and their data must open.
-    pub fn stored<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        match from.is_human_readable() {
-            true => Self::deserialize(from),
-            false => Ok(String::deserialize(from)?.parse().unwrap_or_default()),
+    /// Deserializes an address from the log or a snapshot.
+    ///
+    /// Versions up to 0.6.0 stored addresses without validating them. To keep their data readable,
+    /// an invalid address in a binary format becomes the [placeholder](Self::default).
+    pub fn stored<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            return Self::deserialize(deserializer);
         }
+
+        let text = String::deserialize(deserializer)?;
+        Ok(text.parse().unwrap_or_default())
     }
 
-    /// Returns the host, with its brackets.
+    /// Returns the host, including the brackets around an IPv6 address.
     pub fn host(&self) -> &str {
         self.rsplit_once(':').unwrap_or_default().0
     }
@@ -140,12 +193,12 @@ impl Address {
         self.host().trim_matches(['[', ']'])
     }
 
-    /// Returns the host, if it is no name.
+    /// Returns the IP address, or `None` if the host is a DNS name.
     pub fn ip(&self) -> Option<IpAddr> {
         self.bare_host().parse().ok()
     }
 
-    /// Returns the port.
+    /// Returns the TCP port.
     pub fn port(&self) -> u16 {
         self.rsplit(':')
             .next()
@@ -153,7 +206,7 @@ impl Address {
             .unwrap_or_default()
     }
 
-    /// Returns it as people type it: without the usual port.
+    /// Returns the address for display, omitting the port if it's [`PEERS_PORT`].
     pub fn short(&self) -> &str {
         if self.port() == PEERS_PORT {
             self.bare_host()
@@ -162,7 +215,7 @@ impl Address {
         }
     }
 
-    /// Returns whether it can be that of another machine. Each takes `0.0.0.0` and `[::]` for itself.
+    /// Returns whether the address identifies a host, unlike the wildcards `0.0.0.0` and `[::]`.
     pub fn is_specific(&self) -> bool {
         self.ip()
             .is_none_or(|ip| !ip.to_canonical().is_unspecified())

@@ -1,85 +1,90 @@
-//! Checks a request against the policy of its key: chains, kinds, operations, ballots and
-//! authentication.
+//! Checks requests against their key's signing policy: the allowed chains, message kinds,
+//! operations, ballots and clients.
 //!
-//! These functions are pure. The rules check again what is allowed here, when the entry is applied,
-//! because the state may have changed by then. A refusal rests on the state of this node only, so
-//! the caller must first confirm that state with
-//! `Replica::confirm`.
+//! The policy is checked twice. Before proposing an entry, the leader calls [`allow`] or one of its
+//! siblings, which also authenticate the client. Because the policy can change before the entry is
+//! committed, [`apply`](crate::apply()) checks the entry again. Only that second check considers
+//! whether the key is enabled and has reached its first level.
+//!
+//! The first check uses the local state, which can be stale. Before reporting a refusal from it,
+//! the caller must confirm with a quorum that the state is current.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tezos::message::{ConsensusMessage, Operation, SignableMessage};
+use tezos::message::{ConsensusMessage, Content, Operation, SignableMessage};
 use tezos::possession::ProofOfPossession;
-use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature, authentication};
+use tezos::{ChainId, Curve, Kind, Level, PublicKey, PublicKeyHash, Signature, authentication};
 
-use crate::apply;
-use crate::command::{PermitSubject, Refusal};
-use crate::lost_cluster::StopOrder;
+use crate::command::{Advance, PermitSubject, Refusal};
+use crate::fencing::StopOrder;
+use crate::mutant::{self, Mutant};
 use crate::state::{Chains, EnrolledKey, KeyRole, State};
 
 /// A request to sign a message.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The key that is to sign.
+    /// The key to sign with.
     pub key: PublicKeyHash,
     /// The decoded message.
     pub message: SignableMessage,
-    /// The `authentication` parameter: a signature with an authorized key.
+    /// The `authentication` query parameter: the client's signature of the request.
     pub authentication: Option<String>,
-    /// The `version` parameter: octez's version of signatures. It matters only for tz4.
+    /// The `version` query parameter, which selects the signature scheme of a tz4 key.
     pub version: Option<u8>,
-    /// Whether only keys that have authorized keys may sign.
+    /// Whether to refuse keys whose policy doesn't require request authentication.
     pub authorized_only: bool,
 }
 
 /// A request for a proof of possession. Nodes forward it unchanged.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ProveRequest {
-    /// The key that is to sign the proof.
+    /// The key that signs the proof.
     pub key: PublicKeyHash,
-    /// The key to prove, if it is not `key` itself.
+    /// The public key that the proof covers, if it isn't `key` itself.
     pub bls_pk: Option<PublicKey>,
-    /// The sender of the request.
+    /// The origin of the request, which determines whether it needs authentication.
     pub requester: Requester,
-    /// Whether only keys that have authorized keys may sign.
+    /// Whether to refuse keys whose policy doesn't require request authentication.
     pub authorized_only: bool,
 }
 
-/// A request for the order that stops a lost cluster.
+/// A request to sign the [fencing order](crate::fencing) for a lost cluster.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct StopRequest {
-    /// The key that is to sign the order.
+    /// The key that signs the order.
     pub key: PublicKeyHash,
-    /// The lost cluster.
+    /// The ID of the lost cluster.
     pub cluster: [u8; 16],
 }
 
 /// The sender of a request for a proof of possession.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Requester {
-    /// An operator, through the admin socket of a node.
+    /// An operator using a node's admin socket, who needs no authorized key.
     Operator,
     /// A client of the signer API.
     Client {
-        /// The `authentication` parameter: a signature with an authorized key.
+        /// The `authentication` query parameter: the client's signature of the request.
         authentication: Option<String>,
     },
 }
 
-/// What the policy of a key says about a request.
+/// The result of checking a request against its key's policy.
 #[derive(Debug)]
 pub enum PolicyDecision {
-    /// Allowed: goes to `Replica::advance`.
+    /// An allowed consensus message, which must still pass the watermark check.
     Consensus(AllowedConsensus),
-    /// Allowed: goes to `Replica::permit`.
+    /// An allowed message without a watermark, which still needs a committed entry.
     Other(AllowedOther),
-    /// Not allowed.
+    /// The policy forbids the request.
     Refused(Refusal),
 }
 
-/// A consensus message that the policy allows. Only this module creates one, and it cannot become a
-/// permit.
+/// Proof that the policy allows a consensus message. Only this module can construct one.
+///
+/// It's a separate type from [`AllowedOther`] so that a consensus message can't bypass its
+/// watermark by being submitted for a permit.
 #[derive(Debug)]
 pub struct AllowedConsensus {
     key: PublicKey,
@@ -87,56 +92,97 @@ pub struct AllowedConsensus {
     baker: Option<PublicKeyHash>,
 }
 
-/// Another message that the policy allows. Only this module creates one.
+/// Proof that the policy allows a non-consensus message. Only this module can construct one.
 #[derive(Debug)]
 pub struct AllowedOther {
     key: PublicKey,
     subject: Subject,
 }
 
-/// A message that is not a consensus message.
+/// A message that takes no part in consensus, and therefore has no watermark.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Subject {
-    /// Generic operations.
+    /// One or more generic operations, such as transfers or ballots.
     Operation(Operation),
-    /// A proof of possession.
+    /// A BLS proof of possession.
     Possession(ProofOfPossession),
-    /// An order to the nodes of a lost cluster.
+    /// A fencing order for the nodes of a lost cluster.
     StopOrder(StopOrder),
 }
 
-/// The newest version of signatures that octez knows.
+/// The newest signature version that Octez defines.
 const VERSION_MAX: u8 = 3;
 
-/// The first version in which octez signs with tz4 keys as Quorate does: with proofs of possession.
+/// The first signature version in which tz4 keys use the proof-of-possession scheme, which is the
+/// only BLS scheme that Quorate implements.
 const VERSION_POP_MIN: u8 = 2;
 
-/// Decides whether a message may be signed. The checks are in octez-signer's order: key, message,
-/// authentication.
+/// Decides whether the policy allows a signing request. Like octez-signer, it checks the key first,
+/// then the message, then the authentication.
 #[must_use]
 pub fn allow(state: &State, request: &Request) -> PolicyDecision {
     check_request(state, request).unwrap_or_else(PolicyDecision::Refused)
 }
 
-/// Decides whether a key may prove possession of itself or of another key. Whether the signer API
-/// serves such requests at all is in the configuration of each node.
+/// Decides whether the policy allows a proof of possession. Each node's configuration separately
+/// controls whether its signer API accepts such requests at all.
 #[must_use]
 pub fn allow_possession(state: &State, request: &ProveRequest) -> PolicyDecision {
     check_possession(state, request).unwrap_or_else(PolicyDecision::Refused)
 }
 
-/// Decides whether a key may sign the order that stops a lost cluster. Only a cluster that has
-/// recovered its keys needs one.
+/// Decides whether a key can sign a fencing order, which is allowed only against a cluster that
+/// this one has replaced.
 #[must_use]
 pub fn allow_stop_order(state: &State, request: &StopRequest) -> PolicyDecision {
-    let key = state.keys.get(&request.key);
-    match key.filter(|_| state.lost_clusters.contains_key(&request.cluster)) {
-        None => PolicyDecision::Refused(Refusal::UnknownKey),
-        Some(key) => PolicyDecision::Other(AllowedOther {
-            key: key.public_key.clone(),
-            subject: Subject::StopOrder(StopOrder::new(request.cluster)),
-        }),
+    let Some(key) = state.keys.get(&request.key) else {
+        return PolicyDecision::Refused(Refusal::UnknownKey);
+    };
+    if !state.lost_clusters.contains_key(&request.cluster) {
+        return PolicyDecision::Refused(Refusal::UnknownKey);
     }
+
+    PolicyDecision::Other(AllowedOther {
+        key: key.public_key.clone(),
+        subject: Subject::StopOrder(StopOrder::new(request.cluster)),
+    })
+}
+
+/// Checks a consensus message against the policy in force when its entry is applied.
+pub(crate) fn check_advance(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
+    if !key.enabled {
+        return Err(Refusal::Disabled);
+    }
+
+    let first_level = check_chain(key, request.chain)?;
+    if !key.policy.kinds.contains(&request.kind) {
+        return Err(Refusal::KindNotAllowed { kind: request.kind });
+    }
+
+    let requested = request.level_round;
+    if requested.level < first_level && !mutant::active(Mutant::FirstLevelIgnored) {
+        return Err(Refusal::BelowFirstLevel {
+            requested,
+            first_level,
+        });
+    }
+    Ok(())
+}
+
+/// Checks a non-consensus message against the policy in force when its entry is applied.
+pub(crate) fn check_permit(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
+    if !key.enabled {
+        return Err(Refusal::Disabled);
+    }
+    check_subject(key, subject)
+}
+
+/// Checks that the key can sign on `chain`, and returns its first level there.
+pub(crate) fn check_chain(key: &EnrolledKey, chain: ChainId) -> Result<Level, Refusal> {
+    key.policy
+        .chains
+        .first_level(chain)
+        .ok_or(Refusal::ChainNotAllowed { chain })
 }
 
 fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
@@ -144,13 +190,13 @@ fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Ref
     check_version(key, request.version)?;
     match &request.message {
         SignableMessage::Consensus(consensus) => check_consensus(key, consensus)?,
-        SignableMessage::Operation(operation) => {
-            apply::check_subject(key, &permit_subject(operation))?
-        }
+        SignableMessage::Operation(operation) => check_subject(key, &permit_subject(operation))?,
     }
+
     let signed = authentication::authentication_message(&request.key, request.message.bytes());
     let baker = check_authentication(key, &signed, request.authentication.as_deref())?;
     check_authorized_only(key, request.authorized_only)?;
+
     let key = key.public_key.clone();
     Ok(match request.message.clone() {
         SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus {
@@ -173,60 +219,82 @@ fn check_possession(state: &State, request: &ProveRequest) -> Result<PolicyDecis
     let signed = authentication::possession_authentication_message(hash, bls_pk.as_ref());
     let possession =
         ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;
+
     if let Requester::Client { authentication } = &request.requester {
         check_authentication(key, &signed, authentication.as_deref())?;
     }
     check_authorized_only(key, request.authorized_only)?;
+
     Ok(PolicyDecision::Other(AllowedOther {
         key: key.public_key.clone(),
         subject: Subject::Possession(possession),
     }))
 }
 
-/// Checks that the client knows how a tz4 key signs. The signatures of other keys never change.
+/// Checks that the client expects the BLS scheme that we use. The version doesn't affect other
+/// curves.
 fn check_version(key: &EnrolledKey, version: Option<u8>) -> Result<(), Refusal> {
-    let is_bls = key.public_key.curve() == Curve::Bls12_381;
-    let known = VERSION_POP_MIN..=VERSION_MAX;
-    match version.filter(|version| is_bls && !known.contains(version)) {
-        Some(version) => Err(Refusal::VersionNotSupported { version }),
-        None => Ok(()),
+    if key.public_key.curve() == Curve::Bls12_381
+        && let Some(version) = version
+        && !(VERSION_POP_MIN..=VERSION_MAX).contains(&version)
+    {
+        return Err(Refusal::VersionNotSupported { version });
     }
+    Ok(())
 }
 
 fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<(), Refusal> {
-    let (kind, chain) = (consensus.kind(), consensus.chain());
+    let kind = consensus.kind();
+    let is_bls_attestation = kind == Kind::Attestation && consensus.bls_mode();
     match key.policy.role {
-        KeyRole::Companion if kind != Kind::Attestation || !consensus.bls_mode() => {
-            return Err(Refusal::CompanionKey);
-        }
+        KeyRole::Companion if !is_bls_attestation => return Err(Refusal::CompanionKey),
         KeyRole::Companion | KeyRole::Baker | KeyRole::Consensus => {}
     }
     if !key.policy.kinds.contains(&kind) {
         return Err(Refusal::KindNotAllowed { kind });
     }
-    match (&key.policy.chains, key.policy.chains.first_level(chain)) {
-        (_, None) => Err(Refusal::ChainNotAllowed { chain }),
-        // A wrong first request would block the key for as long as the chain takes to get to its
-        // level. The rules cannot refuse this: they also apply the logs of earlier versions, in
-        // which such a key has signed.
-        (Chains::Listed(_), Some(Level::ZERO)) if key.highest(chain).is_none() => {
-            Err(Refusal::NoFirstLevel { chain })
+
+    let chain = consensus.chain();
+    let first_level = check_chain(key, chain)?;
+
+    // With neither a first level nor a watermark, the rate limit has no baseline, so one bad
+    // request could block the key until the chain reached its level. `apply` can't make this check,
+    // because it also replays the logs of older versions, in which such keys have signed.
+    let is_listed = matches!(key.policy.chains, Chains::Listed(_));
+    if is_listed && first_level == Level::ZERO && key.highest(chain).is_none() {
+        return Err(Refusal::NoFirstLevel { chain });
+    }
+    Ok(())
+}
+
+fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
+    match subject {
+        PermitSubject::Operation { names, ballots } => {
+            if let Some(name) = names.difference(&key.policy.operations).next() {
+                return Err(Refusal::OperationNotAllowed { name: *name });
+            }
+            if let Some(ballot) = ballots.difference(&key.policy.ballots).next() {
+                return Err(Refusal::BallotNotAllowed { ballot: *ballot });
+            }
+            Ok(())
         }
-        (Chains::Listed(_) | Chains::Any { .. }, Some(_)) => Ok(()),
+        PermitSubject::Possession if key.public_key.curve() == Curve::Bls12_381 => Ok(()),
+        PermitSubject::Possession => Err(Refusal::NotBlsKey),
     }
 }
 
-/// Returns what the rules check of an operation.
 fn permit_subject(operation: &Operation) -> PermitSubject {
-    let contents = operation.contents().iter();
+    let contents = operation.contents();
     PermitSubject::Operation {
-        names: contents.clone().map(|content| content.name()).collect(),
-        ballots: contents.filter_map(|content| content.ballot()).collect(),
+        names: contents.iter().map(Content::name).collect(),
+        ballots: contents.iter().filter_map(Content::ballot).collect(),
     }
 }
 
-/// Checks that `authentication` is a signature of `signed` with any authorized key, and returns that one.
-/// `signed` covers the key and the whole request, so the signature is of no use for another request.
+/// Returns the authorized key that signed the request, or `None` if the policy requires none.
+///
+/// `signed` covers the key and the entire message, so a captured signature can't authenticate a
+/// different request.
 fn check_authentication(
     key: &EnrolledKey,
     signed: &[u8],
@@ -235,17 +303,23 @@ fn check_authentication(
     if key.policy.authorized_keys.is_empty() {
         return Ok(None);
     }
+
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
     let client =
         signer_of(&key.policy.authorized_keys, signed, text).ok_or(Refusal::BadAuthentication)?;
     Ok(Some(client.hash()))
 }
 
-/// Returns the one of these keys with which `text` is a signature of `signed`.
-pub fn signer_of<'a>(clients: &'a [PublicKey], signed: &[u8], text: &str) -> Option<&'a PublicKey> {
+/// Finds the client whose key verifies `signature`, a Base58Check signature of `signed`.
+pub fn signer_of<'a>(
+    clients: &'a [PublicKey],
+    signed: &[u8],
+    signature: &str,
+) -> Option<&'a PublicKey> {
     clients.iter().find(|client| {
-        Signature::parse(client.curve(), text)
-            // Octez makes P-256 signatures with a high s. This one is never released, so both forms will do.
+        // Octez can produce P-256 signatures with a high s. Accepting both forms is harmless here,
+        // because an authentication signature is never published.
+        Signature::parse(client.curve(), signature)
             .is_ok_and(|signature| client.verify(signed, &signature.normalized()).is_ok())
     })
 }
@@ -258,39 +332,39 @@ const fn check_authorized_only(key: &EnrolledKey, authorized_only: bool) -> Resu
 }
 
 impl AllowedConsensus {
-    /// Returns the key that is to sign.
+    /// Returns the key whose policy allowed the message.
     pub const fn key(&self) -> &PublicKey {
         &self.key
     }
 
-    /// Returns the message.
+    /// Returns the message that passed the policy check.
     pub const fn consensus(&self) -> &ConsensusMessage {
         &self.consensus
     }
 
-    /// Returns the authorized key that has signed the request, if the key has any.
+    /// Returns the authorized key that signed the request, if the policy requires one.
     pub const fn baker(&self) -> Option<PublicKeyHash> {
         self.baker
     }
 
-    /// Returns the key and the message.
+    /// Consumes the approval, returning the key and the message.
     pub fn into_parts(self) -> (PublicKey, ConsensusMessage) {
         (self.key, self.consensus)
     }
 }
 
 impl AllowedOther {
-    /// Returns the key that is to sign.
+    /// Returns the key whose policy allowed the message.
     pub const fn key(&self) -> &PublicKey {
         &self.key
     }
 
-    /// Returns the message.
+    /// Returns the message that passed the policy check.
     pub const fn subject(&self) -> &Subject {
         &self.subject
     }
 
-    /// Returns the key and the message.
+    /// Consumes the approval, returning the key and the message.
     pub fn into_parts(self) -> (PublicKey, Subject) {
         (self.key, self.subject)
     }
@@ -315,12 +389,12 @@ impl Subject {
         }
     }
 
-    /// Returns what the rules check.
+    /// Returns the summary that goes into the log entry, for the second policy check.
     pub fn permitted(&self) -> PermitSubject {
         match self {
             Self::Operation(operation) => permit_subject(operation),
             Self::Possession(_) => PermitSubject::Possession,
-            // The key only has to be enabled.
+            // Every policy allows an empty list of operations, so the key only has to be enabled.
             Self::StopOrder(_) => PermitSubject::Operation {
                 names: BTreeSet::new(),
                 ballots: BTreeSet::new(),

@@ -1,8 +1,12 @@
-//! The replicated state: keys, their policies and their high watermarks, and the nodes.
+//! The replicated state: the enrolled keys with their policies and high watermarks, and the
+//! cluster's nodes.
 //!
-//! **Invariant:** a key or node is never removed and a high watermark never goes down. There is no
-//! function for either.
+//! The serializable types here are stored with bincode, so their fields and variants must keep
+//! their order.
+//!
+//! **Invariant:** keys and nodes are never removed, and a high watermark never decreases.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -12,29 +16,31 @@ use tezos::{
     Signature,
 };
 
-use crate::command::BAKERS_FORMAT;
+use crate::format::BAKERS_FORMAT;
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 
-/// The maximum number of chains that a key may be listed for or have watermarks on.
+/// The maximum number of chains in one key's policy and watermarks combined.
 pub const CHAINS_MAX: usize = 4096;
 
 /// The maximum number of enrolled keys.
 pub const KEYS_MAX: usize = 1024;
 
-/// The replicated state. It follows from the log alone.
+/// The state that every node derives by applying the committed log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct State {
-    /// Every key that was ever enrolled, also disabled ones.
+    /// Every key that has ever been enrolled, including disabled keys.
     pub keys: BTreeMap<PublicKeyHash, EnrolledKey>,
-    /// The newest format that entries may have. 0 marks a converted state of 5d0fd31: its entries have
-    /// format 1, and the earlier limit on levels applies.
+    /// The active [log format](crate::log_format). Entries in newer formats are refused.
+    ///
+    /// Format 0 marks a state converted from pre-release build 5d0fd31. It accepts format 1
+    /// entries, but applies that build's rate limit.
     pub format: u16,
-    /// Every node that was ever in the cluster, so that no id and no key is used again.
+    /// Every node that has ever been a member, so that no ID or TLS key can be reused.
     pub nodes: BTreeMap<u64, NodeRecord>,
     /// The last backup of the watermarks.
     pub backup: Option<Backup>,
-    /// The lost clusters whose keys this one has recovered, by id.
+    /// The clusters that this one has replaced in a recovery, by cluster ID.
     pub lost_clusters: BTreeMap<[u8; 16], LostCluster>,
 }
 
@@ -50,85 +56,87 @@ impl Default for State {
     }
 }
 
-/// A backup of the watermarks.
+/// A record that the watermarks were backed up.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Backup {
-    /// When it was made, in seconds since 1970, by the leader's clock.
+    /// When the backup was made, in Unix seconds on the leader's clock.
     pub at_s: u64,
-    /// The last entry that it covers.
+    /// The index of the last log entry that the backup includes.
     pub entry: u64,
 }
 
-/// A node of the cluster.
+/// A current or former member of the cluster.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeRecord {
-    /// Its first address, and its key.
+    /// The node's fingerprint, and the address that it joined with.
     pub member: Member,
-    /// Whether it belongs to the cluster.
+    /// Whether the node is joining, voting or on its way out.
     pub status: NodeStatus,
 }
 
-/// Whether a node belongs to the cluster. This only moves forward.
+/// The stages of a node's membership, in order. A node never returns to an earlier stage.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeStatus {
-    /// It gets a copy of the log, and will vote.
+    /// The node is catching up with the log before it becomes a voter.
     Joining,
-    /// It votes.
+    /// The node counts toward the quorum.
     Voter,
-    /// It will be removed. It votes until then.
+    /// The node is due to be removed. If it's a voter, it keeps voting until then.
     Leaving,
-    /// It was removed, and can never return.
+    /// The node has been removed and can never rejoin.
     Removed,
 }
 
-/// The high watermarks of a key.
+/// A key's high watermarks, one per chain and message kind.
 pub type Watermarks = BTreeMap<(ChainId, Kind), HighWatermark>;
 
-/// What a key may sign, and for whom. The order of the fields is that in log entries.
+/// A key's signing policy: which messages it can sign, and for which clients.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Policy {
     /// How the baker uses the key.
     pub role: KeyRole,
-    /// When a signature may be released.
+    /// Whether a signature must be committed before it's returned.
     pub signatures: SignatureMode,
-    /// The kinds of consensus messages that it may sign.
+    /// The allowed kinds of consensus messages.
     pub kinds: BTreeSet<Kind>,
-    /// The operations that it may sign.
+    /// The allowed generic operations.
     pub operations: BTreeSet<OperationName>,
-    /// The ballots that it may cast.
+    /// The votes that a ballot operation can cast.
     pub ballots: BTreeSet<Ballot>,
-    /// The chains that it may sign on, each with the first level.
+    /// The allowed chains, with their first levels.
     pub chains: Chains,
-    /// The keys that may sign requests. If there are none, requests need no signature.
+    /// The client keys that can authenticate a request. If empty, no authentication is required.
     pub authorized_keys: Vec<PublicKey>,
 }
 
-/// An enrolled key.
+/// Everything that the cluster replicates about a key. The secret stays in the nodes' keystores.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct EnrolledKey {
-    /// The public key.
+    /// The public key that verifies this key's signatures.
     pub public_key: PublicKey,
-    /// What it may sign.
+    /// What the key can sign, and for whom.
     pub policy: Policy,
-    /// When the chains were last set, by the leader's clock. It limits how fast levels rise.
+    /// When the policy's chains last changed, in Unix seconds on the leader's clock. The rate limit
+    /// treats this as the time at which the key reached its first levels.
     pub chains_at_s: u64,
-    /// Whether the key may sign.
+    /// Whether the key can sign. A disabled key keeps its watermarks.
     pub enabled: bool,
-    /// Rises by one with each command about this key. It is 1 after the first enrollment.
+    /// The number of commands applied to this key, which is used to detect stale commands.
     pub generation: u64,
     /// The high watermark for each chain and kind.
     pub watermarks: Watermarks,
-    /// If it has several authorized keys: a record of each one that has baked, for each chain.
+    /// The records of redundant bakers, by chain and authorized key. Empty unless the policy has
+    /// several authorized keys.
     pub bakers: BTreeMap<(ChainId, PublicKeyHash), BakerRecord>,
 }
 
-/// What one of several bakers has done with a key on a chain.
+/// What one redundant baker has received and requested, which tells whether it might be locked.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct BakerRecord {
-    /// The last level and round of each kind that it got.
+    /// The latest level and round granted to this baker, for each message kind.
     pub given: BTreeMap<Kind, LevelRound>,
-    /// The last preattestation that it has asked for, and that had to wait for another baker.
+    /// This baker's latest preattestation that was held back to wait for another baker.
     pub consent: Option<(LevelRound, Digest)>,
 }
 
@@ -136,7 +144,7 @@ pub struct BakerRecord {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyRole {
-    /// The manager key of the baker.
+    /// The baker's manager key.
     Baker,
     /// A consensus key: signs blocks and attestations for a baker.
     Consensus,
@@ -144,30 +152,30 @@ pub enum KeyRole {
     Companion,
 }
 
-/// When a signature may be released.
+/// How the cluster ensures that it releases only one signature for a message.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SignatureMode {
-    /// As soon as the grant is committed. Only for keys for which every node produces the same
-    /// signature.
+    /// The signature is released without a second commit. This is safe only if every node's
+    /// keystore produces the same signature.
     #[serde(alias = "after_commit", alias = "after-commit")]
     Deterministic,
-    /// Once the signature itself is committed. The first one wins.
+    /// The first signature is committed before it's released, and every node returns that one.
     #[serde(alias = "after_record", alias = "after-record")]
     Recorded,
     /// The leader chooses one of the other modes for each level and round. Since format 4.
     Auto,
 }
 
-/// The chains that a key may sign on, each with the first level that it may sign.
+/// The chains on which a key can sign, each with its *first level*: the lowest level allowed there.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Chains {
-    /// These chains, at most [`CHAINS_MAX`]. An operator must set first levels above zero.
+    /// Only the listed chains, up to [`CHAINS_MAX`]. A first level of zero counts as not set.
     Listed(BTreeMap<ChainId, Level>),
-    /// Any chain. For development; the key may have watermarks on at most [`CHAINS_MAX`] chains.
+    /// Any chain, until the key has watermarks on [`CHAINS_MAX`] of them. Meant for development.
     Any {
-        /// The first level on every chain. The alias is in backups of 5d0fd31.
+        /// The first level on every chain. Backups from pre-release build 5d0fd31 call it `floor`.
         #[serde(alias = "floor")]
         first_level: Level,
     },
@@ -180,25 +188,26 @@ pub struct HighWatermark {
     pub level_round: LevelRound,
     /// What may be signed at exactly this level and round.
     pub state: WatermarkState,
-    /// The time that the levels up to this one have used up, in seconds. It limits how fast levels
-    /// rise, and is compared with the leader's clock.
+    /// The virtual clock of the rate limit on levels, in Unix seconds. It runs ahead of real time
+    /// after a burst of levels, and lags behind while an idle key catches up.
     pub raised_at_s: u64,
 }
 
 /// What may be signed at the level and round of a high watermark.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum WatermarkState {
-    /// Nothing: another signer may have signed there.
+    /// Nothing can be signed, for example because another signer might have signed here.
     Closed,
-    /// One message.
+    /// Exactly one message can be signed.
     Granted {
         /// The digest of the whole message.
         digest: Digest,
         /// The recorded signature, if there is one.
         signature: Option<Signature>,
     },
-    /// One message of an [automatic](SignatureMode::Auto) key, whose signature is released without
-    /// a record. Such a key's `Granted` messages are always recorded. Since format 4.
+    /// Exactly one message can be signed, and its signature is released without being recorded.
+    /// Only keys in [`SignatureMode::Auto`] use this; their `Granted` messages are always recorded.
+    /// Since format 4.
     GrantedDeterministic {
         /// The digest of the whole message.
         digest: Digest,
@@ -206,7 +215,8 @@ pub enum WatermarkState {
 }
 
 impl State {
-    /// Returns whether the entries for a key must name their baker.
+    /// Returns whether the rules for redundant bakers apply to `key`, in which case its entries
+    /// must identify the requesting baker.
     #[must_use]
     pub fn tells_bakers_apart(&self, key: &PublicKeyHash) -> bool {
         self.format >= BAKERS_FORMAT
@@ -218,15 +228,18 @@ impl State {
 }
 
 impl Policy {
-    /// Returns the hashes of the authorized keys. The list may have one of them twice.
+    /// Returns the hashes of the authorized keys, without duplicates.
     pub fn clients(&self) -> BTreeSet<PublicKeyHash> {
         self.authorized_keys.iter().map(PublicKey::hash).collect()
     }
 
     /// Returns the hash of the authorized key, if there is exactly one.
     pub fn only_client(&self) -> Option<PublicKeyHash> {
-        let mut clients = self.clients();
-        clients.pop_first().filter(|_| clients.is_empty())
+        let clients = self.clients();
+        if clients.len() != 1 {
+            return None;
+        }
+        clients.first().copied()
     }
 }
 
@@ -240,12 +253,13 @@ impl Chains {
         }
     }
 
-    /// Returns a listed chain whose first level is zero. Keys of earlier versions may have one.
+    /// Finds a listed chain whose first level isn't set, which older versions allowed.
     pub fn without_first_level(&self) -> Option<ChainId> {
         match self {
             Self::Listed(first_levels) => first_levels
                 .iter()
-                .find_map(|(chain, level)| (*level == Level::ZERO).then_some(*chain)),
+                .find(|(_, level)| **level == Level::ZERO)
+                .map(|(chain, _)| *chain),
             Self::Any { .. } => None,
         }
     }
@@ -273,15 +287,15 @@ impl EnrolledKey {
         }
     }
 
-    /// Returns the records of its bakers on `chain`.
+    /// Returns the records of the key's redundant bakers on `chain`.
     pub fn bakers_on(&self, chain: ChainId) -> impl Iterator<Item = (PublicKeyHash, &BakerRecord)> {
         self.bakers
             .iter()
-            .filter(move |((on, _), _)| *on == chain)
+            .filter(move |((record_chain, _), _)| *record_chain == chain)
             .map(|((_, baker), record)| (*baker, record))
     }
 
-    /// Returns the highest watermark of all kinds on `chain`.
+    /// Returns the highest watermark of any kind on `chain`.
     #[must_use]
     pub fn highest(&self, chain: ChainId) -> Option<LevelRound> {
         Kind::ALL
@@ -291,22 +305,27 @@ impl EnrolledKey {
             .max()
     }
 
-    /// Returns whether this cluster, or a signer whose levels it has closed, may have signed a message.
+    /// Returns whether `message` could have been signed by this cluster, or by an earlier signer
+    /// whose levels it has closed.
     #[must_use]
     pub fn may_have_signed(&self, message: &ConsensusMessage) -> bool {
-        let watermark = self.watermarks.get(&(message.chain(), message.kind()));
-        watermark.is_some_and(|watermark| {
-            let (granted, _) = watermark.granted();
-            let is_same = granted.is_none_or(|digest| digest == message.digest());
-            message.level_round() < watermark.level_round
-                || message.level_round() == watermark.level_round && is_same
-        })
+        let Some(watermark) = self.watermarks.get(&(message.chain(), message.kind())) else {
+            return false;
+        };
+
+        match message.level_round().cmp(&watermark.level_round) {
+            // The state doesn't remember which messages were granted below the watermark.
+            Ordering::Less => true,
+            Ordering::Equal => watermark
+                .granted_digest()
+                .is_none_or(|digest| digest == message.digest()),
+            Ordering::Greater => false,
+        }
     }
 }
 
 impl HighWatermark {
-    /// Returns the digest of the granted message, unless the level and round is closed, and its
-    /// recorded signature.
+    /// Returns the digest of the granted message and its recorded signature, where they exist.
     pub const fn granted(&self) -> (Option<Digest>, Option<&Signature>) {
         match &self.state {
             WatermarkState::Closed => (None, None),
@@ -315,10 +334,20 @@ impl HighWatermark {
         }
     }
 
+    /// Returns the digest of the granted message, or `None` if the level and round are closed.
+    pub const fn granted_digest(&self) -> Option<Digest> {
+        let (digest, _) = self.granted();
+        digest
+    }
+
     /// Returns the recorded signature, if the watermark is for exactly this message.
     #[must_use]
     pub fn signature_for(&self, level_round: LevelRound, digest: Digest) -> Option<&Signature> {
         let (granted, signature) = self.granted();
-        signature.filter(|_| (self.level_round, granted) == (level_round, Some(digest)))
+        if self.level_round == level_round && granted == Some(digest) {
+            signature
+        } else {
+            None
+        }
     }
 }

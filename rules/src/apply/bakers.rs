@@ -1,178 +1,233 @@
-//! Lets several bakers use one key. A baker is the authorized key that has signed a request.
+//! Makes redundant bakers that share a key behave like a single honest baker.
 //!
-//! Octez asks for its attestation before it has seen a prequorum. So each baker that got one may be
-//! locked on its payload, and only that baker knows.
+//! In Tenderbake, a baker that attests a payload becomes locked on it, which restricts what it can
+//! preattest in later rounds. Octez requests its attestation before it has seen a prequorum, so any
+//! baker that received one might be locked, and only that baker knows. We therefore wait for its
+//! *consent*: its own request for the same preattestation.
 //!
-//! **Invariant:** if a baker gets an attestation, the key makes no preattestation for a later round
-//! of that level unless this baker asks for it. This file only adds refusals, and a baker that is
-//! alone gets none of them. A command that removes a baker also removes what is known of its votes.
+//! A baker is identified by the authorized key that signs its requests. These checks only add
+//! refusals, and none of them affects a baker that is the only one sending requests.
+//!
+//! **Invariant:** once a baker has received an attestation, the key signs no preattestation for a
+//! later round of that level unless that baker requests it, or an operator removes the baker.
 
-use tezos::{Kind, PublicKeyHash, Round};
+use std::cmp::Ordering;
 
-use super::{advance, check_policy};
-use crate::command::{Advance, ApplyOutcome, Refusal};
+use tezos::{Kind, Level, PublicKeyHash, Round};
+
+use crate::command::{Advance, Refusal};
 use crate::mutant::{self, Mutant};
-use crate::state::{BakerRecord, EnrolledKey, SignatureMode, State};
+use crate::policy;
+use crate::state::{BakerRecord, EnrolledKey, State};
 
-/// Decides whether a baker gets the signature of a consensus message.
-pub(super) fn advance_for(
-    state: &mut State,
+/// Admits a request to the watermark check, provided that it can't break another baker's lock.
+///
+/// A preattestation that has to wait is refused, but remembered as this baker's consent.
+pub(super) fn admit<'a>(
+    key: &mut EnrolledKey,
     baker: Option<PublicKeyHash>,
-    request: &Advance,
-    proposed: SignatureMode,
-    at_s: u64,
-) -> Result<ApplyOutcome, Refusal> {
-    let (format, tells_apart) = (state.format, state.tells_bakers_apart(&request.key));
-    let key = state
-        .keys
-        .get_mut(&request.key)
-        .ok_or(Refusal::UnknownKey)?;
-    if !tells_apart {
-        return advance(key, format, request, proposed, at_s);
-    }
-    // The authorized keys may have changed since the leader has checked the request.
+    request: &'a Advance,
+) -> Result<AdmittedRequest<'a>, Refusal> {
+    // The authorized keys may have changed since the leader authenticated the request.
     let baker = baker.ok_or(Refusal::NotAuthenticated)?;
     if !key.policy.clients().contains(&baker) {
         return Err(Refusal::BadAuthentication);
     }
-    let Advance {
-        chain,
-        kind,
-        level_round,
-        digest,
-        ..
-    } = *request;
+
+    let level_round = request.level_round;
     let is_new = key
         .watermarks
-        .get(&(chain, kind))
-        .is_none_or(|last| last.level_round < level_round);
+        .get(&(request.chain, request.kind))
+        .is_none_or(|watermark| watermark.level_round < level_round);
+
+    // A policy violation takes precedence over both refusals below. We can't check the policy up
+    // front, because a recorded signature is replayed regardless of it.
     if is_new && let Some(other) = missing_consent(key, baker, request) {
-        check_policy(key, request)?;
-        let consent = &mut key.bakers.entry((chain, baker)).or_default().consent;
-        // A request that was delayed must not replace a later one.
-        if consent.is_none_or(|(last, _)| last <= level_round) {
-            *consent = Some((level_round, digest));
-        }
+        policy::check_advance(key, request)?;
+        record_consent(key, baker, request);
         return Err(Refusal::WaitsForBaker {
             level_round,
             baker: other,
         });
     }
+
     if is_late_attestation(key, baker, request) {
-        check_policy(key, request)?;
+        policy::check_advance(key, request)?;
         return Err(Refusal::OtherBaker {
             level_round,
             is_same_round: false,
         });
     }
-    match advance(key, format, request, proposed, at_s) {
-        Ok(outcome) => {
-            if is_new || !mutant::active(Mutant::RepeatNotNoted) {
-                key.bakers
-                    .entry((chain, baker))
-                    .or_default()
-                    .given
-                    .insert(kind, level_round);
-            }
-            Ok(outcome)
+
+    Ok(AdmittedRequest {
+        baker,
+        request,
+        is_new,
+    })
+}
+
+/// A request that has passed [`admit`], and awaits the outcome of the watermark check.
+pub(super) struct AdmittedRequest<'a> {
+    baker: PublicKeyHash,
+    request: &'a Advance,
+    /// Whether the request was above the high watermark when it was admitted.
+    is_new: bool,
+}
+
+impl AdmittedRequest<'_> {
+    /// Remembers that the baker received the message.
+    pub(super) fn record_grant(self, key: &mut EnrolledKey) {
+        let Self {
+            baker,
+            request,
+            is_new,
+        } = self;
+
+        // Repeats count too, since a second baker can become locked on the same attestation.
+        if is_new || !mutant::active(Mutant::RepeatNotNoted) {
+            let record = key.bakers.entry((request.chain, baker)).or_default();
+            record.given.insert(request.kind, request.level_round);
         }
-        Err(refusal @ (Refusal::Conflict { .. } | Refusal::BelowWatermark { .. }))
-            if went_to_other_bakers(key, baker, request) =>
+    }
+
+    /// Reports a lost race with another baker as such. That is routine, whereas a baker that
+    /// conflicts with its own earlier request needs an operator's attention.
+    pub(super) fn explain_refusal(self, key: &EnrolledKey, refusal: Refusal) -> Refusal {
+        if matches!(
+            refusal,
+            Refusal::Conflict { .. } | Refusal::BelowWatermark { .. }
+        ) && went_to_other_bakers(key, self.baker, self.request)
         {
-            Err(Refusal::OtherBaker {
-                level_round,
+            return Refusal::OtherBaker {
+                level_round: self.request.level_round,
                 is_same_round: matches!(refusal, Refusal::Conflict { .. }),
-            })
+            };
         }
-        Err(refusal) => Err(refusal),
+        refusal
     }
 }
 
-/// Returns a baker that may be locked, and has not asked for this preattestation.
+/// Finds another baker that might be locked and hasn't requested this preattestation.
 fn missing_consent(
     key: &EnrolledKey,
     baker: PublicKeyHash,
     request: &Advance,
 ) -> Option<PublicKeyHash> {
-    let Advance {
-        chain,
-        kind,
-        level_round,
-        digest,
-        ..
-    } = *request;
-    // A lock comes from an earlier round.
-    if kind != Kind::Preattestation || level_round.round == Round::ZERO {
+    // A lock comes from an earlier round of the same level, so there is none in round 0.
+    if request.kind != Kind::Preattestation || request.level_round.round == Round::ZERO {
         return None;
     }
-    // The record of a baker at a later level no longer says what it got at this one.
-    let may_be_locked = |record: &BakerRecord| {
-        record.given.get(&Kind::Attestation).is_some_and(|last| {
-            last.level == level_round.level
-                || last.level > level_round.level && !mutant::active(Mutant::LaterLevelIgnored)
-        })
-    };
-    let consents = |(other, record): &(PublicKeyHash, &BakerRecord)| {
-        let is_this = |(at, of)| {
-            at == level_round && (of == digest || mutant::active(Mutant::AnyBytesConsent))
-        };
-        *other == baker || record.consent.is_some_and(is_this)
-    };
-    let locked = || {
-        key.bakers_on(chain)
-            .filter(|(_, record)| may_be_locked(record))
-    };
-    if mutant::active(Mutant::OneConsentEnough) && locked().any(|it| consents(&it)) {
-        return None;
+
+    let mut first_missing = None;
+    for (other, record) in key.bakers_on(request.chain) {
+        if !may_be_locked(record, request.level_round.level) {
+            continue;
+        }
+
+        if other != baker && !has_consented(record, request) {
+            first_missing.get_or_insert(other);
+        } else if mutant::active(Mutant::OneConsentEnough) {
+            return None;
+        }
     }
-    locked().find(|it| !consents(it)).map(|(other, _)| other)
+    first_missing
 }
 
-/// Returns whether this is an attestation, and another baker got a later preattestation. That one did
-/// not wait for this baker, so even a repeat is too late.
+fn may_be_locked(record: &BakerRecord, level: Level) -> bool {
+    let Some(attested) = record.given.get(&Kind::Attestation) else {
+        return false;
+    };
+
+    match attested.level.cmp(&level) {
+        Ordering::Less => false,
+        Ordering::Equal => true,
+        // Only the latest attestation is recorded, so assume that there was one at `level` too.
+        Ordering::Greater => !mutant::active(Mutant::LaterLevelIgnored),
+    }
+}
+
+fn has_consented(record: &BakerRecord, request: &Advance) -> bool {
+    record.consent.is_some_and(|(level_round, digest)| {
+        level_round == request.level_round
+            && (digest == request.digest || mutant::active(Mutant::AnyBytesConsent))
+    })
+}
+
+fn record_consent(key: &mut EnrolledKey, baker: PublicKeyHash, request: &Advance) {
+    let consent = &mut key
+        .bakers
+        .entry((request.chain, baker))
+        .or_default()
+        .consent;
+
+    // A delayed request must not overwrite the consent for a later round.
+    if consent.is_none_or(|(previous, _)| previous <= request.level_round) {
+        *consent = Some((request.level_round, request.digest));
+    }
+}
+
+/// Returns whether `request` is an attestation that another baker's preattestation has overtaken.
+///
+/// That preattestation may have been granted without this baker's consent, so this baker must not
+/// become locked now, not even by repeating an attestation that was already signed.
 fn is_late_attestation(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
-    let mut others = key
+    if request.kind != Kind::Attestation {
+        return false;
+    }
+
+    let is_overtaken = key
         .bakers_on(request.chain)
-        .filter(|(other, _)| *other != baker);
-    request.kind == Kind::Attestation
-        && others
-            .any(|(_, record)| record.given.get(&Kind::Preattestation) > Some(&request.level_round))
-        && !mutant::active(Mutant::LateAttestationGiven)
+        .filter(|(other, _)| *other != baker)
+        .filter_map(|(_, record)| record.given.get(&Kind::Preattestation))
+        .any(|preattested| *preattested > request.level_round);
+    is_overtaken && !mutant::active(Mutant::LateAttestationGiven)
 }
 
-/// Returns whether only other bakers got this level and round, or a later one. Two machines with one
-/// request key are one baker, so they still conflict.
+/// Returns whether this level and round, or a later one, was granted to other bakers only.
+///
+/// Two hosts that share an authorized key count as one baker, so they still conflict.
 fn went_to_other_bakers(key: &EnrolledKey, baker: PublicKeyHash, request: &Advance) -> bool {
-    let got = || {
-        key.bakers_on(request.chain)
-            .filter(|(_, it)| it.given.get(&request.kind) >= Some(&request.level_round))
-    };
-    got().next().is_some()
-        && got().all(|(other, _)| other != baker || mutant::active(Mutant::OwnConflictExcused))
+    let recipients: Vec<_> = key
+        .bakers_on(request.chain)
+        .filter(|(_, record)| record.given.get(&request.kind) >= Some(&request.level_round))
+        .map(|(recipient, _)| recipient)
+        .collect();
+
+    if recipients.contains(&baker) && !mutant::active(Mutant::OwnConflictExcused) {
+        return false;
+    }
+    !recipients.is_empty()
 }
 
-/// Fits the records of a key to its authorized keys, after a command. `only` is the one that it had
-/// before, if it had exactly one.
-pub(super) fn sync_records(state: &mut State, hash: PublicKeyHash, only: Option<PublicKeyHash>) {
-    let tells_apart = state.tells_bakers_apart(&hash);
+/// Updates a key's baker records after a command that may have changed its authorized keys.
+///
+/// `sole_baker` is the key's authorized key before the command, if it had exactly one.
+pub(super) fn sync_records(
+    state: &mut State,
+    hash: PublicKeyHash,
+    sole_baker: Option<PublicKeyHash>,
+) {
+    let has_redundant_bakers = state.tells_bakers_apart(&hash);
     let Some(key) = state.keys.get_mut(&hash) else {
         return;
     };
-    // The first baker got everything so far, and may be locked when the second one comes.
-    if let Some(baker) = only {
-        for (&(chain, kind), watermark) in key
-            .watermarks
-            .iter()
-            .filter(|(_, it)| it.granted().0.is_some())
-        {
-            key.bakers
-                .entry((chain, baker))
-                .or_default()
-                .given
-                .insert(kind, watermark.level_round);
+    if !has_redundant_bakers {
+        key.bakers.clear();
+        return;
+    }
+
+    // A sole baker has no record, but it may be locked when a second baker is added. Attribute
+    // every current grant to it.
+    if let Some(baker) = sole_baker {
+        for (&(chain, kind), watermark) in &key.watermarks {
+            if watermark.granted_digest().is_some() {
+                let record = key.bakers.entry((chain, baker)).or_default();
+                record.given.insert(kind, watermark.level_round);
+            }
         }
     }
-    let clients = key.policy.clients();
+
+    let authorized = key.policy.clients();
     key.bakers
-        .retain(|(_, baker), _| tells_apart && clients.contains(baker));
+        .retain(|(_, baker), _| authorized.contains(baker));
 }

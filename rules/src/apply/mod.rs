@@ -1,71 +1,95 @@
-//! Decides what may be signed. These functions are pure: every node gets the same result for the
-//! same state and entry.
+//! Applies committed log entries to the replicated state. This is where the cluster decides whether
+//! to sign.
 //!
-//! **Invariant:** no function here lowers a high watermark, removes a key, or opens a closed level
-//! and round. A level that is closed by mistake costs a reward; one that is signed twice gets
-//! slashed.
+//! Every node applies every entry, so these functions must be deterministic. Their only notion of
+//! time is `at_s`, the timestamp that the leader put in the entry. All changes to high watermarks
+//! go through this file.
+//!
+//! **Invariant:** no function here lowers a high watermark, removes a key, or reopens a closed
+//! level and round. Closing a level by mistake only costs a reward, whereas double signing gets the
+//! baker slashed.
 
 mod bakers;
+mod limits;
 mod nodes;
 mod operator;
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 
-use tezos::{ChainId, Curve, Kind, Level, LevelRound};
+use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 
-use crate::command::{
-    Action, Advance, ApplyOutcome, PermitRequest, PermitSubject, Proposal, Record, Refusal,
-};
+use crate::command::{Action, Advance, ApplyOutcome, PermitRequest, Proposal, Record, Refusal};
 use crate::mutant::{self, Mutant};
-use crate::state::{
-    CHAINS_MAX, Chains, EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState,
-};
+use crate::policy;
+use crate::state::{EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState};
 
 pub use nodes::{SIZES, apply_membership};
 
-/// How many levels a key may be ahead of the fastest chain, which takes a second for each level.
-const LEVELS_AHEAD_MAX: u64 = 1000;
-
-/// The maximum time that a level uses up, in seconds: more than a block takes on average.
-const LEVEL_SECONDS_MAX: u64 = 15;
-
-/// How far apart the clocks of two leaders may be, in seconds.
-const CLOCK_SKEW_SECONDS_MAX: u64 = 10;
-
-/// Applies one entry.
+/// Applies a committed entry to `state`, and returns the decision on it.
 pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
-    let at_s = proposal.at_s;
-    let outcome = match &proposal.action {
-        _ if proposal.format() > state.format.max(1) => Err(Refusal::FormatNotAgreed {
+    // Format 0 marks a state converted from a pre-release build, which accepts format 1 entries.
+    if proposal.format() > state.format.max(1) {
+        return ApplyOutcome::Refused(Refusal::FormatNotAgreed {
             format: proposal.format(),
             agreed: state.format,
-        }),
-        Action::Advance(request) => {
-            bakers::advance_for(state, None, request, SignatureMode::Recorded, at_s)
+        });
+    }
+
+    let at_s = proposal.at_s;
+    let outcome = match &proposal.action {
+        Action::Advance(advance) => {
+            apply_advance(state, None, advance, SignatureMode::Recorded, at_s)
         }
         Action::AdvanceFor { baker, advance } => {
-            bakers::advance_for(state, Some(*baker), advance, SignatureMode::Recorded, at_s)
+            apply_advance(state, Some(*baker), advance, SignatureMode::Recorded, at_s)
         }
         Action::AdvanceDeterministic { baker, advance } => {
-            bakers::advance_for(state, *baker, advance, SignatureMode::Deterministic, at_s)
+            apply_advance(state, *baker, advance, SignatureMode::Deterministic, at_s)
         }
-        Action::Record(record) => self::record(state, record),
-        Action::Permit(request) => permit(state, request),
+        Action::Record(record) => apply_record(state, record),
+        Action::Permit(request) => apply_permit(state, request),
         Action::Command(command) => operator::apply(state, command, at_s),
     };
     outcome.unwrap_or_else(ApplyOutcome::Refused)
 }
 
-/// Decides whether a consensus message may be signed.
+/// Decides whether a consensus message can be signed for `baker`.
+fn apply_advance(
+    state: &mut State,
+    baker: Option<PublicKeyHash>,
+    request: &Advance,
+    proposed_mode: SignatureMode,
+    at_s: u64,
+) -> Result<ApplyOutcome, Refusal> {
+    let has_redundant_bakers = state.tells_bakers_apart(&request.key);
+    let key = state
+        .keys
+        .get_mut(&request.key)
+        .ok_or(Refusal::UnknownKey)?;
+    if !has_redundant_bakers {
+        return advance_watermark(key, state.format, request, proposed_mode, at_s);
+    }
+
+    let admitted = bakers::admit(key, baker, request)?;
+    match advance_watermark(key, state.format, request, proposed_mode, at_s) {
+        Ok(outcome) => {
+            admitted.record_grant(key);
+            Ok(outcome)
+        }
+        Err(refusal) => Err(admitted.explain_refusal(key, refusal)),
+    }
+}
+
+/// Compares a message with the high watermark, and raises the watermark if the message is above it.
 ///
-/// **Invariant:** for an automatic key, the first entry at a level and round fixes the mode along
-/// with the digest. Otherwise a key file could release one signature while an HSM records another.
-fn advance(
+/// **Invariant:** for a key in `Auto` mode, the first entry at a level and round fixes the
+/// signature mode along with the digest. Otherwise, a node with a key file could release one
+/// signature while a node with an HSM records a different one.
+fn advance_watermark(
     key: &mut EnrolledKey,
     format: u16,
     request: &Advance,
-    proposed: SignatureMode,
+    proposed_mode: SignatureMode,
     at_s: u64,
 ) -> Result<ApplyOutcome, Refusal> {
     let Advance {
@@ -75,79 +99,83 @@ fn advance(
         digest,
         ..
     } = *request;
-    let limit = match format {
-        0 => check_legacy_rate,
-        _ => check_rate,
-    };
-    let watermark = key.watermarks.get(&(chain, kind));
-    // What was signed before may be returned again, also for a disabled key.
-    if let Some(signature) =
-        watermark.and_then(|watermark| watermark.signature_for(level_round, digest))
-    {
-        let signature = signature.clone();
-        return Ok(ApplyOutcome::Replayed { digest, signature });
-    }
-    check_policy(key, request)?;
 
-    let policy = key.policy.signatures;
-    let granted = |state: &WatermarkState| ApplyOutcome::Granted {
-        digest,
-        signatures: granted_mode(policy, state),
-    };
+    // Returning a recorded signature doesn't use the key, so it's allowed even if the key has since
+    // been disabled.
+    if let Some(watermark) = key.watermarks.get(&(chain, kind))
+        && let Some(signature) = watermark.signature_for(level_round, digest)
+    {
+        return Ok(ApplyOutcome::Replayed {
+            digest,
+            signature: signature.clone(),
+        });
+    }
+
+    policy::check_advance(key, request)?;
+
+    let key_mode = key.policy.signatures;
     let proposed_state =
-        match policy == SignatureMode::Auto && proposed == SignatureMode::Deterministic {
-            true => WatermarkState::GrantedDeterministic { digest },
-            false => WatermarkState::Granted {
+        if key_mode == SignatureMode::Auto && proposed_mode == SignatureMode::Deterministic {
+            WatermarkState::GrantedDeterministic { digest }
+        } else {
+            WatermarkState::Granted {
                 digest,
                 signature: None,
-            },
+            }
         };
-    match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
-        Some((Ordering::Less, watermark)) => Err(Refusal::BelowWatermark {
-            requested: level_round,
-            watermark: watermark.level_round,
-        }),
-        Some((Ordering::Equal, watermark)) => match &watermark.state {
-            WatermarkState::Closed => Err(Refusal::Closed { level_round }),
-            WatermarkState::Granted { digest: other, .. }
-            | WatermarkState::GrantedDeterministic { digest: other }
-                if *other != digest && !mutant::active(Mutant::TwoDigestsForOneLevelRound) =>
-            {
-                Err(Refusal::Conflict { level_round })
-            }
-            _ if mutant::active(Mutant::LastEntryDecidesMode) => {
-                let outcome = granted(&proposed_state);
-                let watermark = HighWatermark {
-                    state: proposed_state,
-                    ..*watermark
-                };
-                key.watermarks.insert((chain, kind), watermark);
-                Ok(outcome)
-            }
-            WatermarkState::Granted { .. } | WatermarkState::GrantedDeterministic { .. } => {
-                Ok(granted(&watermark.state))
-            }
-        },
-        Some((Ordering::Greater, _)) | None => {
-            let raised_at_s = limit(key, request, at_s)?;
-            check_room_for_chain(key, chain)?;
-            let outcome = granted(&proposed_state);
-            key.watermarks.insert(
-                (chain, kind),
-                HighWatermark {
-                    level_round,
-                    state: proposed_state,
-                    raised_at_s,
-                },
-            );
-            Ok(outcome)
+
+    if let Some(watermark) = key.watermarks.get_mut(&(chain, kind))
+        && level_round <= watermark.level_round
+    {
+        check_retry(watermark, request)?;
+        if mutant::active(Mutant::LastEntryDecidesMode) {
+            watermark.state = proposed_state;
         }
+
+        let signatures = granted_mode(key_mode, &watermark.state);
+        return Ok(ApplyOutcome::Granted { digest, signatures });
     }
+
+    // The message is above the watermark, or the first of its kind on this chain.
+    let raised_at_s = if format == 0 {
+        limits::check_legacy_rate(key, request, at_s)?
+    } else {
+        limits::check_rate(key, request, at_s)?
+    };
+    limits::check_room_for_chain(key, chain)?;
+
+    let signatures = granted_mode(key_mode, &proposed_state);
+    let raised = HighWatermark {
+        level_round,
+        state: proposed_state,
+        raised_at_s,
+    };
+    key.watermarks.insert((chain, kind), raised);
+    Ok(ApplyOutcome::Granted { digest, signatures })
 }
 
-/// Returns the mode of a grant, which is never `Auto`.
-const fn granted_mode(policy: SignatureMode, state: &WatermarkState) -> SignatureMode {
-    match (policy, state) {
+/// Checks that a request at or below `watermark` repeats the very message that was last granted.
+fn check_retry(watermark: &HighWatermark, request: &Advance) -> Result<(), Refusal> {
+    let level_round = request.level_round;
+    if level_round < watermark.level_round {
+        return Err(Refusal::BelowWatermark {
+            requested: level_round,
+            watermark: watermark.level_round,
+        });
+    }
+
+    let Some(granted) = watermark.granted_digest() else {
+        return Err(Refusal::Closed { level_round });
+    };
+    if granted != request.digest && !mutant::active(Mutant::TwoDigestsForOneLevelRound) {
+        return Err(Refusal::Conflict { level_round });
+    }
+    Ok(())
+}
+
+/// Returns the signature mode of a grant, which is never `Auto`.
+const fn granted_mode(key_mode: SignatureMode, state: &WatermarkState) -> SignatureMode {
+    match (key_mode, state) {
         (SignatureMode::Deterministic, _) | (_, WatermarkState::GrantedDeterministic { .. }) => {
             SignatureMode::Deterministic
         }
@@ -155,23 +183,34 @@ const fn granted_mode(policy: SignatureMode, state: &WatermarkState) -> Signatur
     }
 }
 
-/// Records a signature. The first one wins, and there is none once the high watermark has risen.
-fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
+/// Stores the first signature of a granted message, and returns that one for every later attempt.
+///
+/// Once the watermark has moved on, the state no longer tells whether a different signature was
+/// released, so a late signature is refused.
+fn apply_record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
     let request = &record.advance;
     let key = state
         .keys
         .get_mut(&request.key)
         .ok_or(Refusal::UnknownKey)?;
+
+    // An operator may have disabled the key or changed its policy while the keystore was signing.
     if !mutant::active(Mutant::RecordNotGated) {
-        check_policy(key, request)?;
+        policy::check_advance(key, request)?;
     }
     check_latest_grant(key, request)?;
-    let watermark = key.watermarks.get_mut(&(request.chain, request.kind));
-    let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state)
+
+    let Some(HighWatermark {
+        state: WatermarkState::Granted { digest, signature },
+        ..
+    }) = key.watermarks.get_mut(&(request.chain, request.kind))
     else {
-        let level_round = request.level_round;
-        return Err(Refusal::NeverGranted { level_round });
+        // The grant is deterministic, so its signature may have been released without a record.
+        return Err(Refusal::NeverGranted {
+            level_round: request.level_round,
+        });
     };
+
     if mutant::active(Mutant::SecondRecordWins) {
         *signature = None;
     }
@@ -182,24 +221,28 @@ fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
     })
 }
 
-/// Checks that a key may still sign a message that was granted.
+/// Checks that a grant is still valid: the key's policy allows the message, and the high watermark
+/// hasn't moved past it.
 pub fn check_granted(state: &State, request: &Advance) -> Result<(), Refusal> {
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
-    check_policy(key, request)?;
+    policy::check_advance(key, request)?;
     check_latest_grant(key, request)
 }
 
-/// Checks that this is the last message that was granted for its chain and kind.
+/// Checks that `request` is the most recently granted message of its chain and kind.
 fn check_latest_grant(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
     let level_round = request.level_round;
-    let watermark = key.watermarks.get(&(request.chain, request.kind));
-    match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
-        Some((Ordering::Less, watermark)) => Err(Refusal::Overtaken {
+    let Some(watermark) = key.watermarks.get(&(request.chain, request.kind)) else {
+        return Err(Refusal::NeverGranted { level_round });
+    };
+
+    match level_round.cmp(&watermark.level_round) {
+        Ordering::Less => Err(Refusal::Overtaken {
             requested: level_round,
             watermark: watermark.level_round,
         }),
-        Some((Ordering::Greater, _)) | None => Err(Refusal::NeverGranted { level_round }),
-        Some((Ordering::Equal, watermark)) => match watermark.granted().0 {
+        Ordering::Greater => Err(Refusal::NeverGranted { level_round }),
+        Ordering::Equal => match watermark.granted_digest() {
             None => Err(Refusal::Closed { level_round }),
             Some(digest) if digest == request.digest => Ok(()),
             Some(_) => Err(Refusal::Conflict { level_round }),
@@ -207,147 +250,16 @@ fn check_latest_grant(key: &EnrolledKey, request: &Advance) -> Result<(), Refusa
     }
 }
 
-/// Decides whether an operation or a proof of possession may be signed.
-fn permit(state: &State, request: &PermitRequest) -> Result<ApplyOutcome, Refusal> {
+/// Decides whether a message that has no watermark, such as a transfer, can be signed.
+fn apply_permit(state: &State, request: &PermitRequest) -> Result<ApplyOutcome, Refusal> {
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
-    check_enabled(key)?;
-    check_subject(key, &request.subject)?;
+    policy::check_permit(key, &request.subject)?;
     Ok(ApplyOutcome::Permitted {
         digest: request.digest,
     })
 }
 
-/// Checks that the policy of a key allows this subject.
-pub fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
-    match subject {
-        PermitSubject::Operation { names, ballots } => {
-            if let Some(name) = names.difference(&key.policy.operations).next() {
-                return Err(Refusal::OperationNotAllowed { name: *name });
-            }
-            if let Some(ballot) = ballots.difference(&key.policy.ballots).next() {
-                return Err(Refusal::BallotNotAllowed { ballot: *ballot });
-            }
-            Ok(())
-        }
-        PermitSubject::Possession if key.public_key.curve() == Curve::Bls12_381 => Ok(()),
-        PermitSubject::Possession => Err(Refusal::NotBlsKey),
-    }
-}
-
-fn check_policy(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
-    let Advance { chain, kind, .. } = *request;
-    let requested = request.level_round;
-    check_enabled(key)?;
-    let first_level = first_level(key, chain)?;
-    if !key.policy.kinds.contains(&kind) {
-        return Err(Refusal::KindNotAllowed { kind });
-    }
-    if requested.level < first_level && !mutant::active(Mutant::FirstLevelIgnored) {
-        return Err(Refusal::BelowFirstLevel {
-            requested,
-            first_level,
-        });
-    }
-    Ok(())
-}
-
-fn first_level(key: &EnrolledKey, chain: ChainId) -> Result<Level, Refusal> {
-    let first_level = key.policy.chains.first_level(chain);
-    first_level.ok_or(Refusal::ChainNotAllowed { chain })
-}
-
-const fn check_enabled(key: &EnrolledKey) -> Result<(), Refusal> {
-    match key.enabled {
-        true => Ok(()),
-        false => Err(Refusal::Disabled),
-    }
-}
-
-/// Limits how fast the levels of a key rise, so that a loop of wrong requests cannot use up years
-/// of them. Returns the new [`HighWatermark::raised_at_s`].
-///
-/// That time is a balance: each level moves it forward by one second, and it may be up to
-/// [`LEVELS_AHEAD_MAX`] seconds ahead of the clock. The time of an idle key falls behind the clock,
-/// so the key can catch up with its chain, also in steps. The time of a key that follows its chain
-/// must not fall behind, so each level moves it by up to [`LEVEL_SECONDS_MAX`], until it reaches
-/// the clock.
-///
-/// The highest watermark of all kinds counts, because a kind may be idle for years. A first level
-/// above zero counts as a watermark. Without either, any level is allowed.
-fn check_rate(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
-    let watermarks = Kind::ALL
-        .iter()
-        .filter_map(|kind| key.watermarks.get(&(request.chain, *kind)))
-        .map(|watermark| (watermark.level_round.level, watermark.raised_at_s));
-    let first_level = first_level_set(key, request.chain);
-    let Some((level, raised_at_s)) = watermarks.chain(first_level).max() else {
-        return Ok(at_s);
-    };
-    let latest = at_s.saturating_add(LEVELS_AHEAD_MAX);
-    // No request moves the time so far ahead, so the clock was set back. The baker must not wait
-    // for it.
-    let set_back = raised_at_s > latest.saturating_add(CLOCK_SKEW_SECONDS_MAX);
-    let raised_at_s = if set_back { at_s } else { raised_at_s };
-    let rise = check_rise(request, level, latest.saturating_sub(raised_at_s))?;
-    let used = |seconds: u64| raised_at_s.saturating_add(rise.saturating_mul(seconds));
-    Ok(at_s.clamp(used(1), used(LEVEL_SECONDS_MAX)))
-}
-
-/// Returns the first level on a chain and when it was set, unless it is zero.
-fn first_level_set(key: &EnrolledKey, chain: ChainId) -> Option<(Level, u64)> {
-    let first_level = key.policy.chains.first_level(chain)?;
-    (first_level > Level::ZERO).then_some((first_level, key.chains_at_s))
-}
-
-/// Returns how many levels a request is above `level`, if these are at most `limit`.
-fn check_rise(request: &Advance, level: Level, limit: u64) -> Result<u64, Refusal> {
-    let requested = request.level_round;
-    let rise = u64::from(requested.level.get().saturating_sub(level.get()));
-    match rise <= limit {
-        true => Ok(rise),
-        false => Err(Refusal::TooFarAhead {
-            requested,
-            watermark: level,
-            limit,
-        }),
-    }
-}
-
-/// The limit of 5d0fd31, for a state of format 0. It counts only the watermark of one kind, and
-/// each request may use all of it.
-///
-/// **Invariant:** this never changes. After an upgrade, each node applies other entries that the old
-/// version has committed, and all must come to the same state.
-fn check_legacy_rate(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
-    let watermark = key
-        .watermarks
-        .get(&(request.chain, request.kind))
-        .map(|found| (found.level_round.level, found.raised_at_s));
-    let first_level = first_level_set(key, request.chain);
-    let Some((level, raised_at_s)) = watermark.max(first_level) else {
-        return Ok(at_s);
-    };
-    let limit = at_s.saturating_sub(raised_at_s).max(LEVELS_AHEAD_MAX);
-    check_rise(request, level, limit)?;
-    Ok(at_s)
-}
-
-/// Limits the number of chains for a key that may sign on any chain, so that requests cannot fill
-/// the state.
-fn check_room_for_chain(key: &EnrolledKey, chain: ChainId) -> Result<(), Refusal> {
-    let is_listed = matches!(key.policy.chains, Chains::Listed(_));
-    if is_listed || key.watermarks.len() < CHAINS_MAX || key.highest(chain).is_some() {
-        return Ok(());
-    }
-    let chains: BTreeSet<ChainId> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
-    if chains.len() < CHAINS_MAX {
-        Ok(())
-    } else {
-        Err(Refusal::TooManyChains { limit: CHAINS_MAX })
-    }
-}
-
-/// Closes everything up to and including `level_round`, unless the high watermark is above it.
+/// Ensures that nothing can be signed at or below `level_round`, not even a retry.
 fn close_up_to(
     key: &mut EnrolledKey,
     chain: ChainId,
@@ -355,16 +267,18 @@ fn close_up_to(
     level_round: LevelRound,
     at_s: u64,
 ) {
-    let is_closed = key.watermarks.get(&(chain, kind)).is_some_and(|watermark| {
+    let already_closed = key.watermarks.get(&(chain, kind)).is_some_and(|watermark| {
         watermark.level_round > level_round
             || (watermark.level_round == level_round && watermark.state == WatermarkState::Closed)
     });
-    if !is_closed {
-        let closed = HighWatermark {
-            level_round,
-            state: WatermarkState::Closed,
-            raised_at_s: at_s,
-        };
-        key.watermarks.insert((chain, kind), closed);
+    if already_closed {
+        return;
     }
+
+    let closed = HighWatermark {
+        level_round,
+        state: WatermarkState::Closed,
+        raised_at_s: at_s,
+    };
+    key.watermarks.insert((chain, kind), closed);
 }

@@ -1,7 +1,8 @@
-//! Decides which nodes belong to the cluster.
+//! Tracks which nodes belong to the cluster.
 //!
-//! A command sets the goal. The leader then changes the membership in steps, and each step updates
-//! the records of the nodes. A cluster has 1, 3 or 5 voters before and after each change.
+//! An operator's command only sets the target, by marking nodes as joining or leaving. The leader
+//! then moves Raft's membership toward that target step by step, and [`apply_membership`] updates
+//! the node records as the steps are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,75 +11,96 @@ use crate::member::Member;
 use crate::mutant::{self, Mutant};
 use crate::state::{NodeRecord, NodeStatus, State};
 
-/// The possible numbers of nodes.
+/// The supported cluster sizes, in voting nodes.
 pub const SIZES: [usize; 3] = [1, 3, 5];
 
-/// Adds and removes nodes. Nodes that are in the requested state already are left as they are, so
-/// that a repeated or late command changes nothing.
+/// Marks nodes as joining or leaving. Nodes that already have the requested status are left alone,
+/// so that repeating the command has no effect.
 pub(super) fn change(
     state: &mut State,
     join: &[Member],
     leave: &BTreeSet<u64>,
 ) -> Result<ApplyOutcome, Refusal> {
+    // Work on a copy, so that a refused command changes nothing.
     let mut nodes = state.nodes.clone();
     for member in join {
-        let mut known = nodes.iter();
-        match known.find(|(_, node)| node.member.fingerprint == member.fingerprint) {
-            Some((_, node)) if node.status.stays() => {}
-            Some((id, _)) if !mutant::active(Mutant::RemovedKeyJoins) => {
-                return Err(Refusal::NodeRemoved { id: *id });
-            }
-            Some(_) | None => {
-                let mut last = nodes.keys().next_back().copied().unwrap_or_default();
-                if mutant::active(Mutant::IdReused) {
-                    let mut known = nodes.iter();
-                    let removed = known.find(|(_, node)| node.status == NodeStatus::Removed);
-                    last = removed.map_or(last, |(id, _)| id.saturating_sub(1));
-                }
-                let joining = NodeRecord {
-                    member: member.clone(),
-                    status: NodeStatus::Joining,
-                };
-                nodes.insert(last.saturating_add(1), joining);
-            }
-        }
+        add_node(&mut nodes, member)?;
     }
     for id in leave {
         let node = nodes.get_mut(id).ok_or(Refusal::UnknownNode { id: *id })?;
         node.status = node.status.max(NodeStatus::Leaving);
     }
-    let stay = nodes.values().filter(|node| node.status.stays());
-    let size = stay.count();
+
+    let size = nodes.values().filter(|node| node.status.stays()).count();
     if nodes != state.nodes && !SIZES.contains(&size) {
-        let joining = state
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.status == NodeStatus::Joining)
-            .map(|(id, _)| *id)
-            .collect();
+        let joining = ids_with_status(&state.nodes, NodeStatus::Joining);
         return Err(Refusal::ClusterSize { size, joining });
     }
+
     state.nodes = nodes;
     Ok(ApplyOutcome::Applied { generation: 0 })
 }
 
-/// Updates the records of the nodes after a change of the membership. While that has two sets of
-/// voters, the change is not complete.
+fn add_node(nodes: &mut BTreeMap<u64, NodeRecord>, member: &Member) -> Result<(), Refusal> {
+    let existing = nodes
+        .iter()
+        .find(|(_, node)| node.member.fingerprint == member.fingerprint);
+    if let Some((id, node)) = existing {
+        if node.status.stays() {
+            return Ok(());
+        }
+        if !mutant::active(Mutant::RemovedKeyJoins) {
+            return Err(Refusal::NodeRemoved { id: *id });
+        }
+    }
+
+    let record = NodeRecord {
+        member: member.clone(),
+        status: NodeStatus::Joining,
+    };
+    nodes.insert(next_id(nodes), record);
+    Ok(())
+}
+
+/// Returns an ID that has never been used, which works because removed nodes keep their records.
+fn next_id(nodes: &BTreeMap<u64, NodeRecord>) -> u64 {
+    if mutant::active(Mutant::IdReused)
+        && let Some(removed) = ids_with_status(nodes, NodeStatus::Removed).first()
+    {
+        return *removed;
+    }
+
+    let highest = nodes.keys().next_back().copied().unwrap_or_default();
+    highest.saturating_add(1)
+}
+
+fn ids_with_status(nodes: &BTreeMap<u64, NodeRecord>, status: NodeStatus) -> BTreeSet<u64> {
+    nodes
+        .iter()
+        .filter(|(_, node)| node.status == status)
+        .map(|(id, _)| *id)
+        .collect()
+}
+
+/// Updates the node records for a committed Raft membership. `members` includes the learners.
 pub fn apply_membership(
     state: &mut State,
     voters: &[BTreeSet<u64>],
     members: &BTreeMap<u64, Member>,
 ) {
+    // Two sets of voters mean joint consensus, so the change isn't complete yet.
     let [voters] = voters else {
         return;
     };
+
     for (id, member) in members {
-        // Only the first membership has nodes without a record.
+        // The founding nodes have no record yet, because no command added them.
         state.nodes.entry(*id).or_insert_with(|| NodeRecord {
             member: member.clone(),
             status: NodeStatus::Voter,
         });
     }
+
     for (id, node) in &mut state.nodes {
         match node.status {
             NodeStatus::Joining if voters.contains(id) => node.status = NodeStatus::Voter,

@@ -1,15 +1,21 @@
-//! Applies operators' commands.
+//! Applies operator commands, such as enrolling a key, editing its policy or raising its
+//! watermarks.
+//!
+//! Commands are atomic: a refused command leaves the state unchanged. Many of the helpers here can
+//! fail halfway, so a command that targets a key runs them on a copy, and stores it only on
+//! success.
 
 use std::collections::BTreeSet;
 
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::{bakers, close_up_to, first_level, nodes};
+use super::{bakers, close_up_to, nodes};
 use crate::command::{
     AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, IMPORTS_MAX, LimitedItem, OperatorCommand,
     Refusal,
 };
 use crate::mutant::{self, Mutant};
+use crate::policy::check_chain;
 use crate::state::{
     Backup, CHAINS_MAX, Chains, EnrolledKey, KEYS_MAX, KeyRole, Policy, SignatureMode, State,
 };
@@ -19,13 +25,16 @@ pub(super) fn apply(
     command: &OperatorCommand,
     at_s: u64,
 ) -> Result<ApplyOutcome, Refusal> {
-    let only = command
-        .key()
-        .and_then(|key| state.keys.get(&key)?.policy.only_client());
+    let Some(hash) = command.key() else {
+        return execute(state, command, at_s);
+    };
+
+    let sole_baker = state
+        .keys
+        .get(&hash)
+        .and_then(|key| key.policy.only_client());
     let outcome = execute(state, command, at_s)?;
-    if let Some(key) = command.key() {
-        bakers::sync_records(state, key, only);
-    }
+    bakers::sync_records(state, hash, sole_baker);
     Ok(outcome)
 }
 
@@ -71,9 +80,11 @@ fn execute(
         }
         OperatorCommand::LostCluster { id, add, signed } => {
             state.lost_clusters.entry(*id).or_default().merge(add);
+
             for (key, chain, level) in signed {
                 if let Some(key) = state.keys.get_mut(key) {
-                    // Refused if the key does not sign on this chain, or is already above the level.
+                    // A refusal is expected if there is nothing to close, because the key doesn't
+                    // sign on this chain or is already past the level.
                     raise_watermarks(key, *chain, None, *level, at_s).ok();
                 }
             }
@@ -82,18 +93,20 @@ fn execute(
     }
 }
 
-/// Changes a copy of the key, so that a command is applied whole or not at all.
+/// Applies `update` atomically, provided that the key is still at the expected `generation`.
 fn update_key(
     state: &mut State,
     hash: PublicKeyHash,
     generation: u64,
-    apply: impl FnOnce(&mut EnrolledKey) -> Result<(), Refusal>,
+    update: impl FnOnce(&mut EnrolledKey) -> Result<(), Refusal>,
 ) -> Result<ApplyOutcome, Refusal> {
     let key = state.keys.get_mut(&hash).ok_or(Refusal::UnknownKey)?;
     check_generation(generation, key.generation)?;
+
     let mut changed = key.clone();
-    apply(&mut changed)?;
+    update(&mut changed)?;
     changed.generation = changed.generation.saturating_add(1);
+
     *key = changed;
     Ok(ApplyOutcome::Applied {
         generation: key.generation,
@@ -108,12 +121,13 @@ fn check_generation(expected: u64, actual: u64) -> Result<(), Refusal> {
     }
 }
 
-/// Enrolls a new key, or a disabled one again. A known key keeps its watermarks, and gets the
-/// higher of its old and new first levels.
+/// Enrolls a new key, or re-enrolls a disabled one. A re-enrolled key keeps its watermarks, and the
+/// higher of its old and new first levels applies.
 fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<ApplyOutcome, Refusal> {
     let hash = enrollment.public_key.hash();
     let known = state.keys.get(&hash);
     check_generation(enrollment.generation, known.map_or(0, |key| key.generation))?;
+
     let mut key = match known {
         None => {
             let count = state.keys.len().saturating_add(1);
@@ -130,6 +144,7 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
         Some(key) if key.enabled => return Err(Refusal::ImportIntoEnabled),
         Some(key) => key.clone(),
     };
+
     change_signature_mode(&mut key, enrollment.policy.signatures, at_s)?;
     let chains = higher_first_levels(&key.policy.chains, &enrollment.policy.chains);
     change_chains(&mut key, chains.clone(), at_s)?;
@@ -139,6 +154,7 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
     };
     check_new_policy(&key)?;
     import_watermarks(&mut key, enrollment, at_s)?;
+
     key.enabled = true;
     key.generation = key.generation.saturating_add(1);
     let generation = key.generation;
@@ -146,45 +162,52 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
     Ok(ApplyOutcome::Applied { generation })
 }
 
+/// Returns the `new` chains, with each first level raised to at least its `old` value.
 fn higher_first_levels(old: &Chains, new: &Chains) -> Chains {
-    match new {
-        Chains::Listed(new) => {
-            let higher = |(chain, level): (&ChainId, &Level)| {
-                let old = old.first_level(*chain).unwrap_or(*level);
-                (*chain, old.max(*level))
-            };
-            Chains::Listed(new.iter().map(higher).collect())
+    let mut merged = new.clone();
+    match &mut merged {
+        Chains::Listed(first_levels) => {
+            for (chain, level) in first_levels {
+                if let Some(old_level) = old.first_level(*chain) {
+                    *level = old_level.max(*level);
+                }
+            }
         }
         Chains::Any { first_level } => {
-            let old = match old {
-                Chains::Listed(old) => old.values().copied().max(),
-                Chains::Any { first_level: old } => Some(*old),
+            // One level now covers every chain, so it must be safe for all of the old ones.
+            let highest_old = match old {
+                Chains::Listed(first_levels) => first_levels.values().copied().max(),
+                Chains::Any { first_level } => Some(*first_level),
             };
-            Chains::Any {
-                first_level: old.unwrap_or(*first_level).max(*first_level),
+            if let Some(old_level) = highest_old {
+                *first_level = old_level.max(*first_level);
             }
         }
     }
+    merged
 }
 
-/// Closes every imported level and round, whatever was granted there: another signer has signed it,
-/// and its message is unknown.
+/// Closes every imported level and round, even if this cluster has granted a message there, because
+/// we don't know which message the other signer signed.
 fn import_watermarks(
     key: &mut EnrolledKey,
     enrollment: &Enrollment,
     at_s: u64,
 ) -> Result<(), Refusal> {
     check_limit(LimitedItem::Imports, enrollment.imports.len(), IMPORTS_MAX)?;
+
     for import in &enrollment.imports {
         if mutant::active(Mutant::ImportNotClosed) {
             continue;
         }
+
         let last = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
-        first_level(key, import.chain)?;
+        check_chain(key, import.chain)?;
         for kind in selected_kinds(import.kind) {
             close_up_to(key, import.chain, kind, last, at_s);
         }
     }
+
     check_chain_count(key)
 }
 
@@ -196,12 +219,16 @@ fn edit_policy(key: &mut EnrolledKey, edit: &Edit, at_s: u64) -> Result<(), Refu
         check_first_levels(key, chains)?;
         change_chains(key, chains.clone(), at_s)?;
     }
+
     key.policy = edit.clone().applied_to(key.policy.clone());
     check_new_policy(key)
 }
 
-/// Closes one more level above each high watermark. Grants of the old mode may still be signed and
-/// released, so nothing that they are for may be granted again in the new one.
+/// Switches the signature mode, and closes everything up to round 0 of the level after each high
+/// watermark.
+///
+/// Grants issued in the old mode can still be in flight. Granting the same message again in the new
+/// mode could release a second, different signature for it.
 fn change_signature_mode(
     key: &mut EnrolledKey,
     signatures: SignatureMode,
@@ -211,26 +238,29 @@ fn change_signature_mode(
         return Ok(());
     }
     key.policy.signatures = signatures;
+
     let watermarks: Vec<_> = key
         .watermarks
         .iter()
         .map(|(chain_and_kind, watermark)| (*chain_and_kind, watermark.level_round))
         .collect();
     for ((chain, kind), watermark) in watermarks {
-        let level = watermark.level.next();
-        let level = level.ok_or(Refusal::NoLevelAbove { watermark })?;
+        let level = watermark
+            .level
+            .next()
+            .ok_or(Refusal::NoLevelAbove { watermark })?;
         close_up_to(key, chain, kind, LevelRound::new(level, Round::ZERO), at_s);
     }
     Ok(())
 }
 
-/// Checks that a first level that goes down stays above every high watermark.
+/// Checks that any first level that `chains` lowers stays above the key's high watermarks.
 fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal> {
     for chain in known_chains(key) {
-        let old = key.policy.chains.first_level(chain);
-        if let (Some(first_level), Some(watermark)) =
-            (chains.first_level(chain), key.highest(chain))
-            && old.is_some_and(|old| first_level < old)
+        if let Some(old_level) = key.policy.chains.first_level(chain)
+            && let Some(first_level) = chains.first_level(chain)
+            && let Some(watermark) = key.highest(chain)
+            && first_level < old_level
             && first_level <= watermark.level
         {
             return Err(Refusal::FirstLevelTooLow {
@@ -243,23 +273,16 @@ fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Replaces the chains. What is below the first level of a removed chain is closed, so that
-/// removing a chain and adding it again opens nothing.
+/// Replaces the chains on which the key can sign.
 fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(), Refusal> {
+    // Removing a chain discards its first level. Preserve it as a watermark, so that adding the
+    // chain again can't reopen the levels below.
     for chain in known_chains(key) {
-        let (Some(first_level), None) = (
-            key.policy.chains.first_level(chain),
-            chains.first_level(chain),
-        ) else {
-            continue;
-        };
-        let Some(below) = first_level.get().checked_sub(1).and_then(Level::new) else {
-            continue;
-        };
-        for kind in Kind::ALL {
-            close_up_to(key, chain, *kind, LevelRound::new(below, Round::MAX), at_s);
+        if chains.first_level(chain).is_none() {
+            close_below_first_level(key, chain, at_s);
         }
     }
+
     if key.policy.chains != chains {
         key.policy.chains = chains;
         key.chains_at_s = at_s;
@@ -267,7 +290,21 @@ fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(),
     check_chain_count(key)
 }
 
-/// Closes every level up to `level`.
+fn close_below_first_level(key: &mut EnrolledKey, chain: ChainId, at_s: u64) {
+    let Some(first_level) = key.policy.chains.first_level(chain) else {
+        return;
+    };
+    let Some(below) = first_level.get().checked_sub(1).and_then(Level::new) else {
+        return;
+    };
+
+    for kind in Kind::ALL {
+        close_up_to(key, chain, *kind, LevelRound::new(below, Round::MAX), at_s);
+    }
+}
+
+/// Closes every level up to and including `level`, unless all selected watermarks are already
+/// there.
 fn raise_watermarks(
     key: &mut EnrolledKey,
     chain: ChainId,
@@ -275,26 +312,35 @@ fn raise_watermarks(
     level: Level,
     at_s: u64,
 ) -> Result<(), Refusal> {
-    first_level(key, chain)?;
+    check_chain(key, chain)?;
     let last = LevelRound::new(level, Round::MAX);
-    let watermark = |kind| Some(key.watermarks.get(&(chain, kind))?.level_round);
-    let lowest = selected_kinds(kind).map(watermark).min().flatten();
-    if let Some(watermark) = lowest.filter(|lowest| *lowest >= last) {
+
+    // `None` sorts first, so a kind without a watermark always leaves something to raise.
+    let lowest = selected_kinds(kind)
+        .map(|kind| Some(key.watermarks.get(&(chain, kind))?.level_round))
+        .min()
+        .flatten();
+    if let Some(watermark) = lowest
+        && watermark >= last
+    {
         return Err(Refusal::AlreadyHigher { watermark });
     }
+
     for kind in selected_kinds(kind) {
         close_up_to(key, chain, kind, last, at_s);
     }
     check_chain_count(key)
 }
 
-/// Returns `kind`, or all kinds if there is none.
-fn selected_kinds(kind: Option<Kind>) -> impl Iterator<Item = Kind> {
-    let all = Kind::ALL.iter().copied();
-    all.filter(move |one| kind.is_none_or(|kind| kind == *one))
+/// Returns the selected kind, or every kind if none is selected.
+fn selected_kinds(selection: Option<Kind>) -> impl Iterator<Item = Kind> {
+    Kind::ALL
+        .iter()
+        .copied()
+        .filter(move |kind| selection.is_none_or(|selected| selected == *kind))
 }
 
-/// Returns the chains that the key is listed for or has watermarks on.
+/// Returns the chains that appear in the key's policy or watermarks.
 fn known_chains(key: &EnrolledKey) -> BTreeSet<ChainId> {
     let mut chains: BTreeSet<_> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
     if let Chains::Listed(first_levels) = &key.policy.chains {
@@ -317,6 +363,7 @@ const fn check_limit(item: LimitedItem, count: usize, limit: usize) -> Result<()
 fn check_new_policy(key: &EnrolledKey) -> Result<(), Refusal> {
     let count = key.policy.authorized_keys.len();
     check_limit(LimitedItem::AuthorizedKeys, count, AUTHORIZED_KEYS_MAX)?;
+
     let attestations_only = key
         .policy
         .kinds

@@ -1,4 +1,4 @@
-//! What operators enroll and edit.
+//! The payloads of the commands that enroll a key and edit its policy.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +7,25 @@ use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, Round};
 
 use crate::state::{Chains, KeyRole, Policy, SignatureMode};
 
-/// A key to enroll, with its policy and with what another signer may have signed. That is one
-/// entry, because two could be committed in the other order.
+/// A key to enroll, with its policy and the watermarks of its previous signer.
+///
+/// These share one log entry, so that the key can't start signing before its watermarks are in
+/// place.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(remote = "Self")]
 pub struct Enrollment {
-    /// The generation of the key, 0 for a new one.
+    /// The key's expected generation, or 0 for a new key.
     pub generation: u64,
-    /// The public key.
+    /// The key to enroll.
     pub public_key: PublicKey,
-    /// What it may sign.
+    /// What the key can sign, and for whom.
     pub policy: Policy,
     /// The watermarks of the previous signer, at most [`IMPORTS_MAX`](super::IMPORTS_MAX).
     pub imports: Vec<ImportedWatermark>,
 }
 
-/// An [`Enrollment`] in JSON, as running nodes of earlier versions expect it. bincode cannot flatten, and
-/// need not.
+/// The JSON form of an [`Enrollment`], in which the policy's fields are inlined as older nodes
+/// expect. It's a separate definition because bincode doesn't support `flatten`.
 #[derive(Deserialize, Serialize)]
 #[serde(remote = "Enrollment", deny_unknown_fields)]
 struct FlatEnrollment {
@@ -34,20 +36,24 @@ struct FlatEnrollment {
     imports: Vec<ImportedWatermark>,
 }
 
+// `remote = "Self"` derives inherent functions instead of trait impls, so the `Self::` calls below
+// aren't recursive.
 impl Serialize for Enrollment {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match serializer.is_human_readable() {
-            true => FlatEnrollment::serialize(self, serializer),
-            false => Self::serialize(self, serializer),
+        if serializer.is_human_readable() {
+            FlatEnrollment::serialize(self, serializer)
+        } else {
+            Self::serialize(self, serializer)
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Enrollment {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match deserializer.is_human_readable() {
-            true => FlatEnrollment::deserialize(deserializer),
-            false => Self::deserialize(deserializer),
+        if deserializer.is_human_readable() {
+            FlatEnrollment::deserialize(deserializer)
+        } else {
+            Self::deserialize(deserializer)
         }
     }
 }
@@ -56,20 +62,20 @@ impl<'de> Deserialize<'de> for Enrollment {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedWatermark {
-    /// The chain.
+    /// The chain that the watermark applies to, which the key's policy must allow.
     pub chain: ChainId,
-    /// One kind, or all if there is none.
+    /// The message kind, or `None` for all kinds.
     pub kind: Option<Kind>,
-    /// The level.
+    /// The highest level to close.
     pub level: Level,
-    /// The round, or all rounds of the level if there is none.
+    /// The highest round to close at that level, or `None` for all rounds.
     pub round: Option<Round>,
 }
 
-/// Changes to the policy of a key. What is `None` stays.
+/// Changes to a key's policy. Fields that are `None` keep their current value.
 ///
-/// A first level may go down, but stays above every high watermark. A new signature mode first
-/// closes one more level above each watermark.
+/// A first level can be lowered only if it stays above the key's high watermarks. Changing the
+/// signature mode closes everything up to round 0 of the level after each watermark.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields are those of `Policy`")]
@@ -87,8 +93,13 @@ impl Edit {
     /// Returns the edit that turns one policy into another.
     pub fn between(current: &Policy, wanted: &Policy) -> Self {
         fn changed<T: Clone + PartialEq>(current: &T, wanted: &T) -> Option<T> {
-            (current != wanted).then(|| wanted.clone())
+            if current == wanted {
+                None
+            } else {
+                Some(wanted.clone())
+            }
         }
+
         Self {
             role: changed(&current.role, &wanted.role),
             signatures: changed(&current.signatures, &wanted.signatures),
@@ -100,7 +111,7 @@ impl Edit {
         }
     }
 
-    /// Returns a policy with the changes of this edit.
+    /// Returns `policy` with this edit's changes applied.
     pub fn applied_to(self, policy: Policy) -> Policy {
         Policy {
             role: self.role.unwrap_or(policy.role),
@@ -113,13 +124,14 @@ impl Edit {
         }
     }
 
-    /// Returns the policy of a new key on these chains. What this edit leaves out has its default.
+    /// Builds the policy for a new key on `chains`, using defaults for the fields that aren't set.
     pub fn of_new_key(self, chains: Chains) -> Policy {
         let role = self.role.unwrap_or(KeyRole::Baker);
         let kinds = self.kinds.unwrap_or_else(|| match role {
             KeyRole::Companion => BTreeSet::from([Kind::Attestation]),
             KeyRole::Baker | KeyRole::Consensus => Kind::ALL.iter().copied().collect(),
         });
+
         Policy {
             role,
             signatures: self.signatures.unwrap_or(SignatureMode::Recorded),

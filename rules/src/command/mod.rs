@@ -1,7 +1,10 @@
-//! The entries of the Raft log.
+//! The entries of the Raft log, and the outcomes of applying them.
 //!
-//! Nodes propose [`Advance`], [`Record`] and [`PermitRequest`] for signing requests, and
-//! [`OperatorCommand`] for operators. bincode goes by position: only append variants here.
+//! Signing requests produce [`Advance`], [`Record`] and [`PermitRequest`] entries, while
+//! administrative changes are [`OperatorCommand`]s.
+//!
+//! Entries are stored with bincode, which identifies fields and variants by position. Never reorder
+//! them, and add new variants only at the end.
 
 mod key;
 mod outcome;
@@ -16,6 +19,7 @@ use tezos::{
     Signature,
 };
 
+pub use crate::format::{AUTO_FORMAT, BAKERS_FORMAT, FORMAT};
 pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 
@@ -23,31 +27,22 @@ use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 use crate::state::SignatureMode;
 
-/// The newest format of entries that this version reads and applies.
-pub const FORMAT: u16 = 4;
-
-/// The first format with [`SignatureMode::Auto`].
-pub const AUTO_FORMAT: u16 = 4;
-
-/// The first format that tells the bakers of a key apart.
-pub const BAKERS_FORMAT: u16 = 3;
-
 /// The maximum number of imported watermarks in one [`Enrollment`].
 pub const IMPORTS_MAX: usize = 1024;
 
-/// The maximum number of authorized keys of one key.
+/// The maximum number of authorized keys in one policy.
 pub const AUTHORIZED_KEYS_MAX: usize = 64;
 
-/// An entry of the log.
+/// The payload of a Raft log entry.
 ///
-/// Its serialized form starts with its format, so that an older version refuses it instead of
-/// misreading it (R36).
+/// Its serialized form starts with its log format, so that an older version rejects the entry
+/// instead of misreading it (R36).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Proposal {
-    /// The clock of the proposing leader, in seconds since 1970. It limits how fast levels rise,
-    /// and never allows anything at or below a high watermark (R16).
+    /// The proposing leader's clock, in Unix seconds. It feeds the rate limit on levels, but can
+    /// never authorize a message at or below a high watermark (R16).
     pub at_s: u64,
-    /// What to do.
+    /// The requested change or decision.
     pub action: Action,
 }
 
@@ -62,19 +57,20 @@ pub enum Action {
     Permit(PermitRequest),
     /// Apply an operator's command.
     Command(OperatorCommand),
-    /// Raise a high watermark of a key that has several authorized keys. Since format 3.
+    /// Like `Advance`, for a key with redundant bakers. Since format 3.
     AdvanceFor {
-        /// The authorized key that has signed the request.
+        /// The authorized key that authenticated the request.
         baker: PublicKeyHash,
-        /// The request.
+        /// The message to grant.
         advance: Advance,
     },
-    /// Raise a high watermark, and propose releasing the signature without a record. The proposal
-    /// counts only for an automatic key's first entry at a level and round. Since format 4.
+    /// Like `Advance`, but proposes to release the signature without recording it. That takes
+    /// effect only for a key in `Auto` mode, and only if this is the first entry at its level and
+    /// round. Since format 4.
     AdvanceDeterministic {
-        /// The authorized key that has signed the request, if the key has several.
+        /// The authorized key that authenticated the request, if the key has several.
         baker: Option<PublicKeyHash>,
-        /// The request.
+        /// The message to grant.
         advance: Advance,
     },
 }
@@ -82,15 +78,15 @@ pub enum Action {
 /// A request to raise the high watermark of a key, chain and kind.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Advance {
-    /// The key that is to sign.
+    /// The key to sign with.
     pub key: PublicKeyHash,
-    /// The chain of the message.
+    /// The chain that the message is for.
     pub chain: ChainId,
-    /// The kind of the message.
+    /// Whether the message is a block, a preattestation or an attestation.
     pub kind: Kind,
-    /// The level and round of the message.
+    /// The position to compare with the high watermark.
     pub level_round: LevelRound,
-    /// The digest of the whole message.
+    /// The digest of the whole message, which distinguishes a retry from a conflicting request.
     pub digest: Digest,
 }
 
@@ -99,96 +95,97 @@ pub struct Advance {
 pub struct Record {
     /// The advance whose message was signed.
     pub advance: Advance,
-    /// The signature. The proposing node has verified it.
+    /// The signature, which the proposing node has verified.
     pub signature: Signature,
 }
 
 /// A request to sign an operation or a proof of possession.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct PermitRequest {
-    /// The key that is to sign.
+    /// The key to sign with.
     pub key: PublicKeyHash,
     /// The digest of the whole message.
     pub digest: Digest,
-    /// What the policy of the key is checked against.
+    /// What the message does.
     pub subject: PermitSubject,
 }
 
-/// What the policy of a key is checked against.
+/// The properties of a non-consensus message that are checked against the key's policy.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum PermitSubject {
     /// A message with one or more operations.
     Operation {
         /// The names of the operations.
         names: BTreeSet<OperationName>,
-        /// The ballots among them.
+        /// The votes cast by any ballot operations.
         ballots: BTreeSet<Ballot>,
     },
     /// A BLS proof of possession.
     Possession,
 }
 
-/// An operator's command. It names the generation of the key that the operator saw, and is refused
-/// if the key has changed since. So it is safe to repeat, and never applied late.
+/// An administrative change to the replicated state.
+///
+/// A command that changes a key includes the `generation` that the operator last saw, and is
+/// refused if the key has changed since. A retried or delayed command therefore can't undo a later
+/// one.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[expect(missing_docs, reason = "the other fields have clear names")]
 pub enum OperatorCommand {
-    /// Enroll a new key, or a disabled one again.
+    /// Enroll a new key, or re-enroll a disabled one.
     Enroll(Box<Enrollment>),
     /// Change the policy of a key.
     Edit {
         key: PublicKeyHash,
         generation: u64,
-        /// The changes.
         edit: Box<Edit>,
     },
-    /// Stop signing with a key. Its watermarks stay.
+    /// Stop signing with a key, but keep its watermarks.
     Disable { key: PublicKeyHash, generation: u64 },
-    /// Sign with a disabled key again.
+    /// Resume signing with a disabled key.
     Enable { key: PublicKeyHash, generation: u64 },
     /// Close every level up to `level`.
     RaiseWatermark {
         key: PublicKeyHash,
         generation: u64,
         chain: ChainId,
-        /// One kind, or all if there is none.
+        /// The message kind, or `None` for all kinds.
         kind: Option<Kind>,
         /// The last level to close.
         level: Level,
     },
-    /// Allow entries of this format. Every voter must be able to read it.
+    /// Activate a log format, which every voter must be able to read.
     Format { format: u16 },
-    /// Add and remove nodes. The leader then changes the membership, step by step. Both lists name
-    /// the goal, so the command is safe to repeat.
+    /// Set the target membership, which the leader then reaches step by step. Idempotent.
     ChangeNodes {
-        /// The nodes that will belong to the cluster. Each new one gets the next id.
+        /// The nodes to add. Each new node is assigned the next unused ID.
         join: Vec<Member>,
-        /// The nodes that will not.
+        /// The IDs of the nodes to remove.
         leave: BTreeSet<u64>,
     },
-    /// Remember that the watermarks were backed up, so that nodes can warn if that was long ago.
+    /// Record a backup of the watermarks, so that nodes can warn when the next one is overdue.
     BackedUp {
-        /// The last entry that the backup covers.
+        /// The index of the last log entry that the backup includes.
         entry: u64,
     },
-    /// Remember a cluster whose keys this one has recovered, and which of its nodes have stopped.
-    /// This adds to what is known already, so the command is safe to repeat. Since format 2.
+    /// Record a cluster that this one has replaced, or progress in fencing its nodes. Idempotent.
+    /// Since format 2.
     LostCluster {
-        /// Its id.
+        /// The ID of the lost cluster.
         id: [u8; 16],
-        /// What to add.
+        /// The information to merge into the existing record.
         add: Box<LostCluster>,
-        /// Up to which levels its nodes have signed. These levels are closed in this cluster too.
+        /// The highest levels that the lost cluster signed, which are closed in this cluster too.
         signed: Vec<(PublicKeyHash, ChainId, Level)>,
     },
 }
 
 impl Proposal {
-    /// Returns the format that introduced this proposal. It is refused until the cluster has agreed
-    /// on that format.
+    /// Returns the oldest log format that can express this proposal. The proposal is refused until
+    /// the cluster has activated that format.
     ///
-    /// **Invariant:** this is a number, never [`FORMAT`]. After an upgrade, the nodes agree on a
-    /// new format with commands of the old one.
+    /// **Invariant:** each proposal has a fixed format that doesn't follow [`FORMAT`]. An upgraded
+    /// cluster must be able to activate the new format with a command in the old one.
     pub fn format(&self) -> u16 {
         match &self.action {
             Action::Advance(_) | Action::Record(_) | Action::Permit(_) => 1,
@@ -200,7 +197,7 @@ impl Proposal {
 }
 
 impl Action {
-    /// Returns its request to raise a high watermark, if it is one.
+    /// Returns the consensus message that this action asks to grant, if any.
     pub const fn advance(&self) -> Option<&Advance> {
         match self {
             Self::Advance(advance)
@@ -247,7 +244,7 @@ impl OperatorCommand {
     }
 }
 
-/// Only for openraft's log.
+/// Required by openraft, which includes entries in its diagnostics.
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.action)
@@ -255,7 +252,7 @@ impl fmt::Display for Proposal {
 }
 
 impl Advance {
-    /// Creates the request for a message.
+    /// Creates the request to sign `message` with `key`.
     pub fn new(key: &PublicKey, message: &ConsensusMessage) -> Self {
         Self {
             key: key.hash(),
@@ -294,10 +291,12 @@ impl fmt::Display for OperatorCommand {
                     .values()
                     .map(|node| &node.member.address)
                     .collect();
-                let (id, orders) = (hex::encode(id), add.orders.len());
+                let id = hex::encode(id);
+                let orders = add.orders.len();
                 write!(
                     f,
-                    "remember the nodes {nodes:?} and {orders} signed orders to stop the lost cluster {id}"
+                    "remember the nodes {nodes:?} and {orders} signed orders to stop the lost \
+                     cluster {id}"
                 )
             }
         }
@@ -317,7 +316,8 @@ impl<'de> Deserialize<'de> for Proposal {
     }
 }
 
-/// The format of a proposal. It is checked before anything is read whose layout depends on it.
+/// A format number that deserializes only if this version supports it. This rejects a newer entry
+/// before any field whose layout depends on the format is read.
 #[derive(Deserialize)]
 #[serde(try_from = "u16")]
 struct KnownFormat;

@@ -1,5 +1,9 @@
-//! The result of applying an entry. It is plain data and permits nothing: only the replica that
-//! committed the entry turns it into a grant.
+//! The outcomes of applying a log entry.
+//!
+//! An outcome is plain data that every node computes, so it doesn't authorize a signature by
+//! itself. Only the node that proposed the entry can turn it into a grant.
+//!
+//! These enums are encoded with bincode, so add new variants only at the end.
 
 use std::collections::BTreeSet;
 
@@ -11,28 +15,28 @@ use tezos::{
 
 use crate::state::SignatureMode;
 
-/// The result of applying an entry. bincode goes by position: only append variants.
+/// The decision that results from applying an entry.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum ApplyOutcome {
-    /// An entry of openraft itself: blank, or a membership.
+    /// The entry was one of Raft's own: a no-op or a membership change.
     Internal,
-    /// The high watermark has the requested level, round and digest: the message may be signed.
+    /// The high watermark now matches the message, so the message can be signed.
     Granted {
-        /// The digest of the watermark.
+        /// The digest of the granted message.
         digest: Digest,
-        /// When a signature may be released.
+        /// Whether the signature must be recorded before it's released. Never `Auto`.
         signatures: SignatureMode,
     },
-    /// The same message has a recorded signature already.
+    /// The request is a retry of a message whose signature is already recorded.
     Replayed {
-        /// The digest of the watermark.
+        /// The digest of the granted message.
         digest: Digest,
         /// The recorded signature.
         signature: Signature,
     },
-    /// The watermark has a recorded signature. Only this one may be released.
+    /// A signature is now recorded for the message, and no other signature can be released.
     Recorded {
-        /// The digest of the watermark.
+        /// The digest of the granted message.
         digest: Digest,
         /// The signature that was recorded first.
         signature: Signature,
@@ -44,22 +48,21 @@ pub enum ApplyOutcome {
     },
     /// An operator's command was applied.
     Applied {
-        /// The new generation of the key; 0 if the command is about no key.
+        /// The key's new generation, or 0 if the command doesn't target a key.
         generation: u64,
     },
     /// The request was refused.
     Refused(Refusal),
 }
 
-/// A decision not to do what was requested. A failure to decide is a
-/// `CommitError`. bincode goes by position: only append variants.
+/// A decision not to carry out a request, as opposed to a failure to reach a decision.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum Refusal {
     /// The key is not enrolled.
     #[error("the key is not enrolled")]
     UnknownKey,
-    /// The key is disabled.
+    /// The key has been disabled by an operator or by the cluster itself.
     #[error("the key is disabled")]
     Disabled,
     /// The key may not sign on this chain.
@@ -83,21 +86,22 @@ pub enum Refusal {
         requested: LevelRound,
         watermark: LevelRound,
     },
-    /// Another message was granted for this level and round.
+    /// A different message was granted at this level and round, so this would be double signing.
     #[error("another message was granted for {level_round}")]
     Conflict { level_round: LevelRound },
-    /// An import, a raise or a new signature mode closed this level and round.
+    /// This level and round were closed, for example by an import or a change of signature mode.
     #[error("{level_round} is closed")]
     Closed { level_round: LevelRound },
-    /// The level is too far above the high watermark.
+    /// The request would raise the high watermark faster than the rate limit allows.
     #[error(
-        "{requested} is more than {limit} levels above level {watermark}; the limit rises by one each second"
+        "{requested} is more than {limit} levels above level {watermark}; the limit rises by one \
+         each second"
     )]
     TooFarAhead {
         requested: LevelRound,
         /// The highest level of any kind on this chain, or the first level.
         watermark: Level,
-        /// How many levels it may rise now.
+        /// How many levels the watermark can currently rise.
         limit: u64,
     },
     /// A later message was granted before the signature was recorded.
@@ -118,16 +122,16 @@ pub enum Refusal {
     /// Only BLS keys have a proof of possession.
     #[error("only a BLS key has a proof of possession")]
     NotBlsKey,
-    /// The key has changed since the operator looked at it.
+    /// The key has changed since the command was prepared.
     #[error("the key has generation {actual}, not {expected}: it has changed")]
     Generation { expected: u64, actual: u64 },
-    /// The key is enrolled and enabled already.
+    /// Only a disabled key can be re-enrolled.
     #[error("the key is enrolled already")]
     AlreadyEnrolled,
     /// Watermarks can only be imported for a disabled key.
     #[error("the key is enabled, so watermarks cannot be imported")]
     ImportIntoEnabled,
-    /// The first level is not above the high watermark.
+    /// An edit would lower a first level to or below a high watermark.
     #[error(
         "first level {first_level} on chain {chain} is not above the high watermark, {watermark}"
     )]
@@ -137,26 +141,26 @@ pub enum Refusal {
         /// The highest watermark on that chain.
         watermark: LevelRound,
     },
-    /// All watermarks to raise are at or above that level already.
+    /// All selected watermarks are already at or above the requested level.
     #[error("nothing to raise: the lowest high watermark is {watermark} already")]
     AlreadyHigher {
         /// The lowest of the watermarks.
         watermark: LevelRound,
     },
-    /// The watermark is at the last level.
+    /// The signature mode can't change, because a watermark is at the maximum level.
     #[error("there is no level above {watermark}")]
     NoLevelAbove { watermark: LevelRound },
-    /// A companion key signs only attestations.
+    /// The key or its policy doesn't suit the companion role.
     #[error("a companion key must be a BLS key and may sign only attestations")]
     CompanionPolicy,
-    /// A command has too many items, or the cluster too many keys.
+    /// The command would exceed a size limit.
     #[error("{count} {item} are more than the maximum, {limit}")]
     TooMany {
         item: LimitedItem,
         count: usize,
         limit: usize,
     },
-    /// The nodes have not agreed on the entry's format yet.
+    /// The cluster hasn't activated the entry's log format yet.
     #[error("format {format} is not agreed yet, the cluster uses {agreed}")]
     FormatNotAgreed { format: u16, agreed: u16 },
     /// The message cannot be decoded.
@@ -165,31 +169,31 @@ pub enum Refusal {
         #[serde(deserialize_with = "read_line")]
         reason: String,
     },
-    /// tz4 keys sign in the proof-of-possession scheme, which is version 2 and later.
+    /// The client requested a BLS scheme other than the proof-of-possession scheme.
     #[error("signature version {version} is not supported for tz4 keys")]
     VersionNotSupported { version: u8 },
-    /// The key has authorized keys, and the request is not signed.
+    /// The policy requires authentication, but the request isn't signed.
     #[error("the request has no authentication signature")]
     NotAuthenticated,
-    /// The authentication is not a signature of this request with an authorized key.
+    /// No authorized key verifies the request's signature.
     #[error("the authentication signature is not valid")]
     BadAuthentication,
-    /// The key has no authorized keys, and the listener serves only keys that have some.
+    /// The listener requires authentication, but the key has no authorized keys.
     #[error("the key has no authorized keys")]
     NoAuthorizedKeys,
-    /// A companion key signs only attestations of tz4 keys.
+    /// A companion key was asked to sign something other than a tz4 attestation.
     #[error("a companion key signs only tz4 attestations")]
     CompanionKey,
     /// The key has no first level on this chain and has not signed there.
     #[error("chain {chain} has no first level")]
     NoFirstLevel { chain: ChainId },
-    /// The key belongs to a node that was removed or is being removed.
+    /// A joining node has the TLS key of a node that is leaving or has been removed.
     #[error("this is the key of node {id}, which was removed")]
     NodeRemoved { id: u64 },
-    /// There is no node with this id.
+    /// The node to remove has never been a member.
     #[error("there is no node {id}")]
     UnknownNode { id: u64 },
-    /// The cluster would have another number of nodes than 1, 3 or 5.
+    /// The membership change would result in an unsupported cluster size.
     #[error("the cluster would have {size} nodes, and 1, 3 or 5 are possible")]
     ClusterSize {
         size: usize,
@@ -199,20 +203,21 @@ pub enum Refusal {
     /// The chain has not reached this level.
     #[error("{requested} is far above the head of the chain, {head}")]
     AboveHead { requested: LevelRound, head: Level },
-    /// A share signs no operation, and no proof for another key.
+    /// A threshold key was asked to sign a generic operation, or a proof for another key.
     #[error("a shared key signs only blocks, preattestations and attestations")]
     SharedKey,
-    /// No key in `bakers` of this node has signed the request for a shared key.
+    /// A request for a threshold key isn't signed by any key in this node's `bakers` setting.
     #[error("no key of `bakers` in its node.toml has signed the request")]
     NotFromBaker,
-    /// Another baker of the key was faster.
+    /// A redundant baker reached this level and round first.
     #[error("{level_round} went to another baker")]
     OtherBaker {
         level_round: LevelRound,
-        /// Whether it got another message for this level and round, and not a later one.
+        /// Whether the other baker was granted a different message in this very round, as opposed
+        /// to having moved on to a later one.
         is_same_round: bool,
     },
-    /// Another baker of the key may be locked, and has not asked for this preattestation.
+    /// A redundant baker might be locked, and hasn't requested this preattestation yet.
     #[error("{level_round} waits for baker {baker}")]
     WaitsForBaker {
         level_round: LevelRound,
@@ -220,16 +225,16 @@ pub enum Refusal {
     },
 }
 
-/// An item whose number is limited.
+/// The limit that a [`Refusal::TooMany`] refers to.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum LimitedItem {
-    /// Chains of a key.
+    /// The chains in one key's policy and watermarks.
     Chains,
-    /// Authorized keys of a key.
+    /// The authorized keys in one policy.
     AuthorizedKeys,
-    /// Imported watermarks.
+    /// The imported watermarks in one enrollment.
     Imports,
-    /// Enrolled keys.
+    /// The keys enrolled in the cluster.
     Keys,
 }
 
