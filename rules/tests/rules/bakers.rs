@@ -1,4 +1,8 @@
-//! Several bakers on one key.
+//! Tests the rules for redundant bakers that share one key.
+//!
+//! Most tests are traces of comma-separated steps. `B pre 1.2 Y: waits for A` means that baker B
+//! requests a preattestation of payload Y at level 1, round 2, and is refused for the reason after
+//! the colon. A step without a colon must succeed.
 
 use proptest::prelude::*;
 use rules::command::{Action, ApplyOutcome, OperatorCommand, Record, Refusal};
@@ -14,53 +18,59 @@ fn cluster_with_bakers(names: &str) -> Cluster {
     cluster
 }
 
-/// Plays steps for a key with the bakers A and B, with and without recorded signatures. A refusal follows a colon.
-fn run_traces(table: &[(&str, &str)]) {
-    for ((name, steps), records) in table.iter().flat_map(|row| [(row, false), (row, true)]) {
-        let mut cluster = cluster_with_bakers("AB");
-        for step in steps.split(", ") {
-            let (text, expected) = step.split_once(": ").unwrap_or((step, ""));
-            let outcome = match text.split_once(' ').unwrap() {
-                ("authorize", names) => cluster.edit(authorize(names)),
-                ("disable", _) => cluster.disable(),
-                ("close", level) => {
-                    cluster.raise(Some(Kind::Preattestation), level.parse().unwrap())
-                }
-                _ => cluster.apply(request(text)),
-            };
-            if records && matches!(outcome, ApplyOutcome::Granted { .. }) {
-                let advance = request(text).advance().unwrap().clone();
-                cluster.apply(Action::Record(Record {
-                    advance,
-                    signature: signature(1),
-                }));
+/// Runs each named trace with bakers A and B, both with and without recording the signatures.
+fn run_traces(traces: &[(&str, &str)]) {
+    for (name, steps) in traces {
+        for record_signatures in [false, true] {
+            let mut cluster = cluster_with_bakers("AB");
+            for step in steps.split(", ") {
+                let (action, expected) = step.split_once(": ").unwrap_or((step, ""));
+                let outcome = run_step(&mut cluster, action, record_signatures);
+                assert_eq!(refusal_label(outcome), expected, "{name}: {step}");
             }
-            let found = match outcome {
-                ApplyOutcome::Refused(Refusal::WaitsForBaker { baker: other, .. }) => {
-                    format!(
-                        "waits for {}",
-                        "ABC"
-                            .chars()
-                            .find(|name| baker(*name).hash() == other)
-                            .unwrap()
-                    )
-                }
-                ApplyOutcome::Refused(Refusal::OtherBaker {
-                    is_same_round: true,
-                    ..
-                }) => "taken".to_owned(),
-                ApplyOutcome::Refused(Refusal::OtherBaker { .. }) => "late".to_owned(),
-                ApplyOutcome::Refused(other) => {
-                    format!("{other:?}").split(' ').next().unwrap().to_owned()
-                }
-                _ => String::new(),
-            };
-            assert_eq!(found, expected, "{name}: {step}");
         }
     }
 }
 
-/// A model of octez has found these ways to a broken lock or a fork, each under a wrong rule.
+fn run_step(cluster: &mut Cluster, action: &str, record_signature: bool) -> ApplyOutcome {
+    let outcome = match action.split_once(' ').unwrap() {
+        ("authorize", names) => cluster.edit(authorize(names)),
+        ("disable", _) => cluster.disable(),
+        ("close", level) => cluster.raise(Some(Kind::Preattestation), level.parse().unwrap()),
+        _ => cluster.apply(request(action)),
+    };
+
+    if record_signature && matches!(outcome, ApplyOutcome::Granted { .. }) {
+        let advance = request(action).advance().unwrap().clone();
+        cluster.apply(Action::Record(Record {
+            advance,
+            signature: signature(1),
+        }));
+    }
+    outcome
+}
+
+fn refusal_label(outcome: ApplyOutcome) -> String {
+    let ApplyOutcome::Refused(refusal) = outcome else {
+        return String::new();
+    };
+
+    match refusal {
+        Refusal::WaitsForBaker { baker: other, .. } => {
+            let name = "ABC".chars().find(|name| baker(*name).hash() == other);
+            format!("waits for {}", name.unwrap())
+        }
+        Refusal::OtherBaker {
+            is_same_round: true,
+            ..
+        } => "taken".to_owned(),
+        Refusal::OtherBaker { .. } => "late".to_owned(),
+        // Use the variant's name.
+        other => format!("{other:?}").split(' ').next().unwrap().to_owned(),
+    }
+}
+
+/// A model of Octez found these traces. Each breaks a lock or forks the chain under a weaker rule.
 #[test]
 fn traces_that_would_break_a_consensus_lock_are_refused_r47() {
     run_traces(&[
@@ -114,7 +124,8 @@ fn bakers_that_agree_get_every_vote() {
         ),
         (
             "second round",
-            "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, A att 1.1 Y, B pre 1.1 Y, A pre 1.1 Y",
+            "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, A att 1.1 Y, B pre 1.1 Y, \
+             A pre 1.1 Y",
         ),
         (
             "dead baker",
@@ -122,11 +133,13 @@ fn bakers_that_agree_get_every_vote() {
         ),
         (
             "delay",
-            "A att 1.0 X, B att 1.0 X, A pre 1.2 Y: waits for B, A pre 1.1 X: waits for B, B pre 1.2 Y",
+            "A att 1.0 X, B att 1.0 X, A pre 1.2 Y: waits for B, A pre 1.1 X: waits for B, \
+             B pre 1.2 Y",
         ),
         (
             "three",
-            "authorize ABC, A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, C pre 1.1 Y: waits for B, B pre 1.1 Y",
+            "authorize ABC, A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, \
+             C pre 1.1 Y: waits for B, B pre 1.1 Y",
         ),
         (
             "closed preattestations",
@@ -140,7 +153,8 @@ fn a_conflict_is_reported_only_against_the_same_bakers_requests() {
     run_traces(&[
         (
             "blocks",
-            "A block 1.0 X, B block 1.0 Y: taken, A block 1.0 Y: Conflict, A block 2.0 X, B block 1.1 Y: late",
+            "A block 1.0 X, B block 1.0 Y: taken, A block 1.0 Y: Conflict, A block 2.0 X, \
+             B block 1.1 Y: late",
         ),
         (
             "DAL bits",
@@ -162,7 +176,8 @@ fn baker_records_follow_changes_to_the_authorized_keys() {
     run_traces(&[
         (
             "added",
-            "authorize A, - att 1.0 X, - pre 1.1 X, authorize AB, B pre 1.2 Y: waits for A, B att 1.0 X: late",
+            "authorize A, - att 1.0 X, - pre 1.1 X, authorize AB, B pre 1.2 Y: waits for A, \
+             B att 1.0 X: late",
         ),
         ("added during a request", "- att 1.0 X: NotAuthenticated"),
         (
@@ -195,6 +210,7 @@ fn format_2_neither_coordinates_nor_records_bakers_r36() {
             ApplyOutcome::Granted { .. }
         ));
     }
+
     let refusal = Refusal::FormatNotAgreed {
         format: 3,
         agreed: 2,
@@ -221,10 +237,17 @@ fn consent_applies_only_to_the_round_it_was_given_for_r47() {
 
 proptest! {
     #[test]
-    fn an_idle_second_baker_changes_no_outcome(steps in prop::collection::vec("(block|pre|att) [1-3]\\.[0-2] [XY]", 0..40)) {
-        let (mut one, mut two) = (cluster_with_bakers("A"), cluster_with_bakers("AB"));
+    fn an_idle_second_baker_changes_no_outcome(
+        steps in prop::collection::vec("(block|pre|att) [1-3]\\.[0-2] [XY]", 0..40),
+    ) {
+        let mut single = cluster_with_bakers("A");
+        let mut redundant = cluster_with_bakers("AB");
+
         for step in steps {
-            prop_assert_eq!(one.apply(request(&format!("- {step}"))), two.apply(request(&format!("A {step}"))));
+            prop_assert_eq!(
+                single.apply(request(&format!("- {step}"))),
+                redundant.apply(request(&format!("A {step}")))
+            );
         }
     }
 }

@@ -1,12 +1,13 @@
-//! Tests the first level that may be signed, and how it may change.
+//! Tests a key's first level, the lowest level at which it can sign, and how operators can change
+//! it.
 
-use rules::command::{ApplyOutcome, Edit, Enrollment, Refusal};
-use rules::state::{Chains, Policy};
+use rules::command::{ApplyOutcome, Edit, Refusal};
+use rules::state::Chains;
 use tezos::{ChainId, Kind};
 
 use crate::requests::{
-    CHAIN, Cluster, I32_MAX, OTHER_CHAIN, closed, enrollment, granted, level, level_round, listed,
-    refused,
+    CHAIN, Cluster, I32_MAX, OTHER_CHAIN, closed, enrollment_with, granted, level, level_round,
+    listed, refused,
 };
 
 fn set_chains(first_levels: &[(ChainId, u32)]) -> Edit {
@@ -17,13 +18,9 @@ fn set_chains(first_levels: &[(ChainId, u32)]) -> Edit {
 }
 
 fn with_first_level(first_level: u32) -> Cluster {
-    Cluster::with_key(Enrollment {
-        policy: Policy {
-            chains: listed(&[(CHAIN, first_level)]),
-            ..enrollment().policy
-        },
-        ..enrollment()
-    })
+    Cluster::with_key(enrollment_with(|policy| {
+        policy.chains = listed(&[(CHAIN, first_level)])
+    }))
 }
 
 #[test]
@@ -69,6 +66,7 @@ fn a_first_level_cannot_be_lowered_to_a_watermark() {
         ApplyOutcome::Applied { generation: 2 }
     );
     assert_eq!(cluster.request_block((60, 0), 1), granted(1));
+
     cluster.edit(set_chains(&[(CHAIN, 200)]));
     for first_level in [60, 10, 0] {
         let too_low = Refusal::FirstLevelTooLow {
@@ -93,6 +91,7 @@ fn enrolling_again_uses_the_higher_first_level() {
         first_level: level(first_level),
     };
     let one_chain = |first_level| listed(&[(CHAIN, first_level)]);
+
     for (first, second) in [
         (one_chain(100), one_chain(5)),
         (one_chain(5), one_chain(100)),
@@ -101,16 +100,11 @@ fn enrolling_again_uses_the_higher_first_level() {
         (any_chain(100), any_chain(5)),
         (any_chain(5), any_chain(100)),
     ] {
-        let enrolled = |chains: &Chains| Enrollment {
-            policy: Policy {
-                chains: chains.clone(),
-                ..enrollment().policy
-            },
-            ..enrollment()
-        };
+        let enrolled = |chains: &Chains| enrollment_with(|policy| policy.chains = chains.clone());
         let mut cluster = Cluster::with_key(enrolled(&first));
         cluster.disable();
         cluster.enroll_again(enrolled(&second));
+
         let below = Refusal::BelowFirstLevel {
             requested: level_round(99, 0),
             first_level: level(100),
@@ -139,6 +133,7 @@ fn removing_and_restoring_a_chain_reopens_no_levels() {
             "{kind}"
         );
     }
+
     cluster.edit(set_chains(&[(CHAIN, 0)]));
     let watermark = level_round(99, I32_MAX);
     let below = Refusal::BelowWatermark {

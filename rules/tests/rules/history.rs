@@ -1,5 +1,8 @@
-//! Tests random histories of requests, signatures, operator commands and clocks. The check does not
-//! use watermarks: it remembers which messages were granted, released and closed.
+//! Checks the safety properties over random histories of requests, signatures, operator commands
+//! and clock changes.
+//!
+//! To stay independent of the implementation, the observer remembers everything that was granted,
+//! released and closed instead of relying on the cluster's watermarks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +16,7 @@ use crate::requests::{Cluster, I32_MAX, enrollment, hash, level_round, signature
 
 type ChainKind = (ChainId, Kind);
 
-/// What was visible from outside the cluster.
+/// Tracks the outcomes that are visible from outside the cluster.
 #[derive(Debug, Default)]
 struct Observer {
     granted: BTreeMap<(ChainKind, LevelRound), Digest>,
@@ -35,7 +38,8 @@ proptest! {
         let policy = Policy { signatures: mode, chains, ..enrollment().policy };
         let mut cluster = Cluster::empty();
         cluster.command(OperatorCommand::Format { format: FORMAT });
-        let enrolled = cluster.command(OperatorCommand::Enroll(Box::new(Enrollment { policy, ..enrollment() })));
+        let enrollment = Box::new(Enrollment { policy, ..enrollment() });
+        let enrolled = cluster.command(OperatorCommand::Enroll(enrollment));
         assert_eq!(enrolled, ApplyOutcome::Applied { generation: 1 });
 
         let mut observer = Observer::default();
@@ -55,8 +59,10 @@ proptest! {
 impl Observer {
     fn request(&mut self, cluster: &mut Cluster, action: Action) {
         let advance = action.advance().unwrap().clone();
-        let (chain_kind, position) = ((advance.chain, advance.kind), advance.level_round);
+        let chain_kind = (advance.chain, advance.kind);
+        let position = advance.level_round;
         let before = cluster.state.clone();
+
         match cluster.apply(action) {
             ApplyOutcome::Granted {
                 digest,
@@ -77,10 +83,12 @@ impl Observer {
                     self.closed.get(&chain_kind) < Some(&position),
                     "granted a closed level and round"
                 );
+
                 let first = *self.granted.entry((chain_kind, position)).or_insert(digest);
                 assert_eq!(first, digest, "granted two messages for {position}");
                 let first_mode = *self.modes.entry((chain_kind, position)).or_insert(mode);
                 assert_eq!(first_mode, mode, "granted two modes for {position}");
+
                 self.highest.insert(chain_kind, position);
                 self.pending_grants.push((advance, mode));
             }
@@ -104,6 +112,7 @@ impl Observer {
         if self.pending_grants.is_empty() {
             return;
         }
+
         let (advance, mode) = self.pending_grants.remove(skip % self.pending_grants.len());
         match mode {
             SignatureMode::Deterministic => {
@@ -152,6 +161,7 @@ impl Observer {
         let before = cluster.state.clone();
         let generation = cluster.generation() - u64::from(stale);
         let outcome = cluster.command(command.at(generation));
+
         match outcome {
             ApplyOutcome::Applied { generation: now } => {
                 assert!(!stale, "a stale command was applied");
@@ -165,38 +175,34 @@ impl Observer {
         }
     }
 
+    /// Notes the levels that a successful command has closed.
     fn close(&mut self, command: &Command) {
-        let closed: Vec<(ChainId, Option<Kind>, LevelRound)> = match command {
-            Command::Enroll { imports, .. } => imports
-                .iter()
-                .map(|import| {
+        match command {
+            Command::Enroll { imports, .. } => {
+                for import in imports {
                     let round = import.round.map_or(I32_MAX, |round| round.get());
-                    (
-                        import.chain,
-                        import.kind,
-                        level_round(import.level.get(), round),
-                    )
-                })
-                .collect(),
-            Command::Raise { chain, kind, level } => {
-                vec![(*chain, *kind, level_round(*level, I32_MAX))]
+                    let position = level_round(import.level.get(), round);
+                    self.close_up_to(import.chain, import.kind, position);
+                }
             }
-            Command::Edit { .. } | Command::Disable | Command::Enable => Vec::new(),
-        };
-        for (chain, one, position) in closed {
-            for kind in Kind::ALL
-                .iter()
-                .filter(|kind| one.is_none_or(|one| one == **kind))
-            {
-                let highest = self.closed.entry((chain, *kind)).or_insert(position);
+            Command::Raise { chain, kind, level } => {
+                self.close_up_to(*chain, *kind, level_round(*level, I32_MAX));
+            }
+            Command::Edit { .. } | Command::Disable | Command::Enable => {}
+        }
+    }
+
+    fn close_up_to(&mut self, chain: ChainId, selection: Option<Kind>, position: LevelRound) {
+        for &kind in Kind::ALL {
+            if selection.is_none_or(|selected| selected == kind) {
+                let highest = self.closed.entry((chain, kind)).or_insert(position);
                 *highest = position.max(*highest);
             }
         }
     }
 }
 
-/// R2: keys stay, generations and watermarks only rise, and at the same level and round a watermark
-/// only gains a signature.
+/// Asserts that no key has disappeared, and no generation or watermark has decreased (R2).
 fn assert_monotonic(before: &State, after: &State) {
     for (hash, old) in &before.keys {
         let new = &after.keys[hash];

@@ -1,8 +1,9 @@
-//! Tests what a cluster remembers of one that it has replaced (R39).
+//! Tests how a recovered cluster tracks and fences the cluster that it replaced (R39).
 
 use proptest::prelude::*;
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
-use rules::lost_cluster::{LostCluster, ORDERS_MAX, StopOrder};
+use rules::fencing::StopOrder;
+use rules::lost_cluster::{LostCluster, ORDERS_MAX};
 use rules::policy::{PolicyDecision, StopRequest, allow_stop_order};
 use tezos::{Curve, SecretKey};
 
@@ -20,13 +21,14 @@ fn a_lost_cluster_needs_format_2_r36() {
         cluster.command(remember(lost_cluster())),
         ApplyOutcome::Refused(refused)
     );
+
     cluster.command(OperatorCommand::Format { format: 2 });
     cluster.command(remember(lost_cluster()));
     assert_eq!(cluster.state.lost_clusters[&ID], lost_cluster());
 }
 
 proptest! {
-    /// Nodes learn at any time that an old node has stopped, and propose it again after a timeout.
+    /// Reports about old nodes can be committed in any order, and are repeated after a timeout.
     #[test]
     fn a_fenced_node_is_never_reported_missing_again(
         reports in prop::collection::vec((1_u64..4, any::<bool>()), 1..12),
@@ -36,6 +38,7 @@ proptest! {
         for (node, stopped) in &reports {
             cluster.command(remember(knows(*node, *stopped, 6)));
         }
+
         let lost = &cluster.state.lost_clusters[&ID];
         let missing: Vec<_> = lost.missing().map(|(id, _)| id).collect();
         for (node, _) in &reports {
@@ -52,11 +55,14 @@ fn only_a_key_of_the_old_cluster_can_stop_it() {
     enrollment.public_key = secret.public_key().clone();
     let key = enrollment.public_key.hash();
     let old = Cluster::with_key(enrollment);
+
     let order = StopOrder::new(ID);
     let signed = |secret: &SecretKey| [(key, secret.sign(order.bytes()))].into();
     assert!(order.is_signed(&old.state, &signed(&secret)));
+
     let other = StopOrder::new([8; 16]);
     assert!(!other.is_signed(&old.state, &signed(&secret)));
+
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     assert!(!order.is_signed(&old.state, &signed(&stranger)));
     assert!(!order.is_signed(&Cluster::empty().state, &signed(&secret)));
@@ -74,6 +80,7 @@ fn a_fencing_order_is_signed_only_for_a_replaced_cluster() {
         matches!(decision, PolicyDecision::Other(_))
     };
     assert!(!allowed(&cluster));
+
     cluster.command(OperatorCommand::Format { format: 2 });
     cluster.command(remember(lost_cluster()));
     assert!(allowed(&cluster));
@@ -92,9 +99,11 @@ fn levels_that_an_old_node_has_signed_are_closed() {
             (hash(), OTHER_CHAIN, level(99)),
         ],
     };
+
     cluster.command(stopped(12));
     assert_ne!(cluster.request_block((12, 3), 2), granted(2));
     assert_eq!(cluster.request_block((13, 0), 2), granted(2));
+
     // A late report changes nothing.
     let before = cluster.state.keys.clone();
     cluster.command(stopped(11));
@@ -109,6 +118,7 @@ fn the_number_of_fencing_signatures_is_limited() {
         let key = secret.public_key().hash();
         known.orders.insert(key, secret.sign(b"order"));
     }
+
     let mut cluster = Cluster::empty();
     cluster.command(OperatorCommand::Format { format: 2 });
     cluster.command(remember(known));

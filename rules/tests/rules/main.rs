@@ -6,7 +6,7 @@
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
     clippy::expect_used,
-    reason = "a test fails by panicking, and a table is read from top to bottom"
+    reason = "a test fails by panicking"
 )]
 
 mod auto_mode;

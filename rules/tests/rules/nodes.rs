@@ -17,14 +17,17 @@ fn member(key: u8) -> Member {
     }
 }
 
-/// Applies a membership with these voters, in which `listed` are all nodes.
+/// Applies a Raft membership. `members` lists both the voters and the learners.
 fn apply_membership(state: &mut State, voters: &[&[u64]], members: &[u64]) {
-    let sets = voters.iter().map(|set| set.iter().copied().collect());
+    let voters: Vec<_> = voters
+        .iter()
+        .map(|set| set.iter().copied().collect())
+        .collect();
     let nodes: BTreeMap<_, _> = members
         .iter()
         .map(|id| (*id, member(u8::try_from(*id).unwrap())))
         .collect();
-    rules::apply_membership(state, &sets.collect::<Vec<_>>(), &nodes);
+    rules::apply_membership(state, &voters, &nodes);
 }
 
 fn three_nodes() -> State {
@@ -43,8 +46,11 @@ fn change(state: &mut State, join: &[u8], leave: &[u64]) -> ApplyOutcome {
 }
 
 fn statuses(state: &State) -> Vec<(u64, NodeStatus)> {
-    let nodes = state.nodes.iter();
-    nodes.map(|(id, node)| (*id, node.status)).collect()
+    state
+        .nodes
+        .iter()
+        .map(|(id, node)| (*id, node.status))
+        .collect()
 }
 
 #[test]

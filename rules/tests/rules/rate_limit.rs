@@ -1,4 +1,4 @@
-//! Tests how far levels may rise.
+//! Tests the limit on how fast a key's level can rise.
 
 use rules::command::{Advance, OperatorCommand, Refusal};
 use tezos::Kind;
@@ -13,6 +13,7 @@ fn a_level_may_be_a_thousand_above_the_watermark() {
         granted(1),
         "with first level zero any first request is granted"
     );
+
     let too_far = |requested, limit| {
         refused(Refusal::TooFarAhead {
             requested: level_round(requested, 0),
@@ -24,6 +25,7 @@ fn a_level_may_be_a_thousand_above_the_watermark() {
         cluster.request_block((5_001_001, 0), 2),
         too_far(5_001_001, 1000)
     );
+
     cluster.now += 2_000;
     assert_eq!(
         cluster.request_block((5_003_001, 0), 2),
@@ -38,8 +40,12 @@ fn repeated_requests_share_one_rate_limit() {
     let mut highest = 5_000_000;
     cluster.request_block((highest, 0), 1);
     for request in 1..=1000 {
-        // The leader changes, and the clock of one leader is behind.
-        cluster.now = cluster.now + 6 - 5 * (request % 2) * 2;
+        // Leadership alternates between two nodes whose clocks disagree.
+        if request % 2 == 0 {
+            cluster.now += 6;
+        } else {
+            cluster.now -= 4;
+        }
         if cluster.request_block((highest + 1000, 0), 1) == granted(1) {
             highest += 1000;
         }
@@ -47,8 +53,8 @@ fn repeated_requests_share_one_rate_limit() {
     assert!(highest <= 5_000_000 + 1000 + 1000, "{highest}");
 }
 
-/// In 5d0fd31, each request may rise by the whole limit. After the upgrade, nodes still apply such entries,
-/// and all must get the same result.
+/// Build 5d0fd31 gave every request the full allowance. Upgraded nodes still replay its entries,
+/// and must reach the same result as it did.
 #[test]
 fn a_converted_state_keeps_its_earlier_limit_r34() {
     let mut cluster = Cluster::with_key(enrollment());
@@ -66,6 +72,7 @@ fn a_converted_state_keeps_its_earlier_limit_r34() {
             "level {level}"
         );
     }
+
     cluster.command(OperatorCommand::Format { format: 1 });
     assert_eq!(cluster.request_block((5100, 0), 1), granted(1));
     assert_ne!(cluster.request_block((6100, 0), 1), granted(1));
@@ -101,6 +108,7 @@ fn a_key_that_follows_its_chain_accumulates_no_allowance() {
             "level {level}"
         );
     }
+
     let too_far = Refusal::TooFarAhead {
         requested: level_round(11_100, 0),
         watermark: level(10_099),
@@ -110,6 +118,7 @@ fn a_key_that_follows_its_chain_accumulates_no_allowance() {
         cluster.request_block((11_100, 0), 1),
         refused(too_far.clone())
     );
+
     let first_vote = Advance {
         kind: Kind::Attestation,
         ..block(level_round(11_100, 0), message(1))
@@ -125,6 +134,7 @@ fn a_key_that_follows_its_chain_accumulates_no_allowance() {
 fn clock_jumps_do_not_bypass_the_watermark_r16() {
     let mut cluster = Cluster::with_key(enrollment());
     cluster.request_block((100, 0), 1);
+
     cluster.now = 0;
     let limit = 1000;
     let too_far = Refusal::TooFarAhead {
@@ -134,6 +144,7 @@ fn clock_jumps_do_not_bypass_the_watermark_r16() {
     };
     assert_eq!(cluster.request_block((1_101, 0), 2), refused(too_far));
     assert_eq!(cluster.request_block((1_100, 0), 2), granted(2));
+
     cluster.now = u64::MAX;
     let below = Refusal::BelowWatermark {
         requested: level_round(99, 0),
@@ -146,6 +157,7 @@ fn clock_jumps_do_not_bypass_the_watermark_r16() {
 fn a_clock_correction_does_not_interrupt_signing_r16() {
     let mut cluster = Cluster::with_key(enrollment());
     cluster.request_block((100, 0), 1);
+
     cluster.now += 365 * 24 * 3600;
     for level in 101..200 {
         cluster.now += 6;
@@ -155,6 +167,7 @@ fn a_clock_correction_does_not_interrupt_signing_r16() {
             "level {level}"
         );
     }
+
     cluster.now -= 365 * 24 * 3600;
     for level in 200..2_000 {
         cluster.now += 6;

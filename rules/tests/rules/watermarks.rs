@@ -1,4 +1,4 @@
-//! Tests the signing rule case by case, and the limits of its numbers.
+//! Tests the decisions on signing requests: grants, recorded signatures and permits.
 
 use std::collections::BTreeSet;
 
@@ -50,6 +50,7 @@ fn anything_below_the_watermark_is_refused_r2() {
             "{position:?} is above the watermark"
         );
     }
+
     let watermark = level_round(11, 0);
     for (level, round) in [(10, 0), (10, 1), (10, 7), (0, 0), (10, I32_MAX)] {
         let requested = level_round(level, round);
@@ -73,6 +74,7 @@ fn every_chain_and_kind_has_its_own_watermark() {
         ..Edit::default()
     });
     assert_eq!(cluster.request_block((10, 0), 1), granted(1));
+
     for kind in [Kind::Preattestation, Kind::Attestation] {
         let low = Advance {
             kind,
@@ -84,6 +86,7 @@ fn every_chain_and_kind_has_its_own_watermark() {
             "{kind} starts from its own watermark"
         );
     }
+
     let elsewhere = Advance {
         chain: OTHER_CHAIN,
         ..block(level_round(5, 0), message(3))
@@ -99,7 +102,7 @@ fn the_first_recorded_signature_is_replayed_r14() {
     assert_eq!(
         cluster.record((10, 0), 1, 8),
         recorded(1, 7),
-        "the second request gets the digest of the first"
+        "the second attempt receives the first signature"
     );
     assert_eq!(cluster.request_block((10, 0), 1), replayed(1, 7));
     assert_eq!(
@@ -115,7 +118,8 @@ fn an_overtaken_signature_is_not_recorded_r14() {
     let mut cluster = Cluster::with_key(enrollment());
     cluster.request_block((10, 0), 1);
     cluster.request_block((10, 1), 2);
-    let (requested, watermark) = (level_round(10, 0), level_round(10, 1));
+    let requested = level_round(10, 0);
+    let watermark = level_round(10, 1);
     assert_eq!(
         cluster.record((10, 0), 1, 7),
         refused(Refusal::Overtaken {
@@ -137,12 +141,14 @@ fn a_signature_without_a_grant_is_not_recorded() {
         never_granted,
         "there is no watermark"
     );
+
     cluster.request_block((9, 0), 1);
     assert_eq!(
         cluster.record((10, 0), 1, 7),
         never_granted,
         "the watermark is below"
     );
+
     cluster.request_block((10, 0), 1);
     let conflict = refused(Refusal::Conflict {
         level_round: level_round(10, 0),
@@ -160,6 +166,7 @@ fn a_disabled_key_gets_only_recorded_signatures_r25() {
     cluster.request_block((10, 0), 1);
     cluster.record((10, 0), 1, 7);
     cluster.request_block((11, 0), 2);
+
     assert_eq!(cluster.disable(), ApplyOutcome::Applied { generation: 2 });
     let disabled = refused(Refusal::Disabled);
     assert_eq!(cluster.request_block((11, 0), 2), disabled);
@@ -167,15 +174,17 @@ fn a_disabled_key_gets_only_recorded_signatures_r25() {
     assert_eq!(
         cluster.record((11, 0), 2, 8),
         disabled,
-        "a signature on its way stays inside"
+        "a signature that was in flight is withheld"
     );
+
     assert_eq!(cluster.enable(), ApplyOutcome::Applied { generation: 3 });
     assert_eq!(cluster.record((11, 0), 2, 8), recorded(2, 8));
+
     cluster.disable();
     assert_eq!(
         cluster.request_block((11, 0), 2),
         replayed(2, 8),
-        "that signature is out already"
+        "that signature has already been released"
     );
 }
 
@@ -188,6 +197,7 @@ fn another_chain_or_kind_is_refused_r27() {
     };
     let not_allowed = refused(Refusal::ChainNotAllowed { chain: OTHER_CHAIN });
     assert_eq!(cluster.advance(elsewhere), not_allowed);
+
     cluster.edit(Edit {
         kinds: Some([Kind::Block].into()),
         ..Edit::default()
@@ -214,6 +224,7 @@ fn the_lowest_and_highest_levels_can_be_signed_r35() {
         })
     );
     assert_eq!(cluster.request_block((0, I32_MAX), 2), granted(2));
+
     cluster.now += u64::from(I32_MAX);
     assert_eq!(cluster.request_block((I32_MAX, 0), 3), granted(3));
     assert_eq!(cluster.request_block((I32_MAX, I32_MAX), 4), granted(4));
@@ -222,6 +233,7 @@ fn the_lowest_and_highest_levels_can_be_signed_r35() {
         cluster.request_block((I32_MAX, I32_MAX), 5),
         refused(Refusal::Conflict { level_round: top })
     );
+
     let below = Refusal::BelowWatermark {
         requested: level_round(0, 0),
         watermark: top,
@@ -251,6 +263,7 @@ fn the_number_of_chains_with_watermarks_is_limited() {
         chain: ChainId(number.to_be_bytes()),
         ..block(level_round(10, 0), message(payload))
     };
+
     let limit = CHAINS_MAX;
     for number in 0..u32::try_from(limit).unwrap() {
         assert_eq!(cluster.advance(block_on_chain(number, 1)), granted(1));
@@ -259,6 +272,7 @@ fn the_number_of_chains_with_watermarks_is_limited() {
         cluster.advance(block_on_chain(u32::MAX, 1)),
         refused(Refusal::TooManyChains { limit })
     );
+
     let known = Advance {
         kind: Kind::Attestation,
         ..block_on_chain(7, 2)
@@ -266,7 +280,7 @@ fn the_number_of_chains_with_watermarks_is_limited() {
     assert_eq!(
         cluster.advance(known),
         granted(2),
-        "a chain with a watermark continues"
+        "a chain that already has a watermark is unaffected"
     );
     assert_eq!(
         cluster.advance(block_on_chain(u32::MAX, 1)),
@@ -282,12 +296,15 @@ fn every_operation_in_a_message_must_be_allowed() {
         names: names.iter().copied().collect(),
         ballots: votes.iter().copied().collect(),
     };
-    let (reveal, ballot) = (OperationName::Reveal, OperationName::Ballot);
+    let reveal = OperationName::Reveal;
+    let ballot = OperationName::Ballot;
+
     let not_allowed = refused(Refusal::OperationNotAllowed { name: reveal });
     assert_eq!(
         cluster.permit(hash(), operation(&[reveal], &[])),
         not_allowed
     );
+
     cluster.edit(Edit {
         operations: Some([reveal, ballot].into()),
         ballots: Some([Ballot::Yay].into()),
@@ -298,6 +315,7 @@ fn every_operation_in_a_message_must_be_allowed() {
         cluster.permit(hash(), operation(&[reveal, ballot], &[Ballot::Yay])),
         permitted
     );
+
     let expected = refused(Refusal::BallotNotAllowed {
         ballot: Ballot::Nay,
     });
@@ -305,9 +323,11 @@ fn every_operation_in_a_message_must_be_allowed() {
         cluster.permit(hash(), operation(&[ballot], &[Ballot::Nay])),
         expected
     );
+
     let name = OperationName::Transaction;
     let both = cluster.permit(hash(), operation(&[reveal, name], &[]));
     assert_eq!(both, refused(Refusal::OperationNotAllowed { name }));
+
     cluster.disable();
     assert_eq!(
         cluster.permit(hash(), operation(&[reveal], &[])),
@@ -320,6 +340,7 @@ fn only_a_bls_key_can_prove_possession() {
     let mut cluster = Cluster::with_key(enrollment());
     let expected = refused(Refusal::NotBlsKey);
     assert_eq!(cluster.permit(hash(), PermitSubject::Possession), expected);
+
     let bls = bls_key();
     let mut cluster = Cluster::with_key(rules::command::Enrollment {
         public_key: bls.clone(),
@@ -343,6 +364,7 @@ fn a_permit_changes_no_watermark() {
         operations: Some([OperationName::Reveal].into()),
         ..Edit::default()
     });
+
     let before = cluster.state.clone();
     let names = BTreeSet::from([OperationName::Reveal]);
     cluster.permit(
@@ -365,6 +387,7 @@ fn the_chain_limit_counts_chains_rather_than_watermarks() {
         }),
         ..Edit::default()
     });
+
     let template = block(level_round(10, 0), message(1));
     for number in 0..=u32::try_from(CHAINS_MAX / 2).unwrap() {
         let chain = ChainId(number.to_be_bytes());

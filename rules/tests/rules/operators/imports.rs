@@ -9,7 +9,9 @@ fn nothing_is_signed_at_an_imported_watermark() {
         imports,
         ..enrollment()
     });
-    let (requested, watermark) = (level_round(10, 2), level_round(10, 3));
+
+    let requested = level_round(10, 2);
+    let watermark = level_round(10, 3);
     assert_eq!(
         cluster.request_block((10, 3), 1),
         refused(Refusal::Closed {
@@ -38,7 +40,9 @@ fn an_import_without_a_round_closes_the_whole_level() {
         imports: vec![import(10, None)],
         ..enrollment()
     });
-    let (requested, watermark) = (level_round(10, 9), level_round(10, I32_MAX));
+
+    let requested = level_round(10, 9);
+    let watermark = level_round(10, I32_MAX);
     assert_eq!(
         cluster.request_block((10, 9), 1),
         refused(Refusal::BelowWatermark {
@@ -60,6 +64,7 @@ fn an_import_closes_a_granted_level_and_round() {
     let mut cluster = Cluster::with_key(enrollment());
     cluster.request_block((10, 0), 1);
     cluster.record((10, 0), 1, 7);
+
     cluster.disable();
     let lower = Enrollment {
         imports: vec![import(9, None)],
@@ -70,6 +75,7 @@ fn an_import_closes_a_granted_level_and_round() {
         cluster.request_block((10, 0), 1),
         crate::requests::replayed(1, 7)
     );
+
     cluster.disable();
     let equal = Enrollment {
         imports: vec![import(10, Some(0))],
@@ -92,6 +98,7 @@ fn a_repeated_import_changes_nothing_r42() {
     };
     let mut cluster = Cluster::with_key(importing.clone());
     let watermarks = cluster.state.keys[&hash()].watermarks.clone();
+
     cluster.now += 100;
     cluster.disable();
     cluster.enroll_again(importing);
@@ -108,6 +115,7 @@ fn an_import_for_another_chain_is_refused_r42() {
         imports: vec![import(10, None), foreign],
         ..enrollment()
     };
+
     let mut cluster = Cluster::empty();
     let outcome = cluster.command(OperatorCommand::Enroll(Box::new(importing)));
     assert_eq!(

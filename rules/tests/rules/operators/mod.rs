@@ -10,8 +10,8 @@ use rules::state::{CHAINS_MAX, Chains, KEYS_MAX, KeyRole, Policy, SignatureMode}
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::requests::{
-    Cluster, I32_MAX, OTHER_CHAIN, bls_key, closed, enrollment, granted, hash, import, key, level,
-    level_round, recorded, refused,
+    Cluster, I32_MAX, OTHER_CHAIN, bls_key, closed, enrollment, enrollment_with, granted, hash,
+    import, key, level, level_round, recorded, refused,
 };
 
 #[test]
@@ -24,12 +24,14 @@ fn a_command_for_another_generation_is_refused() {
         generation(0, 1),
         "a repeated enrollment"
     );
+
     assert_eq!(cluster.disable(), ApplyOutcome::Applied { generation: 2 });
     assert_eq!(
         cluster.command(late),
         generation(0, 2),
-        "a late enrollment undoes no disable"
+        "a delayed enrollment must not re-enable the key"
     );
+
     let late = OperatorCommand::Enable {
         key: hash(),
         generation: 1,
@@ -43,7 +45,8 @@ fn a_refused_command_changes_nothing() {
     let mut cluster = Cluster::with_key(enrollment());
     cluster.request_block((10, 0), 1);
     let before = cluster.state.clone();
-    // The signature mode could change, but the companion role cannot. So neither does.
+
+    // The new signature mode is valid but the role isn't, so neither may be applied.
     let outcome = cluster.edit(Edit {
         signatures: Some(SignatureMode::Deterministic),
         role: Some(KeyRole::Companion),
@@ -60,6 +63,7 @@ fn a_known_key_is_enrolled_again_only_while_it_is_disabled() {
         cluster.enroll_again(enrollment()),
         refused(Refusal::AlreadyEnrolled)
     );
+
     let importing = Enrollment {
         imports: vec![import(10, None)],
         ..enrollment()
@@ -68,6 +72,7 @@ fn a_known_key_is_enrolled_again_only_while_it_is_disabled() {
         cluster.enroll_again(importing.clone()),
         refused(Refusal::ImportIntoEnabled)
     );
+
     cluster.disable();
     assert_eq!(
         cluster.enroll_again(importing),
@@ -86,6 +91,7 @@ fn a_disabled_key_keeps_its_watermarks() {
     cluster.request_block((10, 0), 1);
     cluster.record((10, 0), 1, 7);
     let watermark = cluster.watermark(Kind::Block).cloned();
+
     cluster.disable();
     cluster.enroll_again(enrollment());
     assert_eq!(cluster.watermark(Kind::Block).cloned(), watermark);
@@ -97,20 +103,19 @@ fn a_disabled_key_keeps_its_watermarks() {
 
 #[test]
 fn a_new_signature_mode_closes_the_next_level() {
-    let mut cluster = Cluster::with_key(Enrollment {
-        policy: Policy {
-            signatures: SignatureMode::Deterministic,
-            ..enrollment().policy
-        },
-        ..enrollment()
-    });
+    let mut cluster = Cluster::with_key(enrollment_with(|policy| {
+        policy.signatures = SignatureMode::Deterministic
+    }));
     cluster.request_block((10, 3), 1);
+
     let mode = Some(SignatureMode::Recorded);
     cluster.edit(Edit {
         signatures: mode,
         ..Edit::default()
     });
-    let (requested, watermark) = (level_round(10, 3), level_round(11, 0));
+
+    let requested = level_round(10, 3);
+    let watermark = level_round(11, 0);
     assert_eq!(
         cluster.watermark(Kind::Block),
         Some(&closed(watermark, cluster.now))
@@ -138,6 +143,7 @@ fn a_new_signature_mode_closes_the_next_level() {
     );
     assert_eq!(cluster.request_block((11, 1), 1), granted(1));
     assert_eq!(cluster.record((11, 1), 1, 7), recorded(1, 7));
+
     let before = cluster.state.keys[&hash()].watermarks.clone();
     cluster.edit(Edit {
         signatures: mode,
@@ -152,14 +158,11 @@ fn a_new_signature_mode_closes_the_next_level() {
 
 #[test]
 fn enrolling_in_another_mode_closes_the_next_level() {
-    let mut cluster = Cluster::with_key(Enrollment {
-        policy: Policy {
-            signatures: SignatureMode::Deterministic,
-            ..enrollment().policy
-        },
-        ..enrollment()
-    });
+    let mut cluster = Cluster::with_key(enrollment_with(|policy| {
+        policy.signatures = SignatureMode::Deterministic
+    }));
     cluster.request_block((10, 0), 1);
+
     cluster.disable();
     cluster.enroll_again(enrollment());
     assert_eq!(
@@ -190,6 +193,7 @@ fn the_signature_mode_cannot_change_at_the_maximum_level_r35() {
 fn a_raised_watermark_allows_the_next_level() {
     let mut cluster = Cluster::with_key(enrollment());
     cluster.request_block((10, 0), 1);
+
     let limit = 1000;
     let too_far = Refusal::TooFarAhead {
         requested: level_round(90_000, 0),
@@ -202,6 +206,7 @@ fn a_raised_watermark_allows_the_next_level() {
         ApplyOutcome::Applied { generation: 2 }
     );
     assert_eq!(cluster.request_block((90_000, 0), 2), granted(2));
+
     for kind in [Kind::Preattestation, Kind::Attestation] {
         assert_eq!(
             cluster.watermark(kind),
@@ -242,7 +247,7 @@ fn one_kind_can_be_raised_and_nothing_can_be_lowered() {
             .watermark(Kind::Block)
             .map(|watermark| watermark.level_round),
         Some(level_round(10, 0)),
-        "none falls"
+        "the block watermark was not lowered"
     );
 }
 
@@ -260,7 +265,9 @@ fn a_companion_key_must_be_bls_and_sign_only_attestations() {
         };
         Cluster::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
     };
-    let (vote, block) = (Kind::Attestation, Kind::Block);
+
+    let vote = Kind::Attestation;
+    let block = Kind::Block;
     assert_eq!(
         companion(bls_key(), &[vote]),
         ApplyOutcome::Applied { generation: 1 }
@@ -281,24 +288,23 @@ fn the_size_of_a_command_is_limited() {
     };
     let enroll =
         |enrollment| Cluster::empty().command(OperatorCommand::Enroll(Box::new(enrollment)));
+
     let authorized = vec![key(); AUTHORIZED_KEYS_MAX + 1];
-    let outcome = enroll(Enrollment {
-        policy: Policy {
-            authorized_keys: authorized,
-            ..enrollment().policy
-        },
-        ..enrollment()
-    });
+    let outcome = enroll(enrollment_with(|policy| {
+        policy.authorized_keys = authorized
+    }));
     assert_eq!(
         outcome,
         too_many(LimitedItem::AuthorizedKeys, AUTHORIZED_KEYS_MAX)
     );
+
     let imports = vec![import(1, None); IMPORTS_MAX + 1];
     let outcome = enroll(Enrollment {
         imports,
         ..enrollment()
     });
     assert_eq!(outcome, too_many(LimitedItem::Imports, IMPORTS_MAX));
+
     let mut cluster = Cluster::empty();
     let random_enrollment = || Enrollment {
         public_key: SecretKey::generate(Curve::Ed25519)

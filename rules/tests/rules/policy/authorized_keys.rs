@@ -1,4 +1,4 @@
-//! Requests that an authorized key must sign.
+//! Tests request authentication.
 
 use super::*;
 
@@ -9,16 +9,8 @@ fn only_requests_of_authorized_clients_are_allowed() {
         .iter()
         .map(|client| client.public_key().clone())
         .collect();
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                authorized_keys: authorized,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let baker = Baker::with_policy(&tz1(), |policy| policy.authorized_keys = authorized);
+
     let bytes = attestation(Curve::Ed25519, 0x13, 21);
     let signed_by = |client: &SecretKey, key: &PublicKey, bytes: &[u8]| {
         let signed = authentication::authentication_message(&key.hash(), bytes);
@@ -27,6 +19,7 @@ fn only_requests_of_authorized_clients_are_allowed() {
             ..baker.request(attestation(Curve::Ed25519, 0x13, 21))
         }
     };
+
     assert_eq!(
         baker.refused(&baker.request(bytes.clone())),
         Refusal::NotAuthenticated
@@ -34,6 +27,7 @@ fn only_requests_of_authorized_clients_are_allowed() {
     for client in &clients {
         baker.allowed(&signed_by(client, &baker.key, &bytes));
     }
+
     let stranger = tz1();
     for wrong in [
         signed_by(&stranger, &baker.key, &bytes),
@@ -52,35 +46,20 @@ fn only_requests_of_authorized_clients_are_allowed() {
     }
 }
 
-/// Octez signs with a random nonce for P-256, so every second signature has a high s.
+/// Octez signs with a random nonce for P-256, so half of its signatures have a high s.
 #[test]
 fn an_authentication_may_have_a_high_s() {
     let client = SecretKey::generate(Curve::P256).unwrap();
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                authorized_keys: vec![client.public_key().clone()],
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let baker = Baker::with_policy(&tz1(), |policy| {
+        policy.authorized_keys = vec![client.public_key().clone()];
+    });
+
     let bytes = attestation(Curve::Ed25519, 0x13, 21);
     let signed = authentication::authentication_message(&baker.key.hash(), &bytes);
     let low = client.sign(&signed);
-    let (r, s) = low.as_raw().split_at(32);
-    // The order of the group minus s.
-    let order = hex::decode("ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551");
-    let mut high = order.unwrap();
-    let mut borrowed = false;
-    for (digit, minus) in high.iter_mut().zip(s).rev() {
-        let (first, one) = digit.overflowing_sub(u8::from(borrowed));
-        let (second, two) = first.overflowing_sub(*minus);
-        (*digit, borrowed) = (second, one || two);
-    }
-    let high = Signature::from_raw(Curve::P256, &[r, &high].concat()).unwrap();
+    let high = negate_s(&low);
     assert_ne!(high, low);
+
     for signature in [low, high] {
         baker.allowed(&Request {
             authentication: Some(signature.to_string()),
@@ -89,19 +68,27 @@ fn an_authentication_may_have_a_high_s() {
     }
 }
 
+/// Turns the P-256 signature (r, s) into the equally valid (r, n - s).
+fn negate_s(signature: &Signature) -> Signature {
+    const GROUP_ORDER: &str = "ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551";
+
+    let (r, s) = signature.as_raw().split_at(32);
+    let mut negated = hex::decode(GROUP_ORDER).unwrap();
+    let mut borrow = false;
+    for (byte, subtrahend) in negated.iter_mut().zip(s).rev() {
+        let difference = i16::from(*byte) - i16::from(*subtrahend) - i16::from(borrow);
+        borrow = difference < 0;
+        *byte = difference.rem_euclid(256).try_into().unwrap();
+    }
+
+    Signature::from_raw(Curve::P256, &[r, &negated].concat()).unwrap()
+}
+
 #[test]
 fn the_message_is_checked_before_the_authentication() {
     let authorized = vec![tz1().public_key().clone()];
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                authorized_keys: authorized,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let baker = Baker::with_policy(&tz1(), |policy| policy.authorized_keys = authorized);
+
     let name = OperationName::Ballot;
     assert_eq!(
         baker.refused(&baker.request(ballot(0))),

@@ -1,4 +1,4 @@
-//! Tests the policy of a key, which is checked in the order of octez-signer.
+//! Tests the policy check that the leader runs before it proposes an entry.
 
 mod authorized_keys;
 mod messages;
@@ -11,17 +11,12 @@ use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature,
 
 use crate::requests::{self, CHAIN, Cluster, OTHER_CHAIN, level_round, listed, message};
 
-/// Returns a baker's key that may sign from level 1 on.
+/// Returns an enrollment with a nonzero first level, which the policy check requires.
 fn enrollment() -> Enrollment {
-    Enrollment {
-        policy: Policy {
-            chains: listed(&[(CHAIN, 1)]),
-            ..requests::enrollment().policy
-        },
-        ..requests::enrollment()
-    }
+    requests::enrollment_with(|policy| policy.chains = listed(&[(CHAIN, 1)]))
 }
 
+/// Encodes a preattestation or attestation at level 10, round 0.
 fn attestation(curve: Curve, magic: u8, tag: u8) -> Vec<u8> {
     let mut bytes = vec![magic];
     bytes.extend(CHAIN.0);
@@ -36,6 +31,7 @@ fn attestation(curve: Curve, magic: u8, tag: u8) -> Vec<u8> {
     bytes
 }
 
+/// Encodes a ballot operation. The vote is 0 for yay, 1 for nay and 2 for pass.
 fn ballot(vote: u8) -> Vec<u8> {
     let mut bytes = vec![0x03];
     bytes.extend([7; 32]);
@@ -47,6 +43,7 @@ fn ballot(vote: u8) -> Vec<u8> {
     bytes
 }
 
+/// A cluster with one enrolled key.
 struct Baker {
     cluster: Cluster,
     key: PublicKey,
@@ -63,6 +60,12 @@ impl Baker {
             cluster: Cluster::with_key(enrollment),
             key,
         }
+    }
+
+    fn with_policy(secret: &SecretKey, adjust: impl FnOnce(&mut Policy)) -> Self {
+        let mut enrollment = enrollment();
+        adjust(&mut enrollment.policy);
+        Self::new(secret, enrollment)
     }
 
     fn request(&self, bytes: Vec<u8>) -> Request {
@@ -110,7 +113,8 @@ fn tz1() -> SecretKey {
 
 #[test]
 fn a_key_that_is_not_enrolled_is_unknown() {
-    let (baker, stranger) = (Baker::new(&tz1(), enrollment()), tz1());
+    let baker = Baker::new(&tz1(), enrollment());
+    let stranger = tz1();
     let request = baker.request(attestation(Curve::Ed25519, 0x13, 21));
     let request = Request {
         key: stranger.public_key().hash(),
@@ -128,7 +132,8 @@ fn a_listed_chain_without_a_first_level_is_refused() {
         baker.refused(&baker.request(vote())),
         Refusal::NoFirstLevel { chain }
     );
-    // A key of an earlier version that has signed continues from its watermark.
+
+    // If the key has already signed under an older version, its watermark is enough.
     let advance = Advance {
         key: baker.key.hash(),
         ..requests::block(level_round(1, 0), message(1))
@@ -139,19 +144,11 @@ fn a_listed_chain_without_a_first_level_is_refused() {
 
 #[test]
 fn the_policy_distinguishes_consensus_messages_from_operations() {
-    let operations = [OperationName::Ballot].into();
-    let votes = [Ballot::Yay].into();
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                operations,
-                ballots: votes,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let baker = Baker::with_policy(&tz1(), |policy| {
+        policy.operations = [OperationName::Ballot].into();
+        policy.ballots = [Ballot::Yay].into();
+    });
+
     let vote = baker.allowed(&baker.request(attestation(Curve::Ed25519, 0x13, 21)));
     assert!(matches!(vote, PolicyDecision::Consensus(_)), "{vote:?}");
     let yay = baker.allowed(&baker.request(ballot(0)));
@@ -160,17 +157,7 @@ fn the_policy_distinguishes_consensus_messages_from_operations() {
 
 #[test]
 fn only_listed_kinds_chains_and_operations_are_allowed() {
-    let kinds = [Kind::Block].into();
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                kinds,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let baker = Baker::with_policy(&tz1(), |policy| policy.kinds = [Kind::Block].into());
     let vote = || baker.request(attestation(Curve::Ed25519, 0x13, 21));
     assert_eq!(
         baker.refused(&vote()),
@@ -178,39 +165,24 @@ fn only_listed_kinds_chains_and_operations_are_allowed() {
             kind: Kind::Attestation
         }
     );
-    let chains = listed(&[(OTHER_CHAIN, 0)]);
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                chains,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+
+    let baker = Baker::with_policy(&tz1(), |policy| policy.chains = listed(&[(OTHER_CHAIN, 0)]));
     let vote = baker.request(attestation(Curve::Ed25519, 0x13, 21));
     assert_eq!(
         baker.refused(&vote),
         Refusal::ChainNotAllowed { chain: CHAIN }
     );
+
     let name = OperationName::Ballot;
     assert_eq!(
         baker.refused(&baker.request(ballot(0))),
         Refusal::OperationNotAllowed { name }
     );
-    let (operations, votes) = ([name].into(), [Ballot::Yay].into());
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            policy: Policy {
-                operations,
-                ballots: votes,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+
+    let baker = Baker::with_policy(&tz1(), |policy| {
+        policy.operations = [name].into();
+        policy.ballots = [Ballot::Yay].into();
+    });
     assert_eq!(
         baker.refused(&baker.request(ballot(1))),
         Refusal::BallotNotAllowed {
@@ -222,18 +194,11 @@ fn only_listed_kinds_chains_and_operations_are_allowed() {
 #[test]
 fn a_companion_key_signs_only_tz4_attestations() {
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let (role, kinds) = (KeyRole::Companion, [Kind::Attestation].into());
-    let baker = Baker::new(
-        &secret,
-        Enrollment {
-            policy: Policy {
-                role,
-                kinds,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let baker = Baker::with_policy(&secret, |policy| {
+        policy.role = KeyRole::Companion;
+        policy.kinds = [Kind::Attestation].into();
+    });
+
     let vote = baker.request(attestation(Curve::Bls12_381, 0x13, 41));
     baker.allowed(&vote);
     let other = baker.request(attestation(Curve::Bls12_381, 0x12, 40));
@@ -248,6 +213,7 @@ fn only_tz4_keys_need_signature_version_2_or_3() {
         version,
         ..baker.request(attestation(Curve::Bls12_381, 0x13, 41))
     };
+
     for version in [None, Some(2), Some(3)] {
         baker.allowed(&with_version(version));
     }
@@ -257,6 +223,7 @@ fn only_tz4_keys_need_signature_version_2_or_3() {
             Refusal::VersionNotSupported { version }
         );
     }
+
     let baker = Baker::new(&tz1(), enrollment());
     for version in [0, 3, 4, 255] {
         let request = baker.request(attestation(Curve::Ed25519, 0x13, 21));
@@ -270,19 +237,19 @@ fn only_tz4_keys_need_signature_version_2_or_3() {
 #[test]
 fn only_bls_keys_prove_possession_of_bls_keys() {
     let bls = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let (tz4, tz1) = (
-        Baker::new(&bls, enrollment()),
-        Baker::new(&tz1(), enrollment()),
-    );
+    let tz4 = Baker::new(&bls, enrollment());
+    let tz1 = Baker::new(&tz1(), enrollment());
     let client = || Requester::Client {
         authentication: None,
     };
+
     assert_eq!(tz4.prove(None, client()), None);
     assert_eq!(
         tz4.prove(Some(&tz1.key), client()),
         Some(Refusal::NotBlsKey)
     );
     assert_eq!(tz1.prove(None, client()), Some(Refusal::NotBlsKey));
+
     let unknown = Baker {
         cluster: tz1.cluster,
         key: tz4.key,
@@ -295,18 +262,14 @@ fn only_bls_keys_prove_possession_of_bls_keys() {
 
 #[test]
 fn a_proof_of_possession_is_authenticated_as_in_octez() {
-    let [own, other] = [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap());
-    let (client, stranger) = (tz1(), tz1());
-    let baker = Baker::new(
-        &own,
-        Enrollment {
-            policy: Policy {
-                authorized_keys: vec![client.public_key().clone()],
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
-    );
+    let own = SecretKey::generate(Curve::Bls12_381).unwrap();
+    let other = SecretKey::generate(Curve::Bls12_381).unwrap();
+    let client = tz1();
+    let stranger = tz1();
+    let baker = Baker::with_policy(&own, |policy| {
+        policy.authorized_keys = vec![client.public_key().clone()];
+    });
+
     let another = other.public_key();
     let prove = |bls_pk: Option<&PublicKey>, authentication: Option<String>| {
         baker.prove(bls_pk, Requester::Client { authentication })
@@ -326,7 +289,7 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
         for wrong in [
             sign(&stranger, &baker.key, bls_pk),
             sign(&client, another, bls_pk),
-            // The request is authenticated with `bls_pk` where the key has none, and the reverse.
+            // The signature covers a `bls_pk` that the request lacks, or vice versa.
             sign(&client, &baker.key, bls_pk.xor(Some(another))),
             sign(&client, &baker.key, Some(&baker.key)),
             Some(client.sign(&signing).to_string()),
@@ -339,7 +302,7 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
 
 #[test]
 fn policy_ignores_whether_a_key_is_enabled_p4() {
-    // A committed entry decides about disabled keys, never the state of one node.
+    // Only a committed entry can refuse a disabled key, because the local state can be stale.
     let mut baker = Baker::new(&tz1(), enrollment());
     let key = baker.key.hash();
     baker

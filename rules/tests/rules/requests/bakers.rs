@@ -5,7 +5,7 @@ use tezos::{Kind, PublicKey};
 
 use super::{block, level_round, message};
 
-/// Returns a authorized key: one of `bootstrap2` to `bootstrap4` of every Tezos sandbox.
+/// Returns the authorized key of baker A, B or C (the sandbox keys `bootstrap2` to `bootstrap4`).
 pub(crate) fn baker(name: char) -> PublicKey {
     let text = match name {
         'A' => "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9",
@@ -22,20 +22,23 @@ pub(crate) fn authorize(names: &str) -> Edit {
     }
 }
 
-/// Reads `A pre 1.0 X`: a baker, or `-` for none, a kind, a level and round, and a payload.
+/// Parses a request like `A pre 1.0 X`: the baker (`-` if unidentified), a prefix of the message
+/// kind, the level and round, and a letter that stands for the payload.
 pub(crate) fn request(text: &str) -> Action {
     let [name, kind, level, round, payload] = Vec::from_iter(text.split([' ', '.']))[..] else {
         panic!("{text}")
     };
+
     let kind = *Kind::ALL
         .iter()
         .find(|candidate| candidate.name().starts_with(kind))
         .unwrap();
-    let at = level_round(level.parse().unwrap(), round.parse().unwrap());
+    let position = level_round(level.parse().unwrap(), round.parse().unwrap());
     let advance = Advance {
         kind,
-        ..block(at, message(payload.as_bytes()[0]))
+        ..block(position, message(payload.as_bytes()[0]))
     };
+
     match name.parse().unwrap() {
         '-' => Action::Advance(advance),
         name => Action::AdvanceFor {

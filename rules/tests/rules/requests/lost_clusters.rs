@@ -10,7 +10,7 @@ use super::{hash, signature};
 
 pub(crate) const ID: [u8; 16] = [7; 16];
 
-/// Returns a lost cluster of one node, whose order was signed.
+/// Returns a lost cluster with one unfenced node and a signed fencing order.
 pub(crate) fn lost_cluster() -> LostCluster {
     let member = Member {
         address: "n1:7101".parse().unwrap(),
@@ -23,13 +23,11 @@ pub(crate) fn lost_cluster() -> LostCluster {
     }
 }
 
-pub(crate) fn remember(add: LostCluster) -> OperatorCommand {
-    let add = Box::new(add);
-    let signed = Vec::new();
+pub(crate) fn remember(lost: LostCluster) -> OperatorCommand {
     OperatorCommand::LostCluster {
         id: ID,
-        add,
-        signed,
+        add: Box::new(lost),
+        signed: Vec::new(),
     }
 }
 

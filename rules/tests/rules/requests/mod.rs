@@ -1,4 +1,5 @@
-//! Builds requests, commands and expected outcomes. The tests in `raft-store/tests/rule` include this module too.
+//! Builds requests, commands and expected outcomes. The tests in `raft-store/tests/rule` include
+//! this module too.
 
 pub(crate) mod bakers;
 pub(crate) mod lost_clusters;
@@ -32,6 +33,7 @@ pub(crate) fn key() -> PublicKey {
     KEY.clone()
 }
 
+/// The address of [`key`], which the fixtures sign with unless a test says otherwise.
 pub(crate) fn hash() -> PublicKeyHash {
     key().hash()
 }
@@ -51,7 +53,7 @@ pub(crate) fn level(level: u32) -> Level {
     Level::new(level).unwrap()
 }
 
-/// Returns a message digest. The rule compares only digests, so one byte is enough here.
+/// Returns a distinct digest for each `byte`. The rules never see the message itself.
 pub(crate) fn message(byte: u8) -> Digest {
     Digest([byte; 32])
 }
@@ -87,6 +89,13 @@ pub(crate) fn enrollment() -> Enrollment {
     }
 }
 
+/// Returns the default [`enrollment`] after `adjust` has changed its policy.
+pub(crate) fn enrollment_with(adjust: impl FnOnce(&mut Policy)) -> Enrollment {
+    let mut enrollment = enrollment();
+    adjust(&mut enrollment.policy);
+    enrollment
+}
+
 pub(crate) fn block(position: LevelRound, payload: Digest) -> Advance {
     Advance {
         key: hash(),
@@ -106,7 +115,7 @@ pub(crate) fn import(level: u32, round: Option<u32>) -> ImportedWatermark {
     }
 }
 
-/// The replicated state, and the clock of its leader.
+/// A cluster reduced to its replicated state and its leader's clock. Entries commit immediately.
 pub(crate) struct Cluster {
     pub(crate) state: State,
     pub(crate) now: u64,
@@ -143,19 +152,23 @@ impl Cluster {
         self.apply(Action::Advance(advance))
     }
 
-    /// Requests a signature for a block.
-    pub(crate) fn request_block(&mut self, position: (u32, u32), payload: u8) -> ApplyOutcome {
-        self.advance(block(level_round(position.0, position.1), message(payload)))
+    /// Requests a grant for the block identified by `payload`.
+    pub(crate) fn request_block(
+        &mut self,
+        (level, round): (u32, u32),
+        payload: u8,
+    ) -> ApplyOutcome {
+        self.advance(block(level_round(level, round), message(payload)))
     }
 
     /// Records a signature for a block.
     pub(crate) fn record(
         &mut self,
-        position: (u32, u32),
+        (level, round): (u32, u32),
         payload: u8,
         signature_byte: u8,
     ) -> ApplyOutcome {
-        let advance = block(level_round(position.0, position.1), message(payload));
+        let advance = block(level_round(level, round), message(payload));
         self.apply(Action::Record(Record {
             advance,
             signature: signature(signature_byte),
@@ -200,9 +213,9 @@ impl Cluster {
     }
 
     pub(crate) fn raise(&mut self, kind: Option<Kind>, to: u32) -> ApplyOutcome {
-        let (key, generation) = (hash(), self.generation());
+        let generation = self.generation();
         self.command(OperatorCommand::RaiseWatermark {
-            key,
+            key: hash(),
             generation,
             chain: CHAIN,
             kind,

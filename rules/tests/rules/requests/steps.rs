@@ -7,25 +7,19 @@ use tezos::{ChainId, Kind};
 
 use super::{CHAIN, I32_MAX, OTHER_CHAIN, enrollment, hash, level, level_round, listed, message};
 
-/// One step of a history. Requests and commands are committed in the order of the history, so a
-/// repeated, late or outdated one is a step that comes later.
+/// One step of a history. Steps commit in order, and the values come from small ranges so that
+/// retries, conflicts and late requests are common.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     /// Requests a grant, with either of the modes that a leader can propose.
     Ask(Action),
-    /// Signs the oldest grants except `skip`, and releases the signatures according to the
-    /// signature mode of the key. A signer that is not deterministic adds `noise` to them.
-    Finish {
-        skip: usize,
-        noise: u8,
-    },
-    Command {
-        stale: bool,
-        what: Command,
-    },
-    Pass {
-        seconds: u32,
-    },
+    /// Signs the pending grant at index `skip`, and releases the signature as its mode requires.
+    /// `noise` models an HSM that signs the same message differently each time.
+    Finish { skip: usize, noise: u8 },
+    /// Applies an operator command, with an outdated generation if `stale` is set.
+    Command { stale: bool, what: Command },
+    /// Advances the leader's clock.
+    Pass { seconds: u32 },
 }
 
 #[derive(Clone, Debug)]
@@ -97,14 +91,25 @@ impl Command {
 
 pub(crate) fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        10 => (advance(), any::<bool>()).prop_map(|(advance, is_deterministic)| match is_deterministic {
-            true => Step::Ask(Action::AdvanceDeterministic { baker: None, advance }),
-            false => Step::Ask(Action::Advance(advance)),
-        }),
+        10 => request().prop_map(Step::Ask),
         6 => (0..4usize, 0..3u8).prop_map(|(skip, noise)| Step::Finish { skip, noise }),
-        4 => (prop::bool::weighted(0.2), command()).prop_map(|(stale, what)| Step::Command { stale, what }),
+        4 => (prop::bool::weighted(0.2), command())
+            .prop_map(|(stale, command)| Step::Command { stale, what: command }),
         1 => prop_oneof![0..2000u32, Just(u32::MAX)].prop_map(|seconds| Step::Pass { seconds }),
     ]
+}
+
+fn request() -> impl Strategy<Value = Action> {
+    (advance(), any::<bool>()).prop_map(|(advance, is_deterministic)| {
+        if is_deterministic {
+            Action::AdvanceDeterministic {
+                baker: None,
+                advance,
+            }
+        } else {
+            Action::Advance(advance)
+        }
+    })
 }
 
 fn advance() -> impl Strategy<Value = Advance> {
@@ -126,15 +131,16 @@ fn command() -> impl Strategy<Value = Command> {
         any_level(),
         prop::option::of(round()),
     )
-        .prop_map(|(chain, kind, l, r)| ImportedWatermark {
+        .prop_map(|(chain, kind, level, round)| ImportedWatermark {
             chain,
             kind,
-            level: level(l),
-            round: r.map(|r| level_round(0, r).round),
+            ..super::import(level, round)
         });
+
     prop_oneof![
-        3 => (chains(), signature_mode(), prop::collection::vec(import, 0..3))
-            .prop_map(|(chains, signatures, imports)| Command::Enroll { chains, signatures, imports }),
+        3 => (chains(), signature_mode(), prop::collection::vec(import, 0..3)).prop_map(
+            |(chains, signatures, imports)| Command::Enroll { chains, signatures, imports }
+        ),
         3 => (prop::option::of(chains()), prop::option::of(signature_mode()))
             .prop_map(|(chains, signatures)| Command::Edit { chains, signatures }),
         3 => Just(Command::Disable),
