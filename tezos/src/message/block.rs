@@ -1,4 +1,7 @@
-//! Reads Tenderbake block headers without their signature.
+//! Decodes unsigned Tenderbake block headers.
+//!
+//! The watermark needs only the chain, level and round. The remaining fields are still read and
+//! cross-checked, so that a header in an unknown layout is refused rather than misread.
 
 use super::reader::Reader;
 use super::{DecodeError, Header, Kind};
@@ -7,13 +10,15 @@ use crate::{ChainId, Level, LevelRound, Round};
 /// The fitness version of Tenderbake (Octez, `constants_repr.ml`, `fitness_version_number`).
 const FITNESS_VERSION: u8 = 2;
 
-/// The size of a fitness without and with a locked round: five items, each after its 32-bit length.
+/// The length of a fitness without and with a locked round.
 const UNLOCKED_LEN: u32 = 33;
 const LOCKED_LEN: u32 = 37;
 
-/// Reads what follows the magic byte.
+/// Reads a block header, starting after the magic byte.
 pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     let chain = ChainId(reader.array("chain id")?);
+
+    // The shell header, which all protocols share.
     let level = reader.non_negative("level")?;
     reader.slice("protocol level", 1)?;
     reader.slice("predecessor", 32)?;
@@ -22,6 +27,8 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     reader.slice("operations hash", 32)?;
     let round = read_fitness(reader, level)?;
     reader.slice("context hash", 32)?;
+
+    // The protocol-specific data.
     reader.slice("payload hash", 32)?;
     let payload_round: Round = reader.non_negative("payload round")?;
     if payload_round > round {
@@ -33,8 +40,9 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     reader.optional("seed nonce hash", |reader| {
         reader.slice("seed nonce hash", 32)
     })?;
-    // One vote on protocol parameters in 025, two in 024 and before.
+    // This byte holds one vote in protocol 025, and two in earlier protocols.
     reader.slice("per-block votes", 1)?;
+
     Ok(Header {
         kind: Kind::Block,
         chain,
@@ -43,20 +51,24 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     })
 }
 
-/// Reads the five items of the fitness: version, level, locked round, -1 - predecessor round, round. Returns
-/// the round.
+/// Reads the block's fitness, and returns the round in it.
+///
+/// A fitness has five length-prefixed items: the version, the level, the locked round (which can be
+/// empty), the predecessor's round and the block's own round.
 fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeError> {
     let offset = reader.offset();
     let length = reader.u32("fitness")?;
     if length != UNLOCKED_LEN && length != LOCKED_LEN {
         return Err(fitness_error("length", offset, length, "33 or 37"));
     }
+
     expect_length(reader, "version length", 1)?;
     let offset = reader.offset();
     let version = reader.u8("fitness version")?;
     if version != FITNESS_VERSION {
         return Err(fitness_error("version", offset, version.into(), "2"));
     }
+
     expect_length(reader, "level length", 4)?;
     let fitness_level: Level = reader.non_negative("fitness level")?;
     if fitness_level != level {
@@ -64,6 +76,7 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
             "the header has level {level}, but its fitness has level {fitness_level}"
         )));
     }
+
     let locked_round: Option<Round> = if length == LOCKED_LEN {
         expect_length(reader, "locked round length", 4)?;
         Some(reader.non_negative("locked round")?)
@@ -71,34 +84,41 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
         expect_length(reader, "locked round length", 0)?;
         None
     };
+
     expect_length(reader, "predecessor round length", 4)?;
     let offset = reader.offset();
-    // In two's complement, -1 - x is the complement of x.
-    if Round::new(!reader.u32("predecessor round")?).is_none() {
+    // The round is stored as -1 - round, which is its bitwise complement.
+    let predecessor_round = !reader.u32("predecessor round")?;
+    if Round::new(predecessor_round).is_none() {
         let problem = "is not negative, as fitness stores it";
         return Err(DecodeError::field("predecessor round", offset, problem));
     }
+
     expect_length(reader, "round length", 4)?;
     let round: Round = reader.non_negative("round")?;
-    match locked_round {
-        Some(locked) if locked >= round => Err(DecodeError::Inconsistent(format!(
+    if let Some(locked) = locked_round
+        && locked >= round
+    {
+        return Err(DecodeError::Inconsistent(format!(
             "the locked round {locked} is not below the round {round}"
-        ))),
-        Some(_) | None => Ok(round),
+        )));
     }
+
+    Ok(round)
 }
 
-/// Reads the length of an item, which must be `expected`.
+/// Reads the length prefix of a fitness item, which must equal `expected`.
 fn expect_length(
     reader: &mut Reader<'_>,
     field: &'static str,
     expected: u32,
 ) -> Result<(), DecodeError> {
     let offset = reader.offset();
-    match reader.u32(field)? {
-        found if found == expected => Ok(()),
-        found => Err(fitness_error(field, offset, found, &expected.to_string())),
+    let found = reader.u32(field)?;
+    if found != expected {
+        return Err(fitness_error(field, offset, found, &expected.to_string()));
     }
+    Ok(())
 }
 
 fn fitness_error(field: &'static str, offset: usize, found: u32, expected: &str) -> DecodeError {

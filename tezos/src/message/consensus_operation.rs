@@ -1,8 +1,8 @@
-//! Reads preattestations and attestations.
+//! Decodes preattestations and attestations.
 //!
-//! There are two layouts: with a committee slot for tz1 to tz3 keys (tags 20, 21, 23), and without one for
-//! tz4 keys (tags 40, 41), whose signatures can be aggregated. The level is at byte 40 or 38, so the tag
-//! must match the key.
+//! There are two layouts. Keys from tz1 to tz3 sign a committee slot, while tz4 keys omit it so
+//! that their signatures can be aggregated. The slot shifts the level and round by two bytes, so we
+//! accept only the layout that matches the key's curve.
 
 use super::natural;
 use super::reader::Reader;
@@ -15,7 +15,7 @@ const ATTESTATION_WITH_DAL: u8 = 23;
 pub(super) const BLS_PREATTESTATION: u8 = 40;
 const BLS_ATTESTATION: u8 = 41;
 
-/// Reads what follows the magic byte of a message of this `kind`.
+/// Reads a preattestation or attestation, starting after the magic byte.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     kind: Kind,
@@ -23,32 +23,35 @@ pub(super) fn read(
 ) -> Result<Header, DecodeError> {
     let chain = ChainId(reader.array("chain id")?);
     reader.slice("branch", 32)?;
+
     let tag = reader.u8("operation tag")?;
     let bls_mode = is_bls_layout(kind, tag, curve)?;
     if !bls_mode {
         reader.slice("committee slot", 2)?;
     }
-    let level_round = LevelRound::new(reader.non_negative("level")?, reader.non_negative("round")?);
+
+    let level = reader.non_negative("level")?;
+    let round = reader.non_negative("round")?;
     reader.slice("payload hash", 32)?;
     if tag == ATTESTATION_WITH_DAL {
         natural::read_bitset(reader, "DAL bitset")?;
     }
+
     Ok(Header {
         kind,
         chain,
-        level_round,
+        level_round: LevelRound::new(level, round),
         bls_mode,
     })
 }
 
-/// Returns whether the tag is for the layout of tz4 keys. It must match the kind and the key.
+/// Checks `tag` against the message kind and the key's curve, and returns whether it selects the
+/// tz4 layout.
 fn is_bls_layout(kind: Kind, tag: u8, curve: Curve) -> Result<bool, DecodeError> {
-    let (bls_mode, signers) = match (kind, tag) {
+    let bls_mode = match (kind, tag) {
         (Kind::Preattestation, PREATTESTATION)
-        | (Kind::Attestation, ATTESTATION | ATTESTATION_WITH_DAL) => (false, "tz1, tz2 and tz3"),
-        (Kind::Preattestation, BLS_PREATTESTATION) | (Kind::Attestation, BLS_ATTESTATION) => {
-            (true, "tz4")
-        }
+        | (Kind::Attestation, ATTESTATION | ATTESTATION_WITH_DAL) => false,
+        (Kind::Preattestation, BLS_PREATTESTATION) | (Kind::Attestation, BLS_ATTESTATION) => true,
         _ => {
             return Err(DecodeError::ConsensusTag {
                 tag,
@@ -56,13 +59,15 @@ fn is_bls_layout(kind: Kind, tag: u8, curve: Curve) -> Result<bool, DecodeError>
             });
         }
     };
-    if bls_mode == (curve == Curve::Bls12_381) {
-        Ok(bls_mode)
-    } else {
-        Err(DecodeError::ConsensusCurve {
+
+    let is_bls_key = curve == Curve::Bls12_381;
+    if bls_mode != is_bls_key {
+        let signers = if bls_mode { "tz4" } else { "tz1, tz2 and tz3" };
+        return Err(DecodeError::ConsensusCurve {
             tag,
             signers,
             curve,
-        })
+        });
     }
+    Ok(bls_mode)
 }

@@ -1,4 +1,8 @@
-//! Reads one operation of a message, to find out what it does.
+//! Decodes a single generic operation, which Octez calls a "content".
+//!
+//! A signing policy needs only the operation's type and vote. However, operations have no length
+//! prefix, so we must read every field to find where the next one starts. The tags and layouts come
+//! from `operation_repr.ml` in Octez.
 
 use super::natural;
 use super::reader::Reader;
@@ -6,7 +10,7 @@ use super::transaction;
 use super::{Ballot, DecodeError, OperationName};
 use crate::Level;
 
-/// What one operation does.
+/// The properties of an operation that a signing policy can restrict.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Content {
     name: OperationName,
@@ -18,6 +22,7 @@ impl Content {
     /// Reads an operation, starting with its tag.
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let tag = reader.u8("operation tag")?;
+
         let mut ballot = None;
         let name = match tag {
             1 => {
@@ -62,6 +67,7 @@ impl Content {
             }
             _ => return Err(unsupported_operation(tag)),
         };
+
         Ok(Self {
             name,
             ballot,
@@ -69,28 +75,29 @@ impl Content {
         })
     }
 
-    /// Returns what the operation does.
+    /// Returns the operation's type, as named in signing policies.
     pub const fn name(&self) -> OperationName {
         self.name
     }
 
-    /// Returns the ballot, if it is one.
+    /// Returns the vote, if the operation is a ballot.
     pub const fn ballot(&self) -> Option<Ballot> {
         self.ballot
     }
 
-    /// Returns whether this is a manager operation. Only these can be in one message with others.
+    /// Returns whether this is a manager operation, the only type that can be batched.
     pub(super) const fn is_manager(&self) -> bool {
         self.is_manager
     }
 }
 
-/// Reads a manager operation: what the owner of an account signs and pays for.
+/// Reads a manager operation, meaning one for which the source account pays a fee.
 fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationName, DecodeError> {
     let source = reader.public_key_hash("source")?;
     for field in ["fee", "counter", "gas limit", "storage limit"] {
         natural::read(reader, field)?;
     }
+
     Ok(match tag {
         107 => {
             read_key_with_proof(reader)?;
@@ -117,9 +124,10 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationN
     })
 }
 
-/// Reads a public key and, for tz4, its proof of possession.
+/// Reads a public key and the optional proof of possession that accompanies a tz4 key.
 fn read_key_with_proof(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     const PROOF: &str = "proof of possession";
+
     reader.public_key()?;
     reader.optional(PROOF, |reader| {
         let offset = reader.offset();
@@ -142,14 +150,18 @@ fn read_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
 fn read_proposals(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     let offset = reader.offset();
     let length = reader.length_prefixed("proposals")?.len();
-    if length.is_multiple_of(32) {
-        return Ok(());
+    if !length.is_multiple_of(32) {
+        return Err(DecodeError::length(
+            "proposals",
+            offset,
+            length,
+            "a multiple of 32",
+        ));
     }
-    let expected = "a multiple of 32";
-    Err(DecodeError::length("proposals", offset, length, expected))
+    Ok(())
 }
 
-/// Returns the error for an operation that is never signed, with its name if this version knows it.
+/// Builds the error for an operation that Quorate doesn't sign, naming the operation if possible.
 const fn unsupported_operation(tag: u8) -> DecodeError {
     let name = match tag {
         2 => "double_consensus_operation_evidence",

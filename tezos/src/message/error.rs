@@ -1,13 +1,14 @@
-//! Errors of decoding a message. The baker gets their texts.
+//! The error type for decoding messages. Its text is sent to the baker, and ends up in the baker's
+//! log.
 
 use super::{Kind, OperationName, PROTOCOLS};
 use crate::Curve;
 
-/// The message cannot be signed by this version.
+/// The reason that a message is malformed or unsupported. Offsets count from the magic byte.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum DecodeError {
-    /// There are no bytes.
+    /// The message is empty.
     #[error("can't sign empty data")]
     Empty,
     /// The message ends within a field.
@@ -20,65 +21,76 @@ pub enum DecodeError {
     /// The message continues after its last field.
     #[error("the message should end at byte {offset} and is longer by {count}")]
     Trailing { offset: usize, count: usize },
-    /// The first byte is that of a message which is never signed.
+    /// The magic byte identifies a type of message that Quorate doesn't sign.
     #[error("magic byte 0x{magic:02X} not allowed: {reason}")]
     Magic { magic: u8, reason: String },
-    /// The tag is not one of the kind that the magic byte stands for.
+    /// The operation tag doesn't match the magic byte.
     #[error("tag {tag} is no {expected} in any protocol this version knows ({PROTOCOLS})")]
     ConsensusTag { tag: u8, expected: Kind },
-    /// A preattestation or attestation has the layout of another kind of key.
+    /// A preattestation or attestation uses the layout for a different curve.
     #[error("tag {tag} is for {signers} keys, and this key is {curve}")]
     ConsensusCurve {
         tag: u8,
         signers: &'static str,
         curve: Curve,
     },
-    /// The fitness is not that of a known protocol.
+    /// A block's fitness doesn't have the Tenderbake layout.
     #[error("the fitness is not that of {PROTOCOLS}: its {field} at byte {offset} {problem}")]
     Fitness {
         field: &'static str,
         offset: usize,
         problem: String,
     },
-    /// A field has a wrong value.
+    /// A field has an invalid value.
     #[error("the {field} at byte {offset} {problem}")]
     Field {
         field: &'static str,
         offset: usize,
         problem: String,
     },
-    /// Two fields do not fit together.
+    /// Two fields contradict each other.
     #[error("{0}")]
     Inconsistent(String),
-    /// There are no operations.
+    /// The list of operations is empty.
     #[error("the operation has no content")]
     NoContent,
-    /// This version never signs the operation.
+    /// The operation is recognized, but Quorate doesn't sign it.
     #[error("operation tag {tag} is {name}, which is never signed here")]
     OperationRefused { tag: u8, name: &'static str },
-    /// This version does not know the operation.
+    /// The operation tag isn't recognized.
     #[error("operation tag {tag} is unknown: this version knows the operations of {PROTOCOLS}")]
     OperationUnknown { tag: u8 },
-    /// The message has other operations beside one that must be alone.
+    /// A batch contains an operation that can't be batched.
     #[error("{name} must be alone in its message, which has {count} operations")]
     NotAlone { name: OperationName, count: usize },
 }
 
 impl DecodeError {
-    /// Returns whether a later protocol could have such a message. The others are known, and never signed.
+    /// Returns whether the message could be valid in a newer protocol, in which case upgrading
+    /// Quorate might help.
     pub const fn may_be_new(&self) -> bool {
-        let is_old = matches!(
+        !matches!(
             self,
-            Self::Magic {
-                magic: 1 | 2 | 4 | 5,
-                ..
-            }
-        );
-        !is_old
-            && !matches!(
-                self,
-                Self::Empty | Self::OperationRefused { .. } | Self::NotAlone { .. }
-            )
+            Self::Empty
+                | Self::Magic {
+                    magic: 0x01 | 0x02 | 0x04 | 0x05,
+                    ..
+                }
+                | Self::OperationRefused { .. }
+                | Self::NotAlone { .. }
+        )
+    }
+
+    pub(super) fn unsupported_magic(magic: u8) -> Self {
+        let obsolete = "which no protocol since 012 has; this version knows";
+        let reason = match magic {
+            0x01 => format!("an Emmy block, {obsolete} {PROTOCOLS}"),
+            0x02 => format!("an Emmy endorsement, {obsolete} {PROTOCOLS}"),
+            0x04 => "a signer authentication request".to_owned(),
+            0x05 => "packed Micheline".to_owned(),
+            _ => format!("known are 0x03, 0x11, 0x12 and 0x13, of {PROTOCOLS}"),
+        };
+        Self::Magic { magic, reason }
     }
 
     pub(super) fn field(field: &'static str, offset: usize, problem: impl Into<String>) -> Self {

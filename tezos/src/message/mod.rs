@@ -1,8 +1,8 @@
-//! Decodes the messages that a baker asks to sign.
+//! Decodes the messages that a baker asks to have signed.
 //!
-//! The layouts are those of the Octez protocols in [`PROTOCOLS`] (`block_header_repr.ml`,
-//! `operation_repr.ml`, `fitness_repr.ml` of each). A message is decoded to its last byte, and refused if
-//! any part of it is not as expected: a signer that misreads a level signs twice.
+//! The layouts follow `block_header_repr.ml`, `operation_repr.ml` and `fitness_repr.ml` in the
+//! Octez protocols listed in [`PROTOCOLS`]. Decoding is deliberately strict: every byte must be
+//! accounted for, because a signer that misreads a level can double sign.
 
 mod block;
 mod consensus_operation;
@@ -25,7 +25,13 @@ use crate::coded_enum::coded_enum;
 use crate::{ChainId, Curve, Digest, LevelRound};
 use reader::Reader;
 
-/// The protocols whose layouts this version knows. `docs/dev/messages.md` has the details.
+// The first byte of a message, its "magic byte", identifies its type.
+const OPERATION_MAGIC: u8 = 0x03;
+const BLOCK_MAGIC: u8 = 0x11;
+const PREATTESTATION_MAGIC: u8 = 0x12;
+const ATTESTATION_MAGIC: u8 = 0x13;
+
+/// The protocols whose message layouts this version supports. See `docs/dev/messages.md`.
 pub const PROTOCOLS: &str = "023 Seoul, 024 Tallinn and 025 Ushuaia";
 
 /// Returns whether the protocol with this hash is one of [`PROTOCOLS`].
@@ -61,8 +67,8 @@ pub enum SignableMessage {
 
 /// A block, preattestation or attestation.
 ///
-/// **Invariant:** the fields, the digest and the bytes belong to one message. Only
-/// [`SignableMessage::decode`] creates a value, and nothing changes it.
+/// **Invariant:** the decoded fields and the digest always match the bytes, because the type is
+/// immutable and only [`SignableMessage::decode`] constructs it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ConsensusMessage {
     header: Header,
@@ -83,33 +89,27 @@ impl SignableMessage {
     /// Decodes a message for a key of `curve`, starting with its magic byte.
     ///
     /// # Errors
-    /// Returns an error if any part of the message is not as expected. The baker gets its text.
+    /// Returns an error if the message is malformed or of an unsupported type.
     pub fn decode(curve: Curve, bytes: Vec<u8>) -> Result<Self, DecodeError> {
         if bytes.is_empty() {
             return Err(DecodeError::Empty);
         }
+
         let mut reader = Reader::new(&bytes);
         let header = match reader.u8("magic byte")? {
-            0x11 => block::read(&mut reader)?,
-            0x12 => consensus_operation::read(&mut reader, Kind::Preattestation, curve)?,
-            0x13 => consensus_operation::read(&mut reader, Kind::Attestation, curve)?,
-            0x03 => {
+            BLOCK_MAGIC => block::read(&mut reader)?,
+            PREATTESTATION_MAGIC => {
+                consensus_operation::read(&mut reader, Kind::Preattestation, curve)?
+            }
+            ATTESTATION_MAGIC => consensus_operation::read(&mut reader, Kind::Attestation, curve)?,
+            OPERATION_MAGIC => {
                 let contents = operation::read(reader)?;
                 return Ok(Self::Operation(Operation::new(contents, bytes)));
             }
-            magic => {
-                let since = "which no protocol since 012 has; this version knows";
-                let reason = match magic {
-                    0x01 => format!("an Emmy block, {since} {PROTOCOLS}"),
-                    0x02 => format!("an Emmy endorsement, {since} {PROTOCOLS}"),
-                    0x04 => "a signer authentication request".to_owned(),
-                    0x05 => "packed Micheline".to_owned(),
-                    _ => format!("known are 0x03, 0x11, 0x12 and 0x13, of {PROTOCOLS}"),
-                };
-                return Err(DecodeError::Magic { magic, reason });
-            }
+            magic => return Err(DecodeError::unsupported_magic(magic)),
         };
         reader.finish()?;
+
         Ok(Self::Consensus(ConsensusMessage {
             header,
             digest: Digest::of(&bytes),
@@ -125,7 +125,7 @@ impl SignableMessage {
         }
     }
 
-    /// Returns the whole message.
+    /// Returns the bytes to sign, including the magic byte.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Consensus(consensus) => consensus.bytes(),
@@ -135,17 +135,18 @@ impl SignableMessage {
 }
 
 impl ConsensusMessage {
-    /// Returns the kind.
+    /// Returns whether this is a block, a preattestation or an attestation.
     pub const fn kind(&self) -> Kind {
         self.header.kind
     }
 
-    /// Returns the chain.
+    /// Returns the chain on which the signature will be valid.
     pub const fn chain(&self) -> ChainId {
         self.header.chain
     }
 
-    /// Returns the level and round. The round of a block is that of its fitness, not its payload round.
+    /// Returns the level and round. For a block, this is the round in its fitness rather than its
+    /// payload round.
     pub const fn level_round(&self) -> LevelRound {
         self.header.level_round
     }
@@ -155,13 +156,13 @@ impl ConsensusMessage {
         self.digest
     }
 
-    /// Returns the whole message.
+    /// Returns the bytes to sign, including the magic byte.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Returns whether this is a preattestation or attestation in the layout of tz4 keys (tags 40 and 41),
-    /// which has no committee slot. A companion key signs nothing else.
+    /// Returns whether this is a preattestation or attestation in the layout of tz4 keys (tags 40
+    /// and 41), which has no committee slot. A companion key signs nothing else.
     #[must_use]
     pub const fn bls_mode(&self) -> bool {
         self.header.bls_mode

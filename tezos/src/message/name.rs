@@ -1,31 +1,35 @@
-//! The names of operations and ballots.
+//! The operation types and votes that a signing policy can allow.
 
 use crate::coded_enum::coded_enum;
 
 coded_enum! {
-    /// What an operation does, with the names of Octez. Policies use these names.
-    pub enum OperationName as "operation" known "transaction, stake, unstake, finalize_unstake, set_delegate_parameters, reveal, delegation, ballot, proposals, set_deposits_limit, update_consensus_key, update_companion_key, drain_delegate, seed_nonce_revelation, vdf_revelation, failing_noop" {
+    /// The type of a generic operation, named as in Octez.
+    pub enum OperationName as "operation" known
+        "transaction, stake, unstake, finalize_unstake, set_delegate_parameters, reveal, \
+         delegation, ballot, proposals, set_deposits_limit, update_consensus_key, \
+         update_companion_key, drain_delegate, seed_nonce_revelation, vdf_revelation, failing_noop"
+    {
         /// A transfer or a contract call.
         Transaction = 0 "transaction",
-        /// Freezes tez.
+        /// Stakes tez.
         Stake = 1 "stake",
-        /// Requests frozen tez back.
+        /// Starts withdrawing staked tez.
         Unstake = 2 "unstake",
-        /// Collects unstaked tez.
+        /// Makes unstaked tez spendable again.
         FinalizeUnstake = 3 "finalize_unstake",
-        /// Sets the conditions for others to stake.
+        /// Sets a baker's terms for external stakers.
         SetDelegateParameters = 4 "set_delegate_parameters",
         /// Publishes a public key.
         Reveal = 5 "reveal",
         /// Sets or removes a delegate, or registers one.
         Delegation = 6 "delegation",
-        /// A ballot on a proposal.
+        /// Votes on a protocol amendment.
         Ballot = 7 "ballot",
-        /// Proposes protocols.
+        /// Submits or upvotes protocol amendments.
         Proposals = 8 "proposals",
-        /// Limits how much may be frozen.
+        /// Caps a baker's frozen deposits.
         SetDepositsLimit = 9 "set_deposits_limit",
-        /// Sets another consensus key.
+        /// Changes a baker's consensus key.
         UpdateConsensusKey = 10 "update_consensus_key",
         /// Sets the key that signs DAL content for a tz4 consensus key.
         UpdateCompanionKey = 11 "update_companion_key",
@@ -42,13 +46,13 @@ coded_enum! {
 }
 
 coded_enum! {
-    /// A ballot.
+    /// A vote on a protocol amendment.
     pub enum Ballot as "ballot" known "yay, nay, pass" {
         /// In favor.
         Yay = 0 "yay",
         /// Against.
         Nay = 1 "nay",
-        /// Neither, but counted for the quorum.
+        /// An abstention, which still counts toward the participation quorum.
         Pass = 2 "pass",
     }
 }

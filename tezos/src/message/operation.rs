@@ -1,15 +1,17 @@
-//! Messages with operations.
+//! Decodes messages that contain generic operations, such as transfers and ballots.
 
 use super::DecodeError;
 use super::content::Content;
 use super::reader::Reader;
 use crate::Digest;
 
-/// One or more operations in one message. They have no level and round, and no chain id: the branch ties
-/// them to a chain.
+/// A generic operation, or a batch of them.
 ///
-/// **Invariant:** the contents, the digest and the bytes belong to one message. Only
-/// [`SignableMessage::decode`](super::SignableMessage::decode) creates a value, and nothing changes it.
+/// Unlike a consensus message, it has no level, round or chain ID. Only its branch, the hash of a
+/// recent block, ties it to a chain.
+///
+/// **Invariant:** the contents and the digest always match the bytes, because the type is immutable
+/// and only [`SignableMessage::decode`](super::SignableMessage::decode) constructs it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Operation {
     contents: Vec<Content>,
@@ -17,22 +19,27 @@ pub struct Operation {
     bytes: Vec<u8>,
 }
 
-/// Reads what follows the magic byte, to the end of the message.
+/// Reads all operations in a message, starting after the magic byte.
 pub(super) fn read(mut reader: Reader<'_>) -> Result<Vec<Content>, DecodeError> {
     reader.slice("branch", 32)?;
+
     let mut contents = Vec::new();
     while !reader.is_empty() {
         contents.push(Content::read(&mut reader)?);
     }
-    let not_manager = contents.iter().find(|content| !content.is_manager());
-    match not_manager {
-        _ if contents.is_empty() => Err(DecodeError::NoContent),
-        Some(content) if contents.len() > 1 => Err(DecodeError::NotAlone {
-            name: content.name(),
-            count: contents.len(),
-        }),
-        Some(_) | None => Ok(contents),
+
+    if contents.is_empty() {
+        return Err(DecodeError::NoContent);
     }
+    if contents.len() > 1
+        && let Some(unbatchable) = contents.iter().find(|content| !content.is_manager())
+    {
+        return Err(DecodeError::NotAlone {
+            name: unbatchable.name(),
+            count: contents.len(),
+        });
+    }
+    Ok(contents)
 }
 
 impl Operation {
@@ -44,7 +51,7 @@ impl Operation {
         }
     }
 
-    /// Returns the operations in their order. There is at least one.
+    /// Returns the operations in order. The list is never empty.
     pub fn contents(&self) -> &[Content] {
         &self.contents
     }
@@ -54,7 +61,7 @@ impl Operation {
         self.digest
     }
 
-    /// Returns the whole message.
+    /// Returns the bytes to sign, including the magic byte.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }

@@ -1,7 +1,8 @@
-//! Reads the fields of a message in order, and remembers where each one starts.
+//! A cursor for decoding untrusted messages. Each read takes the field's name, so that an error can
+//! say which field is invalid and where it starts.
 //!
-//! **Invariant:** nothing is read past the end, and no memory is allocated for a length before that many
-//! bytes are there.
+//! **Invariant:** the reader never reads past the end of the input, and never allocates memory
+//! based on a length prefix.
 
 use super::DecodeError;
 use crate::{Curve, PublicKey, PublicKeyHash};
@@ -22,7 +23,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns where the next field starts.
+    /// Returns the position of the next field, counted from the start of the message.
     pub(super) const fn offset(&self) -> usize {
         self.offset
     }
@@ -31,6 +32,7 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
+    /// Consumes the next `count` bytes.
     pub(super) fn slice(
         &mut self,
         field: &'static str,
@@ -43,6 +45,7 @@ impl<'a> Reader<'a> {
                 missing: count.saturating_sub(self.rest.len()),
             });
         };
+
         self.rest = rest;
         self.offset = self.offset.saturating_add(count);
         Ok(taken)
@@ -110,20 +113,22 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads the tag of a curve and a public key.
+    /// Reads a curve tag followed by a public key on that curve.
     pub(super) fn public_key(&mut self) -> Result<PublicKey, DecodeError> {
-        let (field, offset) = ("public key", self.offset);
-        let found = self.u8(field)?;
-        let curve = Curve::from_code(found)
-            .map_err(|_unknown| DecodeError::unknown(field, offset, found, KNOWN_CURVES))?;
-        PublicKey::from_raw(curve, self.slice(field, curve.public_key_len())?).map_err(
-            |_not_a_point| {
-                DecodeError::field(field, offset, format!("is not a {curve} public key"))
-            },
-        )
+        const FIELD: &str = "public key";
+
+        let offset = self.offset;
+        let tag = self.u8(FIELD)?;
+        let curve = Curve::from_code(tag)
+            .map_err(|_unknown| DecodeError::unknown(FIELD, offset, tag, KNOWN_CURVES))?;
+
+        let raw = self.slice(FIELD, curve.public_key_len())?;
+        PublicKey::from_raw(curve, raw).map_err(|_invalid| {
+            DecodeError::field(FIELD, offset, format!("is not a {curve} public key"))
+        })
     }
 
-    /// Checks that the message ends here.
+    /// Checks that no bytes are left over.
     pub(super) const fn finish(self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             Ok(())

@@ -1,11 +1,11 @@
-//! Reads transactions: transfers and contract calls.
+//! Decodes transactions, and distinguishes staking from transfers and contract calls.
 
 use super::natural;
 use super::reader::Reader;
 use super::{DecodeError, OperationName};
 use crate::PublicKeyHash;
 
-/// The entrypoints that have a tag, in the order of their tags (Octez, `entrypoint_repr.ml`).
+/// The entrypoints that are encoded as their index in this list (Octez, `entrypoint_repr.ml`).
 const TAGGED_ENTRYPOINTS: [&str; 10] = [
     "default",
     "root",
@@ -19,37 +19,44 @@ const TAGGED_ENTRYPOINTS: [&str; 10] = [
     "set_delegate_parameters",
 ];
 
-/// The tag of any other entrypoint. Its name follows.
+/// The tag for any other entrypoint, which is followed by the entrypoint's name.
 const NAMED_ENTRYPOINT: u8 = 255;
 
 const NAME_LEN_MAX: u8 = 31;
 
-/// Reads a transaction, and returns what it does when `source` signs it. Staking is a transaction to
-/// oneself. To any other account it is a transaction, because a contract may have its own "stake".
+/// Reads the body of a transaction from `source`, and classifies it for the signing policy.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     source: &PublicKeyHash,
 ) -> Result<OperationName, DecodeError> {
     natural::read(reader, "amount")?;
-    let account = read_destination(reader)?;
+    let destination = read_destination(reader)?;
     let entrypoint = reader.optional("parameters", |reader| {
         let entrypoint = read_entrypoint(reader)?;
         reader.length_prefixed("argument")?;
         Ok(entrypoint)
     })?;
+
+    // Staking operations are transactions to the source's own account. A contract can also have a
+    // "stake" entrypoint, but calling it sends tez away like any other transaction.
+    if destination != Some(*source) {
+        return Ok(OperationName::Transaction);
+    }
+
     Ok(match entrypoint {
-        Some(6) if account == Some(*source) => OperationName::Stake,
-        Some(7) if account == Some(*source) => OperationName::Unstake,
-        Some(8) if account == Some(*source) => OperationName::FinalizeUnstake,
-        Some(9) if account == Some(*source) => OperationName::SetDelegateParameters,
+        Some(6) => OperationName::Stake,
+        Some(7) => OperationName::Unstake,
+        Some(8) => OperationName::FinalizeUnstake,
+        Some(9) => OperationName::SetDelegateParameters,
         Some(_) | None => OperationName::Transaction,
     })
 }
 
-/// Reads the destination. Returns an account, but no contract.
+/// Reads the destination, and returns its address unless it's a smart contract.
 fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, DecodeError> {
     const FIELD: &str = "destination";
     const PADDING: &str = "padding of the destination";
+
     let offset = reader.offset();
     match reader.u8(FIELD)? {
         0 => reader.public_key_hash(FIELD).map(Some),
@@ -68,36 +75,42 @@ fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, De
     }
 }
 
-/// Reads an entrypoint and returns its tag. A name that has a tag is refused.
+/// Reads an entrypoint and returns its tag.
 fn read_entrypoint(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
-    const NAME: &str = "entrypoint name";
     let offset = reader.offset();
-    match reader.u8("entrypoint")? {
-        tag if usize::from(tag) < TAGGED_ENTRYPOINTS.len() => Ok(tag),
-        NAMED_ENTRYPOINT => {
-            let offset = reader.offset();
-            let length = reader.u8(NAME)?;
-            if length > NAME_LEN_MAX {
-                return Err(DecodeError::length(
-                    NAME,
-                    offset,
-                    length.into(),
-                    "at most 31",
-                ));
-            }
-            let name = reader.slice(NAME, length.into())?;
-            if TAGGED_ENTRYPOINTS
-                .iter()
-                .any(|tagged| tagged.as_bytes() == name)
-            {
-                let problem = "has a tag of its own and must be written by it";
-                return Err(DecodeError::field(NAME, offset, problem));
-            }
-            Ok(NAMED_ENTRYPOINT)
-        }
-        found => {
-            let known = "0 to 9 and 255 (a name)";
-            Err(DecodeError::unknown("entrypoint", offset, found, known))
-        }
+    let tag = reader.u8("entrypoint")?;
+
+    if tag == NAMED_ENTRYPOINT {
+        read_entrypoint_name(reader)?;
+    } else if usize::from(tag) >= TAGGED_ENTRYPOINTS.len() {
+        let known = "0 to 9 and 255 (a name)";
+        return Err(DecodeError::unknown("entrypoint", offset, tag, known));
     }
+    Ok(tag)
+}
+
+fn read_entrypoint_name(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    const FIELD: &str = "entrypoint name";
+
+    let offset = reader.offset();
+    let length = reader.u8(FIELD)?;
+    if length > NAME_LEN_MAX {
+        return Err(DecodeError::length(
+            FIELD,
+            offset,
+            length.into(),
+            "at most 31",
+        ));
+    }
+
+    // Spelling out a name like "unstake" would disguise the call as an ordinary transaction.
+    let name = reader.slice(FIELD, length.into())?;
+    if TAGGED_ENTRYPOINTS
+        .iter()
+        .any(|tagged| tagged.as_bytes() == name)
+    {
+        let problem = "has a tag of its own and must be written by it";
+        return Err(DecodeError::field(FIELD, offset, problem));
+    }
+    Ok(())
 }
