@@ -1,4 +1,4 @@
-//! Chain ids.
+//! Chain IDs, which tie a consensus message to one Tezos network.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,18 +7,18 @@ use crate::encoding::{TextAndBinary, exact_array, impl_serde};
 use crate::typed::trim;
 use crate::{ParseError, base58};
 
-/// A chain id: four bytes, in text `Net...`.
+/// The four-byte ID of a Tezos network, written as `Net...`. Parsing also accepts `mainnet`.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ChainId(pub [u8; 4]);
 
-/// The prefix of `Net`.
+/// The Base58Check prefix that encodes as `Net`.
 const PREFIX: &[u8] = &[0x57, 0x52, 0x00];
 
 impl ChainId {
     /// Tezos mainnet, `NetXdQprcVkpaWU`.
     pub const MAINNET: Self = Self([0x7a, 0x06, 0xa7, 0x70]);
 
-    /// Returns the four bytes.
+    /// Returns the ID as it appears in a consensus message.
     pub const fn as_bytes(&self) -> &[u8; 4] {
         &self.0
     }
@@ -37,14 +37,21 @@ impl FromStr for ChainId {
         if trim(text).eq_ignore_ascii_case("mainnet") {
             return Ok(Self::MAINNET);
         }
-        let what = Self::NAME;
-        let problem = "does not start with Net; write mainnet, or the result of `octez-client rpc get /chains/main/chain_id`";
+
+        let wrong_prefix = ParseError::malformed(
+            Self::NAME,
+            "does not start with Net; write mainnet, or the result of \
+             `octez-client rpc get /chains/main/chain_id`",
+        );
+        // Check before decoding, so that a name like "ghostnet" gets this advice instead of a
+        // checksum error.
         if !trim(text).starts_with("Net") {
-            return Err(ParseError::Form { what, problem });
+            return Err(wrong_prefix);
         }
-        let decoded = base58::decode(what, text)?;
-        let bytes = decoded.strip_prefix(PREFIX);
-        Self::from_binary(bytes.ok_or(ParseError::Form { what, problem })?)
+
+        let decoded = base58::decode(Self::NAME, text)?;
+        let bytes = decoded.strip_prefix(PREFIX).ok_or(wrong_prefix)?;
+        Self::from_binary(bytes)
     }
 }
 

@@ -1,9 +1,11 @@
-//! Enums whose variants have a name for people and a code for stored bytes.
+//! A macro for enums that are written as a name in text and as a one-byte code in stored data.
 //!
-//! The codes are written by hand, so that sorting the variants does not change stored bytes.
+//! The codes are explicit, so that reordering the variants can't change the stored bytes.
 
-/// Declares an enum whose variants have a code and a name. It implements `Display`, `FromStr` and
-/// serde (the name in text formats, the code in binary ones).
+/// Declares an enum whose variants have the form `Variant = code "name"`, and implements `Display`,
+/// `FromStr` and the serde traits for it.
+///
+/// Parse errors refer to the type as `$label`, and offer `$known` as the list of valid names.
 macro_rules! coded_enum {
     (
         $(#[$meta:meta])*
@@ -21,12 +23,12 @@ macro_rules! coded_enum {
             /// All variants, in the order of their codes.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
 
-            /// Returns the name.
+            /// Returns the name used in configuration, JSON and messages.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)+ }
             }
 
-            /// Returns the code in stored bytes. It never changes.
+            /// Returns the stable code used in binary formats.
             pub const fn code(self) -> u8 {
                 match self { $(Self::$variant => $code,)+ }
             }
@@ -34,7 +36,7 @@ macro_rules! coded_enum {
             /// Returns the variant with this code.
             ///
             /// # Errors
-            /// Returns an error if there is none.
+            /// Returns an error if the code is unknown.
             pub const fn from_code(code: u8) -> Result<Self, $crate::ParseError> {
                 match code {
                     $($code => Ok(Self::$variant),)+

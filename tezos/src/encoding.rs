@@ -1,6 +1,8 @@
-//! Serializes values as text in formats for people (JSON, TOML), and as bytes in binary ones.
+//! Serde support for values that are text in human-readable formats (JSON, TOML) and bytes in
+//! binary formats.
 //!
-//! Every value is checked again when it is read.
+//! Deserialization validates the value either way, so stored data and peers can't produce an
+//! invalid one.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -13,13 +15,12 @@ use crate::ParseError;
 
 /// A value with a text form (`Display`, `FromStr`) and a binary form.
 pub(crate) trait TextAndBinary: Display + FromStr<Err = ParseError> + Sized {
-    /// The name of the type in errors.
+    /// What error messages call this type.
     const NAME: &'static str;
 
-    /// Returns the binary form.
     fn to_binary(&self) -> Vec<u8>;
 
-    /// Reads and checks the binary form.
+    /// Parses and validates the output of [`Self::to_binary`].
     fn from_binary(bytes: &[u8]) -> Result<Self, ParseError>;
 }
 
@@ -37,9 +38,10 @@ pub(crate) fn serialize<T: TextAndBinary, S: Serializer>(
 pub(crate) fn deserialize<'de, T: TextAndBinary, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    let value = match deserializer.is_human_readable() {
-        true => String::deserialize(deserializer)?.parse(),
-        false => T::from_binary(&ByteBuf::deserialize(deserializer)?),
+    let value = if deserializer.is_human_readable() {
+        String::deserialize(deserializer)?.parse()
+    } else {
+        T::from_binary(&ByteBuf::deserialize(deserializer)?)
     };
     value.map_err(D::Error::custom)
 }
@@ -63,13 +65,17 @@ macro_rules! impl_serde {
 
 pub(crate) use impl_serde;
 
-/// Implements the text and binary forms of a type with values of all curves, which has `curve`,
-/// `as_raw` and `from_raw`.
+/// Implements the text and binary encodings of a type that exists for every curve. The type must
+/// have `curve`, `as_raw` and `from_raw` methods.
 ///
-/// The text is in Base58Check, with the prefix that `$prefix` returns for the curve, and maybe
-/// `$scheme` in front of it. The binary form has the code of the curve, then the raw bytes.
+/// The text is Base58Check with the prefix `$prefix(curve)`, preceded by `$scheme` if one is given.
+/// The binary encoding is the curve's code followed by the raw bytes. `$label` and
+/// `$known_prefixes` appear in parse errors.
 macro_rules! impl_curve_encodings {
-    ($type:ident, $label:literal, $prefix:path, $known_prefixes:literal $(, after $scheme:literal)?) => {
+    (
+        $type:ident, $label:literal, $prefix:path, $known_prefixes:literal
+        $(, scheme = $scheme:literal)?
+    ) => {
         impl std::fmt::Display for $type {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 let text = $crate::base58::encode($prefix(self.curve()), self.as_raw());
@@ -83,11 +89,13 @@ macro_rules! impl_curve_encodings {
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 $(let text = text.strip_prefix($scheme).unwrap_or(text);)?
                 let decoded = $crate::base58::decode($label, text)?;
+
                 for curve in $crate::Curve::ALL {
                     if let Some(raw) = decoded.strip_prefix($prefix(*curve)) {
                         return Self::from_raw(*curve, raw);
                     }
                 }
+
                 Err($crate::ParseError::Form {
                     what: $label,
                     problem: concat!("does not start with ", $known_prefixes),
@@ -103,13 +111,12 @@ macro_rules! impl_curve_encodings {
             }
 
             fn from_binary(bytes: &[u8]) -> Result<Self, $crate::ParseError> {
-                let what = $label;
-                let problem = "is empty";
-                let (tag, raw) = bytes
-                    .split_first()
-                    .ok_or($crate::ParseError::Form { what, problem })?;
-                let curve = $crate::Curve::from_code(*tag)
-                    .map_err(|_unknown| $crate::ParseError::CurveTag { what, tag: *tag })?;
+                let Some((&tag, raw)) = bytes.split_first() else {
+                    return Err($crate::ParseError::malformed($label, "is empty"));
+                };
+
+                let curve = $crate::Curve::from_code(tag)
+                    .map_err(|_unknown| $crate::ParseError::CurveTag { what: $label, tag })?;
                 Self::from_raw(curve, raw)
             }
         }
@@ -122,11 +129,11 @@ pub(crate) use impl_curve_encodings;
 
 /// Returns `bytes` as an array, if the length is `N`.
 pub(crate) fn exact_array<const N: usize>(
-    what: &'static str,
+    label: &'static str,
     bytes: &[u8],
 ) -> Result<[u8; N], ParseError> {
-    <[u8; N]>::try_from(bytes).map_err(|_too_few_or_many| ParseError::Length {
-        what,
+    <[u8; N]>::try_from(bytes).map_err(|_wrong_length| ParseError::Length {
+        what: label,
         expected: N,
         found: bytes.len(),
     })

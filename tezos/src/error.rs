@@ -1,14 +1,14 @@
-//! Errors of reading keys, hashes, signatures and other values.
+//! The error type for parsing keys, hashes, signatures and other values.
 
 use crate::Curve;
 
-/// A text or bytes are not the expected value (`what`).
+/// The input isn't a valid value of the expected type, which the `what` field names.
 ///
-/// **Invariant:** no variant contains the text, because it may be a secret.
+/// **Invariant:** no variant contains the input text, because it may be a secret.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum ParseError {
-    /// The text or the bytes do not have the form of the value.
+    /// The input is malformed, for example because its prefix or checksum is wrong.
     #[error("{what} {problem}")]
     Form {
         what: &'static str,
@@ -21,7 +21,7 @@ pub enum ParseError {
         expected: usize,
         found: usize,
     },
-    /// The bytes are not a point or number that such a key or signature can have.
+    /// The bytes aren't a valid point or scalar for the curve.
     #[error("these bytes are not a {curve} {what}")]
     Invalid { what: &'static str, curve: Curve },
     /// This version does not know the curve.
@@ -34,16 +34,25 @@ pub enum ParseError {
         value: u32,
         most: u32,
     },
-    /// There is no such name.
+    /// The text doesn't name any variant of an enum.
     #[error("unknown {what}: use one of {known}")]
     UnknownName {
         what: &'static str,
         known: &'static str,
     },
-    /// There is no such code.
+    /// The byte isn't the code of any variant of an enum.
     #[error("{code} is the code of no {what}")]
     UnknownCode { what: &'static str, code: u8 },
-    /// The secret key is encrypted, and a plain one is needed.
+    /// An unencrypted secret key was expected, but the key is encrypted.
     #[error("this secret key is encrypted: it needs its password")]
     Encrypted,
+}
+
+impl ParseError {
+    pub(crate) const fn malformed(label: &'static str, problem: &'static str) -> Self {
+        Self::Form {
+            what: label,
+            problem,
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! BLAKE2b hashes.
+//! The BLAKE2b hashes that identify messages and public keys.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,8 +9,7 @@ use blake2::{Blake2b, Digest as _};
 use crate::ParseError;
 use crate::encoding::{TextAndBinary, exact_array, impl_serde};
 
-/// The BLAKE2b-256 hash of a whole message. Two messages are the same only if their digests are
-/// equal.
+/// The BLAKE2b-256 hash of a whole message, written as lowercase hexadecimal.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Digest(pub [u8; 32]);
 
@@ -20,7 +19,7 @@ impl Digest {
         Self(Blake2b::<U32>::digest(message).into())
     }
 
-    /// Returns the 32 bytes.
+    /// Returns the raw hash, which is what tz1, tz2 and tz3 keys sign.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -41,16 +40,18 @@ impl FromStr for Digest {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refused = ParseError::Form {
+        let malformed = ParseError::Form {
             what: Self::NAME,
             problem: "is not 64 lower-case hexadecimal digits",
         };
-        // Only lower case, so that a digest has one text form.
+
+        // Reject uppercase digits, so that each digest has exactly one text encoding.
         if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return Err(refused);
+            return Err(malformed);
         }
+
         let mut bytes = [0; 32];
-        hex::decode_to_slice(text, &mut bytes).map_err(|_not_64_digits| refused)?;
+        hex::decode_to_slice(text, &mut bytes).map_err(|_not_64_digits| malformed)?;
         Ok(Self(bytes))
     }
 }

@@ -1,4 +1,4 @@
-//! Levels and rounds.
+//! Levels and rounds, which locate a consensus message in the chain's history.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::ParseError;
 use crate::typed::strip_digit_separators;
 
-/// The maximum: Tezos stores both as signed 32-bit numbers.
+/// Tezos encodes levels and rounds as signed 32-bit integers.
 const VALUE_MAX: u32 = i32::MAX.unsigned_abs();
 
+/// Defines a newtype for integers from 0 to `i32::MAX`. Parse errors refer to it as `$label`.
 macro_rules! non_negative_i32 {
     ($(#[$meta:meta])* $type:ident, $label:literal) => {
         $(#[$meta])*
@@ -27,18 +28,18 @@ macro_rules! non_negative_i32 {
             /// The highest value, 2,147,483,647.
             pub const MAX: Self = Self(VALUE_MAX);
 
-            /// Returns this number, if it is at most 2,147,483,647.
+            /// Wraps `value`, or returns `None` if it exceeds [`Self::MAX`].
             #[must_use]
             pub const fn new(value: u32) -> Option<Self> {
                 if value <= VALUE_MAX { Some(Self(value)) } else { None }
             }
 
-            /// Returns the number.
+            /// Returns the value as a plain integer.
             pub const fn get(self) -> u32 {
                 self.0
             }
 
-            /// Returns the next number, if there is one.
+            /// Returns the next higher value, or `None` at [`Self::MAX`].
             pub const fn next(self) -> Option<Self> {
                 match self.0.checked_add(1) {
                     Some(value) => Self::new(value),
@@ -88,27 +89,28 @@ macro_rules! non_negative_i32 {
 }
 
 non_negative_i32! {
-    /// The level of a block, 0 to 2,147,483,647.
+    /// A block height.
     Level, "level"
 }
 
 non_negative_i32! {
-    /// The round at a level, 0 to 2,147,483,647.
+    /// An attempt to agree on the block at a level, counted from 0.
     Round, "round"
 }
 
-/// The level and round of a consensus message. For each key, chain and kind, at most one message is
-/// signed at a level and round.
+/// The position of a consensus message, ordered by level and then by round.
+///
+/// A key must sign at most one message per chain, kind and position.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct LevelRound {
-    /// The level.
+    /// The height of the block that the message proposes or votes for.
     pub level: Level,
-    /// The round.
+    /// The consensus round within that level.
     pub round: Round,
 }
 
 impl LevelRound {
-    /// Creates a pair.
+    /// Returns the position of `round` within `level`.
     pub const fn new(level: Level, round: Round) -> Self {
         Self { level, round }
     }

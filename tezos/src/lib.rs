@@ -1,8 +1,9 @@
-//! Keys, hashes and signatures of Tezos, and the messages that a baker asks to sign.
+//! Tezos keys, hashes and signatures, and a strict decoder for the [messages](message) that bakers
+//! sign.
 //!
-//! **Invariant:** no clock, file, socket or async runtime: the same bytes always give the same
-//! result. The only exceptions are [`SecretKey::generate`], [`SecretKey::encrypt`] and
-//! [`Sharing::split`], which use random numbers of the system.
+//! **Invariant:** this crate uses no clock, file, socket or async runtime, so the same input always
+//! produces the same result. The only exceptions are [`SecretKey::generate`],
+//! [`SecretKey::encrypt`] and [`Sharing::split`], which use the system's random number generator.
 
 #![warn(missing_docs, clippy::missing_errors_doc)]
 

@@ -2,10 +2,10 @@
 
 use crate::{Curve, Digest, PublicKey};
 
-/// The message of a proof of possession: the 48 bytes of a raw public key. That is the signing key,
-/// or another tz4 key in the request (`bls_pk`).
+/// The message that a proof of possession signs: a raw 48-byte public key. This is normally the
+/// signer's own key, but a request can name another tz4 key (`bls_pk`).
 ///
-/// It has its own domain separation tag, so a proof is never the signature of a consensus message.
+/// Proofs use their own domain separation tag, so they can't serve as ordinary signatures.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ProofOfPossession {
     proved: PublicKey,
@@ -13,16 +13,17 @@ pub struct ProofOfPossession {
 }
 
 impl ProofOfPossession {
-    /// Creates the message that `own` signs to prove possession of itself or of `bls_pk_override`.
-    /// Only tz4 keys have one.
+    /// Creates the message for a proof by `signer`, covering `bls_pk_override` or else the signer's
+    /// own key. Returns `None` unless both are tz4 keys.
     #[must_use]
-    pub fn new(own: &PublicKey, bls_pk_override: Option<PublicKey>) -> Option<Self> {
-        let proved = bls_pk_override.unwrap_or_else(|| own.clone());
-        let are_bls = [own, &proved]
-            .iter()
-            .all(|key| key.curve() == Curve::Bls12_381);
+    pub fn new(signer: &PublicKey, bls_pk_override: Option<PublicKey>) -> Option<Self> {
+        let proved = bls_pk_override.unwrap_or_else(|| signer.clone());
+        if signer.curve() != Curve::Bls12_381 || proved.curve() != Curve::Bls12_381 {
+            return None;
+        }
+
         let digest = Digest::of(proved.as_raw());
-        are_bls.then_some(Self { proved, digest })
+        Some(Self { proved, digest })
     }
 
     /// Returns the BLAKE2b-256 hash of the message.

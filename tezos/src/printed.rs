@@ -1,79 +1,92 @@
-//! Prepares text from outside for the places that we write to: the terminal, the log, and commands that people copy.
+//! Escapes untrusted text, so that it can't forge log lines, control a terminal, or inject anything
+//! into a command that an operator copies.
 
 use std::ffi::OsStr;
-use std::fmt::Write as _;
 
 use serde::{Deserialize as _, Deserializer};
 
 use crate::typed::is_hidden;
 
-/// The length at which a text from outside is cut. A refusal that names 64 authorized keys is shorter.
+/// The length at which untrusted text is truncated. It leaves room for a refusal that lists 64
+/// authorized keys.
 const CHARS_MAX: usize = 8_192;
 
-/// Returns a text with the code of each character that a terminal would hide or execute. Line breaks stay.
+/// Replaces invisible and control characters, except newlines, with `\u{...}` escapes.
 #[must_use]
 pub fn visible(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        match is_hidden(c) && c != '\n' {
-            true => shown.extend(c.escape_unicode()),
-            false => shown.push(c),
+        if is_hidden(c) && c != '\n' {
+            escaped.extend(c.escape_unicode());
+        } else {
+            escaped.push(c);
         }
     }
-    shown
+    escaped
 }
 
-/// Returns a text as one visible line. Call it where free text arrives.
+/// Reduces `text` to one printable line of bounded length. Call this wherever free-form text enters
+/// the program.
 #[must_use]
 pub fn line(text: &str) -> String {
-    visible(
-        &text
-            .chars()
-            .take(CHARS_MAX)
-            .collect::<String>()
-            .replace('\n', " "),
-    )
+    let truncated: String = text.chars().take(CHARS_MAX).collect();
+    visible(&truncated.replace('\n', " "))
 }
 
-/// Reads a field with free text as one [`line()`], with `#[serde(deserialize_with)]`.
+/// Deserializes a string and sanitizes it with [`line()`], for `#[serde(deserialize_with)]`.
 ///
 /// # Errors
-/// Returns an error if it is no text.
-pub fn read_line<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    String::deserialize(from).map(|text| line(&text))
+/// Returns an error if the value isn't a string.
+pub fn read_line<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    Ok(line(&text))
 }
 
-/// The same for an optional field.
+/// Like [`read_line`], for an optional field.
 ///
 /// # Errors
-/// Returns the same errors.
-pub fn read_some_line<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    Ok(Option::<String>::deserialize(from)?.as_deref().map(line))
+/// Returns an error if the value is present but isn't a string.
+pub fn read_some_line<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
+    Ok(text.as_deref().map(line))
 }
 
-/// Quotes a path or another value as one word of a shell.
+/// Quotes a value as a single shell argument, in the most readable form that is safe.
 pub fn shell(word: impl AsRef<OsStr>) -> String {
     let word = word.as_ref();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c);
-    match word.to_str() {
-        Some(text)
-            if text.starts_with(is_plain) && text.chars().all(|c| is_plain(c) || c == '#') =>
-        {
-            text.to_owned()
-        }
-        // Our messages have commands between backticks.
-        Some(text) if !text.contains(|c| is_hidden(c) || c == '`') => {
-            format!("'{}'", text.replace('\'', r"'\''"))
-        }
-        Some(_) | None => {
-            let mut quoted = "$'".to_owned();
-            for byte in word.as_encoded_bytes() {
-                match char::from(*byte) {
-                    c if is_plain(c) => quoted.push(c),
-                    _ => drop(write!(quoted, r"\x{byte:02x}")),
-                }
-            }
-            quoted + "'"
+    let Some(text) = word.to_str() else {
+        return ansi_c_quote(word);
+    };
+
+    // `#` starts a comment only at the beginning of a word.
+    if text.starts_with(is_shell_safe) && text.chars().all(|c| is_shell_safe(c) || c == '#') {
+        return text.to_owned();
+    }
+
+    // Our messages put commands between backticks, so a literal one would seem to end the command.
+    if text.contains(|c| is_hidden(c) || c == '`') {
+        return ansi_c_quote(word);
+    }
+
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Quotes `word` as `$'...'`, which can represent arbitrary bytes in printable ASCII.
+fn ansi_c_quote(word: &OsStr) -> String {
+    let mut escaped = String::new();
+    for &byte in word.as_encoded_bytes() {
+        let c = char::from(byte);
+        if is_shell_safe(c) {
+            escaped.push(c);
+        } else {
+            escaped.push_str(&format!(r"\x{byte:02x}"));
         }
     }
+    format!("$'{escaped}'")
+}
+
+fn is_shell_safe(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c)
 }

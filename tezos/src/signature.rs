@@ -1,21 +1,22 @@
-//! Signatures.
+//! The encoding and normalization of signatures on all four curves.
 
 use crate::encoding::{TextAndBinary as _, impl_curve_encodings};
 use crate::{Curve, ParseError, base58};
 
-/// A signature, `edsig...`, `spsig1...`, `p2sig...` or `BLsig...`. It has a valid form, but only
-/// [`PublicKey::verify`](crate::PublicKey::verify) checks it.
+/// A well-formed signature, written as `edsig...`, `spsig1...`, `p2sig...` or `BLsig...`.
+///
+/// Use [`PublicKey::verify`](crate::PublicKey::verify) to check it against a key and a message.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Signature {
     curve: Curve,
     raw: Vec<u8>,
 }
 
-/// The prefix of `sig`, which does not say the curve.
+/// The Base58Check prefix of a generic signature (`sig...`), which doesn't identify its curve.
 const GENERIC_PREFIX: &[u8] = &[0x04, 0x82, 0x2b];
 
 impl Signature {
-    /// Returns the curve.
+    /// Returns the curve of the signing key.
     pub const fn curve(&self) -> Curve {
         self.curve
     }
@@ -36,41 +37,51 @@ impl Signature {
             Curve::P256 => p256::ecdsa::Signature::from_slice(bytes).is_ok(),
             Curve::Bls12_381 => bytes.len() == 96,
         };
-        match valid {
-            true => Ok(Self::new(curve, bytes)),
-            false => Err(ParseError::Invalid {
+        if !valid {
+            return Err(ParseError::Invalid {
                 what: Self::NAME,
                 curve,
-            }),
+            });
+        }
+
+        Ok(Self::new(curve, bytes))
+    }
+
+    /// Wraps bytes that are already known to be well formed.
+    pub(crate) fn new(curve: Curve, raw: impl Into<Vec<u8>>) -> Self {
+        Self {
+            curve,
+            raw: raw.into(),
         }
     }
 
-    /// Creates a signature of bytes that are valid.
-    pub(crate) fn new(curve: Curve, raw: impl Into<Vec<u8>>) -> Self {
-        let raw = raw.into();
-        Self { curve, raw }
-    }
-
-    /// Reads the text of a signature of `curve`, with the prefix of the curve (`edsig` and so on)
-    /// or with `sig...`, which BLS does not have.
+    /// Parses a signature whose curve is known. Unlike `FromStr`, this also accepts the generic
+    /// `sig...` encoding, which exists for every curve except BLS.
     ///
     /// # Errors
-    /// Returns an error if the text is not a signature of this curve.
+    /// Returns an error if the text isn't a signature on `curve`.
     pub fn parse(curve: Curve, text: &str) -> Result<Self, ParseError> {
         let decoded = base58::decode(Self::NAME, text)?;
-        let (prefix, problem) = (prefix(curve), wrong_prefix_message(curve));
-        let mut raw = decoded.strip_prefix(prefix);
-        if curve != Curve::Bls12_381 {
-            raw = raw.or_else(|| decoded.strip_prefix(GENERIC_PREFIX));
+
+        if let Some(raw) = decoded.strip_prefix(prefix(curve)) {
+            return Self::from_raw(curve, raw);
         }
-        let what = Self::NAME;
-        Self::from_raw(curve, raw.ok_or(ParseError::Form { what, problem })?)
+        if curve != Curve::Bls12_381
+            && let Some(raw) = decoded.strip_prefix(GENERIC_PREFIX)
+        {
+            return Self::from_raw(curve, raw);
+        }
+
+        Err(ParseError::malformed(
+            Self::NAME,
+            wrong_prefix_message(curve),
+        ))
     }
 
-    /// Returns the ECDSA signature with a low s. Other signatures are not changed.
+    /// Converts an ECDSA signature to its low-s form, and returns other signatures unchanged.
     ///
-    /// Both (r, s) and (r, n-s) verify. A block hash covers the signature, so two forms of one
-    /// signature are two blocks. Only one form is ever released.
+    /// Both (r, s) and (r, n - s) are valid ECDSA signatures. Because a block's hash covers its
+    /// signature, releasing both would produce two different blocks, which is double baking.
     pub fn normalized(self) -> Self {
         let low = match self.curve {
             Curve::Secp256k1 => k256::ecdsa::Signature::from_slice(&self.raw)
@@ -79,6 +90,7 @@ impl Signature {
                 .map(|signature| signature.normalize_s().to_bytes().to_vec()),
             Curve::Ed25519 | Curve::Bls12_381 => return self,
         };
+
         let raw = low.unwrap_or(self.raw);
         Self { raw, ..self }
     }
@@ -106,7 +118,6 @@ const fn wrong_prefix_message(curve: Curve) -> &'static str {
     }
 }
 
-// `sig...` needs `Signature::parse`.
 impl_curve_encodings!(
     Signature,
     "signature",

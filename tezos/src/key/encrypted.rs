@@ -33,7 +33,7 @@ pub struct EncryptedSecretKey {
 /// An encrypted key could not be decrypted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DecryptError {
-    /// The password is wrong, or the key has changed. It is not possible to tell which.
+    /// The password is wrong or the ciphertext is corrupt. The two cases are indistinguishable.
     #[error("wrong password for this {0} key, or the key was altered")]
     Password(Curve),
     /// The password is right, but the data is not a secret key of this curve.
@@ -47,17 +47,19 @@ impl EncryptedSecretKey {
         self.curve
     }
 
-    /// Decrypts the key. This takes some tens of milliseconds.
+    /// Decrypts the key. This blocks for tens of milliseconds.
     ///
     /// # Errors
     /// Returns an error if the password is wrong or the data is not a key.
     pub fn decrypt(&self, password: &[u8]) -> Result<SecretKey, DecryptError> {
         let (salt, sealed) = self.raw.split_at(SALT_LEN);
         let (tag, ciphertext) = sealed.split_at(TAG_LEN);
+
         let (mut cipher, mac) = secretbox(password, salt);
         if !bool::from(mac.compute_unpadded(ciphertext).as_slice().ct_eq(tag)) {
             return Err(DecryptError::Password(self.curve));
         }
+
         let mut secret = Zeroizing::new(ciphertext.to_vec());
         cipher.apply_keystream(&mut secret);
         SecretKey::from_raw(self.curve, &secret)
@@ -66,8 +68,10 @@ impl EncryptedSecretKey {
 
     fn from_raw(curve: Curve, raw: &[u8]) -> Result<Self, ParseError> {
         let raw: [u8; SALT_LEN + TAG_LEN + SECRET_LEN] = exact_array(Self::NAME, raw)?;
-        let raw = raw.to_vec();
-        Ok(Self { curve, raw })
+        Ok(Self {
+            curve,
+            raw: raw.to_vec(),
+        })
     }
 
     const fn as_raw(&self) -> &[u8] {
@@ -76,29 +80,32 @@ impl EncryptedSecretKey {
 }
 
 impl SecretKey {
-    /// Encrypts the key with a random salt. This takes some tens of milliseconds.
+    /// Encrypts the key with a random salt. This blocks for tens of milliseconds.
     ///
     /// # Errors
-    /// Returns an error if the system has no random numbers.
+    /// Returns an error if the system's random number generator fails.
     pub fn encrypt(&self, password: &[u8]) -> Result<EncryptedSecretKey, RandomnessError> {
         let mut salt = [0; SALT_LEN];
         getrandom::fill(&mut salt).map_err(RandomnessError::Source)?;
+
         let (mut cipher, mac) = secretbox(password, &salt);
         let mut sealed = self.to_raw();
         cipher.apply_keystream(sealed.as_mut_slice());
         let tag = mac.compute_unpadded(sealed.as_slice());
+
         let curve = self.public_key().curve();
         let raw = [&salt, tag.as_slice(), sealed.as_slice()].concat();
         Ok(EncryptedSecretKey { curve, raw })
     }
 }
 
-/// Returns the cipher and the authenticator of a NaCl secretbox. The first 32 bytes of the key
-/// stream are the key of the authenticator.
+/// Derives the cipher and MAC of a NaCl secretbox from a password.
 fn secretbox(password: &[u8], salt: &[u8]) -> (XSalsa20, Poly1305) {
     let mut key = Zeroizing::new([0; 32]);
     pbkdf2::pbkdf2_hmac::<Sha512>(password, salt, PBKDF2_ROUNDS, key.as_mut_slice());
     let mut cipher = XSalsa20::new((&*key).into(), &[0; 24].into());
+
+    // The MAC key is the first 32 bytes of the keystream, and the message uses the rest.
     let mut mac_key = Zeroizing::new([0; 32]);
     cipher.apply_keystream(mac_key.as_mut_slice());
     let mac = Poly1305::new((&*mac_key).into());
@@ -119,5 +126,5 @@ impl_curve_encodings!(
     "encrypted secret key",
     prefix,
     "edesk, spesk, p2esk or BLesk",
-    after "encrypted:"
+    scheme = "encrypted:"
 );

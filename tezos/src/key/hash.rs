@@ -1,4 +1,4 @@
-//! Public key hashes.
+//! Public key hashes, the addresses by which Tezos and the signer API refer to keys.
 
 use crate::encoding::{TextAndBinary as _, exact_array, impl_curve_encodings};
 use crate::{Curve, ParseError};
@@ -12,7 +12,7 @@ pub struct PublicKeyHash {
 }
 
 impl PublicKeyHash {
-    /// The size of the binary form.
+    /// The length of the binary encoding, in bytes.
     pub const LEN: usize = 21;
 
     pub(crate) const fn new(curve: Curve, hash: [u8; 20]) -> Self {
@@ -33,7 +33,7 @@ impl PublicKeyHash {
         self.curve
     }
 
-    /// Returns the binary form of Tezos: the tag of the curve and the 20 bytes of the hash.
+    /// Returns the Tezos binary encoding: the curve's tag followed by the 20-byte hash.
     pub fn to_bytes(&self) -> [u8; Self::LEN] {
         let mut bytes = [self.curve.code(); Self::LEN];
         let (_tag, hash) = bytes.split_at_mut(1);
@@ -41,11 +41,11 @@ impl PublicKeyHash {
         bytes
     }
 
-    /// Reads the binary form.
+    /// Parses the Tezos binary encoding.
     ///
     /// # Errors
-    /// Returns an error for an unknown curve. (4 is tz5, ML-DSA-44, which cannot be a consensus key
-    /// in any known protocol.)
+    /// Returns an error if the curve's tag is unknown. That includes tag 4 (tz5, ML-DSA-44), which
+    /// no supported protocol accepts as a consensus key.
     pub fn from_bytes(bytes: &[u8; Self::LEN]) -> Result<Self, ParseError> {
         Self::from_binary(bytes)
     }

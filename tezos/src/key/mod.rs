@@ -1,4 +1,4 @@
-//! Public, secret, encrypted and shared keys.
+//! Public, secret, encrypted and threshold keys, compatible with Octez.
 
 mod encrypted;
 mod hash;
@@ -17,6 +17,6 @@ pub use sharing::{Sharing, SharingError, SplitNumber};
 /// `bls12_381_signature.ml`, `MinPk.Pop`).
 const SIGNATURE_TAG: &[u8] = b"BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";
 
-/// The domain separation tag of BLS proofs of possession. It is another one, so a proof is never a
-/// signature.
+/// The domain separation tag of BLS proofs of possession. It differs from [`SIGNATURE_TAG`], so a
+/// proof never verifies as a signature, or vice versa.
 const POSSESSION_TAG: &[u8] = b"BLS_POP_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";

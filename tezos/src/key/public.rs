@@ -1,4 +1,4 @@
-//! Public keys.
+//! Public keys and signature verification.
 
 use blst::BLST_ERROR;
 use k256::ecdsa::signature::hazmat::PrehashVerifier as _;
@@ -15,11 +15,11 @@ pub struct PublicKey {
     raw: Vec<u8>,
 }
 
-/// Proof that a signature was verified. Only the functions of [`PublicKey`] create it.
+/// Proof that a signature was verified. Only [`PublicKey`]'s methods can construct one.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Verified(());
 
-/// A signature does not verify.
+/// The reason that a signature failed verification.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VerifyError {
     /// The signature and the key have different curves.
@@ -33,18 +33,18 @@ pub enum VerifyError {
     /// The ECDSA signature has a high s. [`Signature::normalized`] returns it with a low s.
     #[error("this {0} signature has a high s, which is never released")]
     HighS(Curve),
-    /// The signature is by another key or of another message.
+    /// The signature was made with a different key, or for a different message.
     #[error("the signature is not this key's signature of this message")]
     Mismatch,
 }
 
 impl PublicKey {
-    /// Returns the curve.
+    /// Returns the curve, which determines the signature scheme.
     pub const fn curve(&self) -> Curve {
         self.curve
     }
 
-    /// Returns the hash of the key.
+    /// Returns the key's address, such as `tz1...`.
     pub fn hash(&self) -> PublicKeyHash {
         PublicKeyHash::new(self.curve, hash::blake2b_160(&self.raw))
     }
@@ -62,15 +62,16 @@ impl PublicKey {
     /// point that a key can have. That excludes the point at infinity, points outside the
     /// prime-order group (BLS) and points of small order (Ed25519).
     pub fn from_raw(curve: Curve, bytes: &[u8]) -> Result<Self, ParseError> {
-        let what = Self::NAME;
-        let (expected, found) = (curve.public_key_len(), bytes.len());
-        if found != expected {
+        if bytes.len() != curve.public_key_len() {
             return Err(ParseError::Length {
-                what,
-                expected,
-                found,
+                what: Self::NAME,
+                expected: curve.public_key_len(),
+                found: bytes.len(),
             });
         }
+
+        // Re-encoding the point rejects noncanonical input, which would give one key a second
+        // address.
         let valid = match curve {
             Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(bytes)
                 .is_ok_and(|key| !key.is_weak() && key.to_edwards().compress().0 == *bytes),
@@ -80,26 +81,33 @@ impl PublicKey {
                 .is_ok_and(|key| key.to_sec1_point(true).as_bytes() == bytes),
             Curve::Bls12_381 => blst::min_pk::PublicKey::key_validate(bytes).is_ok(),
         };
-        let raw = bytes.to_vec();
-        match valid {
-            true => Ok(Self { curve, raw }),
-            false => Err(ParseError::Invalid { what, curve }),
+        if !valid {
+            return Err(ParseError::Invalid {
+                what: Self::NAME,
+                curve,
+            });
         }
+
+        Ok(Self {
+            curve,
+            raw: bytes.to_vec(),
+        })
     }
 
-    /// Verifies a signature. For tz1 to tz3 keys it is of the BLAKE2b-256 hash of the message, for
-    /// tz4 keys of the message itself.
+    /// Verifies a signature of `message`. As in Octez, tz4 keys sign the message itself, while
+    /// other keys sign its BLAKE2b-256 hash.
     ///
-    /// Both ECDSA curves need a low s, although Octez accepts a high one for tz3.
+    /// ECDSA signatures must have a low s, even though Octez accepts a high s for tz3.
     ///
     /// # Errors
     /// Returns an error if the signature does not verify.
     pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<Verified, VerifyError> {
         self.check_form(signature)?;
-        let (key, raw) = (self.as_raw(), signature.as_raw());
-        let digest = Digest::of(message);
-        let digest = digest.as_bytes();
-        let right = match self.curve {
+
+        let key = self.as_raw();
+        let raw = signature.as_raw();
+        let Digest(digest) = &Digest::of(message);
+        let result = match self.curve {
             Curve::Ed25519 => ed25519_dalek::VerifyingKey::try_from(key).and_then(|key| {
                 key.verify_strict(digest, &ed25519_dalek::Signature::from_slice(raw)?)
             }),
@@ -111,7 +119,8 @@ impl PublicKey {
             }),
             Curve::Bls12_381 => return self.verify_bls(message, SIGNATURE_TAG, signature),
         };
-        match right {
+
+        match result {
             Ok(()) => Ok(Verified(())),
             Err(_) => Err(VerifyError::Mismatch),
         }
@@ -133,17 +142,16 @@ impl PublicKey {
         }
     }
 
-    /// Checks that a signature has the curve of this key, and a low s.
+    /// Checks that `signature` is on this key's curve and normalized.
     fn check_form(&self, signature: &Signature) -> Result<(), VerifyError> {
-        let (key, signature_curve) = (self.curve, signature.curve());
-        if key != signature_curve {
+        if signature.curve() != self.curve {
             return Err(VerifyError::Curve {
-                key,
-                signature: signature_curve,
+                key: self.curve,
+                signature: signature.curve(),
             });
         }
         if signature.has_high_s() {
-            return Err(VerifyError::HighS(key));
+            return Err(VerifyError::HighS(self.curve));
         }
         Ok(())
     }
@@ -154,16 +162,17 @@ impl PublicKey {
         tag: &[u8],
         signature: &Signature,
     ) -> Result<Verified, VerifyError> {
-        let key = blst::min_pk::PublicKey::from_bytes(&self.raw);
-        let signature = blst::min_pk::Signature::sig_validate(signature.as_raw(), true);
-        let (Ok(key), Ok(signature)) = (key, signature) else {
+        let key = blst::min_pk::PublicKey::from_bytes(&self.raw)
+            .map_err(|_invalid| VerifyError::Mismatch)?;
+        let signature = blst::min_pk::Signature::sig_validate(signature.as_raw(), true)
+            .map_err(|_invalid| VerifyError::Mismatch)?;
+
+        // The `false` arguments skip the subgroup checks, which `sig_validate` and `from_raw` have
+        // already performed.
+        if signature.verify(false, message, tag, &[], &key, false) != BLST_ERROR::BLST_SUCCESS {
             return Err(VerifyError::Mismatch);
-        };
-        // Both were validated when they were read.
-        match signature.verify(false, message, tag, &[], &key, false) == BLST_ERROR::BLST_SUCCESS {
-            true => Ok(Verified(())),
-            false => Err(VerifyError::Mismatch),
         }
+        Ok(Verified(()))
     }
 }
 

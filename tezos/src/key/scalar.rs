@@ -1,4 +1,4 @@
-//! Numbers modulo the order of BLS12-381. Their arithmetic takes constant time.
+//! Constant-time arithmetic in the scalar field of BLS12-381, for Shamir's secret sharing.
 
 use crypto_bigint::modular::ConstMontyForm;
 use crypto_bigint::{U256, const_monty_params};
@@ -11,7 +11,7 @@ const_monty_params!(
     "The order of BLS12-381"
 );
 
-/// The number of bits of a scalar.
+/// The bit length of the group order.
 pub(super) const BITS: usize = 255;
 
 /// A number modulo the order of BLS12-381. The default is zero.
@@ -46,20 +46,23 @@ impl Scalar {
         Self(self.0.mul(&other.0))
     }
 
-    /// Returns 1, x, x² and so on: the weights of the coefficients in the value of a polynomial at `x`.
+    /// Returns 1, x, x² and so on, for evaluating a polynomial at `x`.
     pub(super) fn powers(x: u64) -> impl Iterator<Item = Self> {
         let x = Self::new(x);
         std::iter::successors(Some(Self::ONE), move |last| Some(last.mul(x)))
     }
 
-    /// Returns the weight of the value at `x` in the value at zero, for a polynomial that is known at `all`
-    /// these places (Lagrange).
-    pub(super) fn lagrange_weight(x: u64, all: impl Iterator<Item = u64>) -> Option<Self> {
-        let (mut above, mut below) = (Self::ONE, Self::ONE);
-        for other in all.filter(|other| *other != x).map(Self::new) {
-            above = above.mul(other);
-            below = below.mul(Self(other.0.sub(&Self::new(x).0)));
+    /// Returns the Lagrange coefficient of `x`: the weight of f(x) when f(0) is interpolated from
+    /// the values of f at `points`.
+    pub(super) fn lagrange_weight(x: u64, points: impl Iterator<Item = u64>) -> Option<Self> {
+        let mut numerator = Self::ONE;
+        let mut denominator = Self::ONE;
+        for other in points.filter(|point| *point != x).map(Self::new) {
+            numerator = numerator.mul(other);
+            denominator = denominator.mul(Self(other.0.sub(&Self::new(x).0)));
         }
-        Option::from(below.0.invert()).map(|inverse| above.mul(Self(inverse)))
+
+        let inverse = Option::from(denominator.0.invert())?;
+        Some(numerator.mul(Self(inverse)))
     }
 }

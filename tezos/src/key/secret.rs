@@ -1,4 +1,4 @@
-//! Secret keys in memory.
+//! Generates, parses and signs with secret keys that are held in memory.
 
 use std::fmt;
 
@@ -8,10 +8,11 @@ use zeroize::Zeroizing;
 use super::{EncryptedSecretKey, POSSESSION_TAG, PublicKey, SIGNATURE_TAG};
 use crate::{Curve, Digest, ParseError, Signature, base58};
 
-/// A secret key. The same message always gets the same signature.
+/// A secret key. Signing is deterministic on every curve.
 ///
-/// **Invariant:** it is wiped when dropped and is not `Clone`. Only [`SecretKey::reveal`] and
-/// [`SecretKey::to_raw`] return the secret; `Debug` does not show it, and it cannot be serialized.
+/// **Invariant:** the secret is zeroized on drop, and only [`SecretKey::reveal`] and
+/// [`SecretKey::to_raw`] expose it. The type is neither `Clone` nor serializable, and its `Debug`
+/// output shows only the address.
 pub struct SecretKey {
     // Boxed, so that moving the key leaves no copies on the stack.
     secret: Box<Secret>,
@@ -25,28 +26,32 @@ enum Secret {
     Bls12_381(blst::min_pk::SecretKey),
 }
 
-/// The system has no usable random numbers.
+/// The system's random number generator didn't provide usable bytes.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum RandomnessError {
-    /// There are none.
+    /// The generator failed.
     #[error("the operating system's random source gave no bytes: {0}")]
     Source(getrandom::Error),
-    /// They are no secret key, like one seed in 2^32 (P-256) or 2^128 (secp256k1).
+    /// The bytes are out of range for a secret key. This happens by chance to one seed in 2^32 for
+    /// P-256, and one in 2^128 for secp256k1.
     #[error("the operating system's random source gave bytes that are no secret key; try again")]
     Unusable,
 }
 
-/// The prefix of an `edsk` with both halves of the key pair.
+/// The Base58Check prefix of the 64-byte `edsk` encoding, which includes the public key.
 const ED25519_PAIR_PREFIX: &[u8] = &[0x2b, 0xf6, 0x4e, 0x07];
 
 impl SecretKey {
+    const NAME: &str = "secret key";
+
     /// Creates a random key.
     ///
     /// # Errors
-    /// Returns an error if the system has no random numbers.
+    /// Returns an error if the system's random number generator fails.
     pub fn generate(curve: Curve) -> Result<Self, RandomnessError> {
         let mut seed = Zeroizing::new([0; 32]);
         getrandom::fill(seed.as_mut_slice()).map_err(RandomnessError::Source)?;
+
         let key = match curve {
             Curve::Bls12_381 => blst::min_pk::SecretKey::key_gen(seed.as_slice(), &[])
                 .map_err(|_too_short| invalid(curve))
@@ -58,30 +63,37 @@ impl SecretKey {
         key.map_err(|_too_large| RandomnessError::Unusable)
     }
 
-    /// Reads a plain secret key: `edsk...` (32 or 64 bytes), `spsk...`, `p2sk...` or `BLsk...`,
-    /// with or without `unencrypted:` before it.
+    /// Reads an unencrypted secret key: `edsk...` (32 or 64 bytes), `spsk...`, `p2sk...` or
+    /// `BLsk...`, with or without `unencrypted:` before it.
     ///
     /// # Errors
-    /// Returns an error if the text is not a plain secret key.
+    /// Returns an error if the text is not an unencrypted secret key.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         if text.starts_with("encrypted:") || text.parse::<EncryptedSecretKey>().is_ok() {
             return Err(ParseError::Encrypted);
         }
-        let what = "secret key";
-        let decoded = base58::decode(what, text.strip_prefix("unencrypted:").unwrap_or(text))?;
+
+        let text = text.strip_prefix("unencrypted:").unwrap_or(text);
+        let decoded = base58::decode(Self::NAME, text)?;
         if let Some(pair) = decoded.strip_prefix(ED25519_PAIR_PREFIX) {
-            let pair = pair.try_into().ok();
-            let key =
-                pair.and_then(|pair| ed25519_dalek::SigningKey::from_keypair_bytes(pair).ok());
-            return Self::from_secret(Secret::Ed25519(key.ok_or_else(|| invalid(Curve::Ed25519))?));
+            let key = pair
+                .try_into()
+                .ok()
+                .and_then(|pair| ed25519_dalek::SigningKey::from_keypair_bytes(pair).ok())
+                .ok_or_else(|| invalid(Curve::Ed25519))?;
+            return Self::from_secret(Secret::Ed25519(key));
         }
+
         for curve in Curve::ALL {
             if let Some(raw) = decoded.strip_prefix(prefix(*curve)) {
                 return Self::from_raw(*curve, raw);
             }
         }
-        let problem = "does not start with edsk, spsk, p2sk or BLsk";
-        Err(ParseError::Form { what, problem })
+
+        Err(ParseError::malformed(
+            Self::NAME,
+            "does not start with edsk, spsk, p2sk or BLsk",
+        ))
     }
 
     /// Reads 32 bytes: an Ed25519 seed, a big-endian ECDSA scalar, or a *little-endian* BLS scalar,
@@ -101,10 +113,12 @@ impl SecretKey {
             Curve::Bls12_381 => {
                 let mut big_endian = Zeroizing::new(raw.to_vec());
                 big_endian.reverse();
-                let key = blst::min_pk::SecretKey::from_bytes(&big_endian);
-                key.ok().map(Secret::Bls12_381)
+                blst::min_pk::SecretKey::from_bytes(&big_endian)
+                    .ok()
+                    .map(Secret::Bls12_381)
             }
         };
+
         Self::from_secret(secret.ok_or_else(|| invalid(curve))?)
     }
 
@@ -122,6 +136,7 @@ impl SecretKey {
             }
             Secret::Bls12_381(key) => (Curve::Bls12_381, key.sk_to_pk().compress().to_vec()),
         };
+
         let public = PublicKey::from_raw(curve, &raw)?;
         Ok(Self { secret, public })
     }
@@ -134,7 +149,7 @@ impl SecretKey {
         Self::from_raw(self.public.curve(), self.to_raw().as_slice())
     }
 
-    /// Returns the public key.
+    /// Returns the public key, which was derived when this key was created.
     pub const fn public_key(&self) -> &PublicKey {
         &self.public
     }
@@ -159,10 +174,12 @@ impl SecretKey {
             }
             Secret::Bls12_381(key) => key.sign(message, SIGNATURE_TAG, &[]).compress().to_vec(),
         };
+
         Signature::new(self.public.curve(), raw).normalized()
     }
 
-    /// Proves possession over `message`, the raw public key to prove. Only tz4 keys can do that.
+    /// Signs a proof of possession for `message`, a raw public key. Returns `None` unless this is a
+    /// tz4 key.
     #[must_use]
     pub fn prove_possession(&self, message: &[u8]) -> Option<Signature> {
         match &*self.secret {
@@ -174,10 +191,10 @@ impl SecretKey {
         }
     }
 
-    /// Returns where the secret is in memory and its size, to keep it from being swapped to disk.
+    /// Returns the address and size of the secret, so that the caller can lock it into RAM.
     pub fn memory(&self) -> (*const u8, usize) {
-        let place: *const Secret = &raw const *self.secret;
-        (place.cast(), size_of::<Secret>())
+        let address: *const Secret = &raw const *self.secret;
+        (address.cast(), size_of::<Secret>())
     }
 
     /// Returns the secret key as text, as Octez exports it.
@@ -211,8 +228,10 @@ const fn prefix(curve: Curve) -> &'static [u8] {
 }
 
 const fn invalid(curve: Curve) -> ParseError {
-    let what = "secret key";
-    ParseError::Invalid { what, curve }
+    ParseError::Invalid {
+        what: SecretKey::NAME,
+        curve,
+    }
 }
 
 /// Signs `digest` with the nonce of RFC 6979 (SHA-256, no additional data).

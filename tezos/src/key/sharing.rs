@@ -1,7 +1,9 @@
-//! Splits a tz4 key into shares, and adds up their signatures.
+//! Threshold signatures for tz4 keys, based on Shamir's secret sharing.
 //!
-//! The key is the value of a random polynomial at zero, and the share of node `i` is its value at `i` (Shamir).
-//! A share is itself a secret key. Its signature of a message is a *part*.
+//! The full key is f(0) for a random polynomial f, and the node with ID `i` holds the share f(i). A
+//! share is an ordinary BLS secret key, whose signatures are called *partial signatures*. Because
+//! BLS is linear, interpolating enough of them yields the full key's signature without ever
+//! reconstructing the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,26 +15,27 @@ use super::scalar::{BITS, Scalar};
 use super::{PublicKey, RandomnessError, SecretKey};
 use crate::{Curve, Digest, Signature};
 
-/// The maximum number of holders, so that a damaged file cannot cause much work.
+/// The maximum number of share holders, which bounds the work that a corrupt file can cause.
 const HOLDERS_MAX: usize = 16;
 
-/// How a key is split. All of it is public.
+/// The public parameters of one split of a key, used to verify and combine partial signatures.
 ///
-/// **Invariant:** no holder is 0, whose share would be the key. The threshold is a majority of the holders, and at
-/// least 2.
+/// **Invariant:** no holder has ID 0, because that share would be the full key. The threshold is at
+/// least 2 and a majority of the holders.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Sharing {
     public_key: PublicKey,
-    /// The public keys of the other coefficients of the polynomial.
+    /// The public keys of the polynomial's coefficients, apart from the constant term.
     other_coefficients: Vec<PublicKey>,
     holders: BTreeSet<u64>,
     id: Digest,
 }
 
-/// The place of a split among those of its key. The whole key has signed it, so no node can forge it.
+/// A sequence number that tells which of a key's splits is the latest. It's signed with the full
+/// key, so no single node can forge it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct SplitNumber {
-    /// The first split has 1.
+    /// The sequence number, starting at 1.
     pub number: u64,
     /// The [id](Sharing::id) of the split.
     pub id: Digest,
@@ -40,7 +43,7 @@ pub struct SplitNumber {
 }
 
 impl SplitNumber {
-    /// Gives a split of this key its number.
+    /// Certifies with the full key that the split `id` has the given number.
     pub fn new(key: &SecretKey, id: Digest, number: u64) -> Self {
         Self {
             number,
@@ -49,7 +52,7 @@ impl SplitNumber {
         }
     }
 
-    /// Returns whether this key has signed it.
+    /// Returns whether `key` certified this number.
     pub fn is_of(&self, key: &PublicKey) -> bool {
         key.verify(
             Self::signed_text(self.number, self.id).as_bytes(),
@@ -58,36 +61,38 @@ impl SplitNumber {
         .is_ok()
     }
 
-    /// No message of Tezos starts with a `Q`.
+    /// Stored signatures cover this exact text, so it must not change. They are useless on chain,
+    /// because `Q` isn't the magic byte of any Tezos message.
     fn signed_text(number: u64, id: Digest) -> String {
         format!("Quorate: split {number} is {id}.")
     }
 }
 
-/// Why a key cannot be split in this way.
+/// The reason that a key can't be split as requested.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum SharingError {
-    /// Other signatures cannot be added up.
+    /// The key isn't a BLS key, so partial signatures couldn't be combined.
     #[error("only a tz4 key can be split")]
     Curve,
-    /// A holder is 0, or there are too many.
+    /// A holder has ID 0, or there are too many holders.
     #[error("there may be at most {HOLDERS_MAX} nodes, and their ids start with 1")]
     Holders,
-    /// Two groups without a common node could sign, or no group.
+    /// The threshold is unreachable, or would let a single node or two disjoint groups sign.
     #[error("the threshold must be a majority of the nodes, and at least 2")]
     Threshold,
-    /// The system has no usable random numbers.
+    /// The random coefficients couldn't be generated.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
 }
 
 impl Sharing {
-    /// Creates a sharing from the public keys of its coefficients. The first one is the key.
+    /// Creates a sharing from the public keys of the polynomial's coefficients, starting with the
+    /// full key. The number of coefficients is the threshold.
     ///
     /// # Errors
-    /// Returns an error if the keys, their number or the holders cannot be right.
+    /// Returns an error if a key isn't a tz4 key, or if the threshold or holders are invalid.
     pub fn new(coefficients: &[PublicKey], holders: BTreeSet<u64>) -> Result<Self, SharingError> {
-        let (threshold, count) = (coefficients.len(), holders.len());
+        let count = holders.len();
         if holders.contains(&0) || count > HOLDERS_MAX {
             return Err(SharingError::Holders);
         }
@@ -97,12 +102,19 @@ impl Sharing {
         {
             return Err(SharingError::Curve);
         }
-        let fits = (2..=count).contains(&threshold) && threshold.saturating_mul(2) > count;
-        let first = coefficients.split_first().filter(|_| fits);
-        let (public_key, other_coefficients) = first.ok_or(SharingError::Threshold)?;
+
+        let threshold = coefficients.len();
+        let is_majority = threshold.saturating_mul(2) > count;
+        if !is_majority || !(2..=count).contains(&threshold) {
+            return Err(SharingError::Threshold);
+        }
+        let (public_key, other_coefficients) =
+            coefficients.split_first().ok_or(SharingError::Threshold)?;
+
         let mut bytes = format!("quorate sharing 1: {threshold} of {count}").into_bytes();
         bytes.extend(coefficients.iter().flat_map(PublicKey::as_raw));
         bytes.extend(holders.iter().flat_map(|holder| holder.to_be_bytes()));
+
         Ok(Self {
             public_key: public_key.clone(),
             other_coefficients: other_coefficients.to_vec(),
@@ -111,11 +123,11 @@ impl Sharing {
         })
     }
 
-    /// Splits a key, so that any `threshold` of the holders can sign. Returns the share of each holder. Shares of
-    /// two calls do not fit together.
+    /// Splits `key` so that any `threshold` of the holders can sign, and returns each holder's
+    /// share. Shares from different splits can't be combined.
     ///
     /// # Errors
-    /// Returns the errors of [`Self::new`], or an error if the system has no random numbers.
+    /// Returns the errors of [`Self::new`], or an error if the random number generator fails.
     pub fn split(
         key: &SecretKey,
         threshold: usize,
@@ -124,12 +136,15 @@ impl Sharing {
         if threshold > holders.len() {
             return Err(SharingError::Threshold);
         }
-        let random_coefficients = (1..threshold).map(|_| SecretKey::generate(Curve::Bls12_381));
-        let random_coefficients: Vec<_> = random_coefficients.collect::<Result<_, _>>()?;
+
+        let random_coefficients = (1..threshold)
+            .map(|_| SecretKey::generate(Curve::Bls12_381))
+            .collect::<Result<Vec<_>, _>>()?;
         Self::split_with(key, &random_coefficients, holders)
     }
 
-    /// Splits a key with these further coefficients, which must be random and secret.
+    /// Like [`Self::split`], but the caller supplies the polynomial's remaining coefficients, which
+    /// must be random and secret.
     ///
     /// # Errors
     /// Returns the errors of [`Self::new`].
@@ -138,75 +153,100 @@ impl Sharing {
         random_coefficients: &[SecretKey],
         holders: &BTreeSet<u64>,
     ) -> Result<(Self, BTreeMap<u64, SecretKey>), SharingError> {
-        let polynomial = || std::iter::once(key).chain(random_coefficients);
-        let public: Vec<_> = polynomial().map(|one| one.public_key().clone()).collect();
-        let sharing = Self::new(&public, holders.clone())?;
+        let polynomial: Vec<&SecretKey> = std::iter::once(key).chain(random_coefficients).collect();
+        let public_keys: Vec<_> = polynomial
+            .iter()
+            .map(|coefficient| coefficient.public_key().clone())
+            .collect();
+        let sharing = Self::new(&public_keys, holders.clone())?;
+
         let mut shares = BTreeMap::new();
         for holder in holders {
             let mut value = Zeroizing::new(Scalar::default());
-            for (coefficient, power) in polynomial().zip(Scalar::powers(*holder)) {
+            for (coefficient, power) in polynomial.iter().zip(Scalar::powers(*holder)) {
                 *value = value.add(Scalar::from_bytes(&coefficient.to_raw()).mul(power));
             }
+
             let bytes = Zeroizing::new(value.to_bytes());
-            let share = SecretKey::from_raw(Curve::Bls12_381, bytes.as_slice());
-            shares.insert(*holder, share.map_err(|_zero| RandomnessError::Unusable)?);
+            let share = SecretKey::from_raw(Curve::Bls12_381, bytes.as_slice())
+                .map_err(|_zero| RandomnessError::Unusable)?;
+            shares.insert(*holder, share);
         }
+
         Ok((sharing, shares))
     }
 
-    /// Returns the key that is split.
+    /// Returns the public key of the full key.
     pub const fn public_key(&self) -> &PublicKey {
         &self.public_key
     }
 
-    /// Returns the public keys of all coefficients.
+    /// Returns the public keys of the polynomial's coefficients, starting with the constant term.
     pub fn coefficients(&self) -> impl Iterator<Item = &PublicKey> {
         std::iter::once(&self.public_key).chain(&self.other_coefficients)
     }
 
-    /// Returns how many parts make a signature.
+    /// Returns how many partial signatures are needed for a full signature.
     pub const fn threshold(&self) -> usize {
         self.other_coefficients.len().saturating_add(1)
     }
 
-    /// Returns the nodes that have a share.
+    /// Returns the IDs of the nodes that hold a share.
     pub const fn holders(&self) -> &BTreeSet<u64> {
         &self.holders
     }
 
-    /// Returns a hash of the coefficients and the holders.
+    /// Returns the hash of the coefficients and holders, which identifies this split.
     pub const fn id(&self) -> Digest {
         self.id
     }
 
-    /// Returns the public key of a holder's share, which verifies its parts.
+    /// Returns the public key that verifies a holder's partial signatures, or `None` if the node
+    /// holds no share.
     pub fn public_share(&self, holder: u64) -> Option<PublicKey> {
-        let powers = Scalar::powers(*self.holders.get(&holder)?).take(self.threshold());
-        let weights: Vec<u8> = powers.flat_map(Scalar::to_bytes).collect();
+        if !self.holders.contains(&holder) {
+            return None;
+        }
+
+        // Evaluating the polynomial on the coefficients' public keys gives the public key of
+        // f(holder).
+        let weights: Vec<u8> = Scalar::powers(holder)
+            .take(self.threshold())
+            .flat_map(Scalar::to_bytes)
+            .collect();
         let points = self
             .coefficients()
-            .map(|key| min_pk::PublicKey::from_bytes(key.as_raw()));
-        let points: Vec<_> = points.collect::<Result<_, _>>().ok()?;
+            .map(|key| min_pk::PublicKey::from_bytes(key.as_raw()).ok())
+            .collect::<Option<Vec<_>>>()?;
+
         let sum = points.mult(&weights, BITS).to_public_key();
         PublicKey::from_raw(Curve::Bls12_381, &sum.compress()).ok()
     }
 
-    /// Adds up the parts of the first holders. If all of these are valid, the sum is the signature of the whole key,
-    /// so the caller must verify it. Returns `None` if there are too few, or one is no point of the group.
-    pub fn combine(&self, parts: &BTreeMap<u64, Signature>) -> Option<Signature> {
-        let parts = parts
+    /// Combines a threshold of partial signatures, taking the holders with the lowest IDs.
+    ///
+    /// The caller must verify the result, which is the full key's signature only if all of those
+    /// partial signatures are valid. Returns `None` if there are too few, or if one isn't a valid
+    /// group element.
+    pub fn combine(&self, partials: &BTreeMap<u64, Signature>) -> Option<Signature> {
+        let selected: Vec<_> = partials
             .iter()
             .filter(|(node, _)| self.holders.contains(node))
-            .take(self.threshold());
-        let (mut points, mut weights) = (Vec::new(), Vec::new());
-        for (holder, part) in parts.clone() {
-            let all = parts.clone().map(|(holder, _)| *holder);
-            weights.extend(Scalar::lagrange_weight(*holder, all)?.to_bytes());
-            points.push(min_pk::Signature::sig_validate(part.as_raw(), true).ok()?);
+            .take(self.threshold())
+            .collect();
+        if selected.len() < self.threshold() {
+            return None;
         }
-        (points.len() == self.threshold()).then(|| {
-            let sum = points.mult(&weights, BITS).to_signature();
-            Signature::new(Curve::Bls12_381, sum.compress())
-        })
+
+        let mut points = Vec::new();
+        let mut weights = Vec::new();
+        for &(holder, partial) in &selected {
+            let signers = selected.iter().map(|&(signer, _)| *signer);
+            weights.extend(Scalar::lagrange_weight(*holder, signers)?.to_bytes());
+            points.push(min_pk::Signature::sig_validate(partial.as_raw(), true).ok()?);
+        }
+
+        let sum = points.mult(&weights, BITS).to_signature();
+        Some(Signature::new(Curve::Bls12_381, sum.compress()))
     }
 }
