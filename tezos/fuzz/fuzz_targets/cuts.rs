@@ -1,4 +1,4 @@
-//! A block or attestation cannot be decoded if bytes are missing or added.
+//! Checks that a consensus message no longer decodes once it's truncated or extended.
 
 #![no_main]
 
@@ -8,16 +8,19 @@ use tezos::message::SignableMessage;
 
 fuzz_target!(|message: &[u8]| {
     for curve in Curve::ALL {
-        let Ok(SignableMessage::Consensus(whole)) = SignableMessage::decode(*curve, message.to_vec()) else {
+        let decoded = SignableMessage::decode(*curve, message.to_vec());
+        let Ok(SignableMessage::Consensus(consensus)) = decoded else {
             continue;
         };
+        assert_eq!(consensus.bytes(), message);
+
         for end in 0..message.len() {
-            assert!(SignableMessage::decode(*curve, message[..end].to_vec()).is_err(), "cut at {end}");
+            let truncated = SignableMessage::decode(*curve, message[..end].to_vec());
+            assert!(truncated.is_err(), "cut at {end}");
         }
-        for more in 0..=u8::MAX {
-            let longer = [message, &[more]].concat();
-            assert!(SignableMessage::decode(*curve, longer).is_err(), "one byte longer: {more}");
+        for extra in 0..=u8::MAX {
+            let extended = SignableMessage::decode(*curve, [message, &[extra]].concat());
+            assert!(extended.is_err(), "one byte longer: {extra}");
         }
-        assert_eq!(whole.bytes(), message);
     }
 });

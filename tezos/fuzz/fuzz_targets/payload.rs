@@ -1,4 +1,4 @@
-//! Any bytes, for a key of any curve, are decoded or refused.
+//! Checks that decoding never panics, and that a decoded message preserves the input bytes.
 
 #![no_main]
 

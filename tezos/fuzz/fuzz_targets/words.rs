@@ -1,14 +1,18 @@
-//! A text is refused, or it is the only spelling of its value, apart from spaces and quotes around
-//! it. Random text is rarely valid base58, so the input is also used as the raw bytes of keys and
+//! Checks that any text that parses is its value's canonical encoding, apart from surrounding
+//! spaces and quotes.
+//!
+//! Random text is rarely valid Base58Check, so the input also serves as the raw bytes of keys and
 //! signatures.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use tezos::typed::trim;
-use tezos::{ChainId, Curve, Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Signature};
+use tezos::{
+    ChainId, Curve, Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Signature,
+};
 
-macro_rules! one_spelling {
+macro_rules! assert_canonical {
     ($text:expr; $($word:ty),+) => {$(
         if let Ok(word) = $text.parse::<$word>() {
             assert_eq!(word.to_string(), trim($text));
@@ -18,9 +22,9 @@ macro_rules! one_spelling {
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = std::str::from_utf8(bytes) {
-        one_spelling!(text; PublicKey, PublicKeyHash, Signature, Digest);
+        assert_canonical!(text; PublicKey, PublicKeyHash, Signature, Digest);
         if !trim(text).eq_ignore_ascii_case("mainnet") {
-            one_spelling!(text; ChainId);
+            assert_canonical!(text; ChainId);
         }
         if let Ok(sealed) = text.parse::<EncryptedSecretKey>() {
             assert_eq!(
@@ -29,9 +33,13 @@ fuzz_target!(|bytes: &[u8]| {
             );
         }
         if let Ok(secret) = SecretKey::parse(text) {
-            assert!(SecretKey::parse(&secret.reveal()).is_ok_and(|same| same.public_key() == secret.public_key()));
+            assert!(
+                SecretKey::parse(&secret.reveal())
+                    .is_ok_and(|same| same.public_key() == secret.public_key())
+            );
         }
     }
+
     for curve in Curve::ALL {
         if let Ok(key) = PublicKey::from_raw(*curve, bytes) {
             assert_eq!(key.as_raw(), bytes);

@@ -1,4 +1,5 @@
-//! Reads the cases that no code of this crate has made. See `tests/taquito/README.md`.
+//! Loads test vectors that were produced independently of this crate. See
+//! `tests/taquito/README.md`.
 
 use serde_json::Value;
 use tezos::Curve;
@@ -36,7 +37,7 @@ pub(crate) fn curve(entry: &Value) -> Curve {
     text(entry, "curve").replace('_', "-").parse().unwrap()
 }
 
-/// Returns the base58check text of some bytes with any prefix, without the crate under test.
+/// Encodes Base58Check without using the crate under test.
 pub(crate) fn to_base58(prefix: &[u8], content: &[u8]) -> String {
     use sha2::{Digest as _, Sha256};
     let body = [prefix, content].concat();
@@ -44,7 +45,7 @@ pub(crate) fn to_base58(prefix: &[u8], content: &[u8]) -> String {
     bs58::encode([body.as_slice(), &checksum[..4]].concat()).into_string()
 }
 
-/// Returns the content of a base58check text, without the crate under test.
+/// Decodes Base58Check without using the crate under test, and strips the prefix and checksum.
 pub(crate) fn from_base58(prefix_len: usize, text: &str) -> Vec<u8> {
     let decoded = bs58::decode(text).into_vec().unwrap();
     decoded[prefix_len..decoded.len().checked_sub(4).unwrap()].to_vec()

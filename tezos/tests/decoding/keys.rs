@@ -15,11 +15,13 @@ fn derived_public_keys_and_hashes_match_taquito() {
             text(&entry, "public_key_hash")
         );
         assert_eq!(key.reveal().as_str(), text(&entry, "secret_key"));
+
         let prefixed = format!("unencrypted:{}", text(&entry, "secret_key"));
         assert_eq!(
             SecretKey::parse(&prefixed).unwrap().public_key(),
             key.public_key()
         );
+
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         assert_eq!(public, *key.public_key());
         let hash: PublicKeyHash = text(&entry, "public_key_hash").parse().unwrap();
@@ -56,10 +58,12 @@ fn an_encrypted_key_is_decrypted_only_with_its_password() {
             encrypted
         );
         assert_eq!(encrypted.curve(), curve(entry));
+
         let key = encrypted
             .decrypt(text(entry, "password").as_bytes())
             .unwrap();
         assert_eq!(key.public_key().to_string(), text(entry, "public_key"));
+
         let wrong = encrypted.decrypt(b"another password").unwrap_err();
         assert_eq!(
             wrong.to_string(),
@@ -88,6 +92,7 @@ fn an_altered_encrypted_key_is_refused() {
         let sealed = key.encrypt(b"correct horse").unwrap();
         let again = key.encrypt(b"correct horse").unwrap();
         assert_ne!(sealed, again, "the salt is new each time");
+
         let opened = sealed.to_string().parse::<EncryptedSecretKey>().unwrap();
         let opened = opened.decrypt(b"correct horse").unwrap();
         assert_eq!(opened.reveal(), key.reveal());
@@ -110,12 +115,10 @@ fn an_altered_encrypted_key_is_refused() {
 #[test]
 fn two_new_keys_differ() {
     for curve in Curve::ALL {
-        let (one, other) = (
-            SecretKey::generate(*curve).unwrap(),
-            SecretKey::generate(*curve).unwrap(),
-        );
-        assert_ne!(one.public_key(), other.public_key());
-        assert_eq!(one.public_key().curve(), *curve);
+        let first = SecretKey::generate(*curve).unwrap();
+        let second = SecretKey::generate(*curve).unwrap();
+        assert_ne!(first.public_key(), second.public_key());
+        assert_eq!(first.public_key().curve(), *curve);
     }
 }
 
@@ -128,6 +131,7 @@ fn nothing_that_is_printed_shows_a_secret_r32() {
         format!("{key:?}"),
         format!("SecretKey(of {})", text(entry, "public_key_hash"))
     );
+
     let mut mistyped = encoded.to_owned();
     mistyped.pop();
     mistyped.push('1');
@@ -145,6 +149,7 @@ fn two_halves_of_different_ed25519_keys_are_refused() {
         SecretKey::parse(pair).unwrap().public_key().to_string(),
         text(entry, "public_key")
     );
+
     let mut halves = cases::from_base58(4, pair);
     halves[40] ^= 1;
     let other = cases::to_base58(&[0x2b, 0xf6, 0x4e, 0x07], &halves);
@@ -188,17 +193,20 @@ fn bytes_that_are_not_a_point_are_not_a_public_key() {
             })
         );
     };
-    // y = 2 is on no point of Edwards25519; y = 1 is its neutral element.
+
+    // No point on Edwards25519 has y = 2, and y = 1 is the identity.
     let mut y = [0; 32];
     y[0] = 2;
     refused(Curve::Ed25519, &y);
     y[0] = 1;
     refused(Curve::Ed25519, &y);
+
     // y = p + 3 is another encoding of y = 3.
-    let mut second_spelling = [0xff; 32];
-    second_spelling[0] = 0xf0;
-    second_spelling[31] = 0x7f;
-    refused(Curve::Ed25519, &second_spelling);
+    let mut noncanonical = [0xff; 32];
+    noncanonical[0] = 0xf0;
+    noncanonical[31] = 0x7f;
+    refused(Curve::Ed25519, &noncanonical);
+
     for curve in [Curve::Secp256k1, Curve::P256] {
         refused(curve, &[0; 33]);
         refused(curve, &[0xff; 33]);
@@ -208,6 +216,7 @@ fn bytes_that_are_not_a_point_are_not_a_public_key() {
         raw[0] = 5;
         refused(curve, &raw);
     }
+
     // The point at infinity, and x = 4, which is on the curve but outside the group.
     let mut infinity = [0; 48];
     infinity[0] = 0xc0;
@@ -238,6 +247,7 @@ fn a_hash_of_an_unknown_curve_is_refused() {
         PublicKeyHash::from_bytes(&tz5).unwrap_err().to_string(),
         "public key hash has the curve tag 4, this version knows 0 (tz1) to 3 (tz4)"
     );
+
     let encoded = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
     assert!(encoded.starts_with("tz5"));
     assert_eq!(

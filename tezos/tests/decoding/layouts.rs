@@ -1,4 +1,4 @@
-//! Tests that a message with one wrong field is refused with a text that names this field.
+//! Corrupts one field of a valid consensus message at a time, and checks that the error names it.
 
 use serde_json::{Value, json};
 use tezos::Curve;
@@ -6,8 +6,7 @@ use tezos::message::{DecodeError, PROTOCOLS, SignableMessage};
 
 use crate::cases::{self, bytes};
 
-/// Returns a valid block with a locked round (level 7, round 5, locked in round 2) or a valid
-/// attestation, both from the cases, to be changed byte by byte.
+/// Returns the first test vector with the given kind and locked round.
 fn valid_message(kind: &str, locked: &Value) -> Vec<u8> {
     let entries = cases::group("consensus");
     let entry = entries
@@ -16,6 +15,7 @@ fn valid_message(kind: &str, locked: &Value) -> Vec<u8> {
     bytes(entry.unwrap(), "message_hex")
 }
 
+/// Returns a block at level 7, round 5, that is locked in round 2.
 fn locked_block() -> Vec<u8> {
     valid_message("block", &json!(2))
 }
@@ -163,6 +163,7 @@ fn attestations_with_a_wrong_tag_or_key_are_refused_r35() {
             (44, &[0xff], "the round at byte 44 is negative"),
         ],
     );
+
     for bound in [[0; 4], [0x7f, 0xff, 0xff, 0xff]] {
         altered(attestation(), 40, &bound).unwrap();
         altered(attestation(), 44, &bound).unwrap();
@@ -177,6 +178,7 @@ fn a_dal_bitset_must_be_canonical() {
         message.extend(dal);
         SignableMessage::decode(Curve::Ed25519, message)
     };
+
     for good in [
         &[0x00][..],
         &[0x3f],
@@ -186,7 +188,8 @@ fn a_dal_bitset_must_be_canonical() {
     ] {
         decode_with_bitset(good).unwrap();
     }
-    // Other encodings of zero and one, minus zero, minus one.
+
+    // Overlong encodings of 0 and 1, followed by -0 and -1.
     for bad in [
         &[0x80, 0x00][..],
         &[0x81, 0x00],
@@ -217,6 +220,7 @@ fn an_unsupported_magic_byte_is_named_in_the_error() {
             .to_string()
     };
     assert_eq!(refused(&[]), "can't sign empty data");
+
     let legacy = format!("which no protocol since 012 has; this version knows {PROTOCOLS}");
     assert_eq!(
         refused(&[1; 200]),
@@ -234,6 +238,7 @@ fn an_unsupported_magic_byte_is_named_in_the_error() {
         refused(&[5]),
         "magic byte 0x05 not allowed: packed Micheline"
     );
+
     for magic in (0..=255_u8).filter(|magic| !matches!(magic, 1..=5 | 0x11..=0x13)) {
         assert_eq!(
             refused(&[magic; 80]),

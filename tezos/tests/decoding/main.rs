@@ -1,9 +1,9 @@
-//! Tests of the `tezos` crate. They are one program, because linking BLS takes long.
+//! The `tezos` crate's tests, combined into one binary because linking the BLS library is slow.
 
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::wildcard_enum_match_arm,
-    reason = "a test that overflows or meets another case fails, which is what it is for"
+    reason = "an overflow or an unexpected variant should fail the test"
 )]
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Tests that the messages of taquito and of public chains are decoded, or refused for the right
-//! reason.
+//! Tests the decoder against messages forged by Taquito or captured from public chains.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ use tezos::{Ballot, ChainId, Curve, Kind, OperationName, PublicKeyHash};
 
 use crate::cases::{self, bytes, number, text};
 
-/// Returns the curves that sign a message with this tag, and their name in an error.
+/// Returns the curves that can sign a message with this tag, and how errors refer to them.
 fn signers(tag: u8) -> (&'static [Curve], &'static str) {
     match tag {
         40 | 41 => (&[Curve::Bls12_381], "tz4"),
@@ -29,26 +28,32 @@ fn tag(entry: &Value) -> u8 {
 
 #[test]
 fn every_consensus_message_is_decoded() {
-    let (mut tags, mut block_lengths, mut rebuilt) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut tags = BTreeSet::new();
+    let mut block_lengths = BTreeSet::new();
+    let mut rebuilt = BTreeSet::new();
+
     for entry in cases::group("consensus") {
-        let (message, tag) = (bytes(&entry, "message_hex"), tag(&entry));
+        let message = bytes(&entry, "message_hex");
+        let tag = tag(&entry);
         for curve in signers(tag).0 {
             let decoded = SignableMessage::decode(*curve, message.clone());
             let Ok(SignableMessage::Consensus(consensus)) = decoded else {
                 panic!("{entry}: {decoded:?}")
             };
+
             let kind: Kind = text(&entry, "kind").parse().unwrap();
             let chain: ChainId = text(&entry, "chain").parse().unwrap();
             assert_eq!((consensus.kind(), consensus.chain()), (kind, chain));
             assert_eq!(consensus.level_round().level.get(), number(&entry, "level"));
             assert_eq!(consensus.level_round().round.get(), number(&entry, "round"));
             assert_eq!(consensus.bls_mode(), tag >= 40);
+
             if kind == Kind::Block {
                 block_lengths.insert(message.len());
             } else {
                 tags.insert(tag);
             }
+
             if kind == Kind::Preattestation {
                 let fields = Preattestation {
                     branch: text(&entry, "branch"),
@@ -63,6 +68,7 @@ fn every_consensus_message_is_decoded() {
             }
         }
     }
+
     assert_eq!(tags, [20, 21, 23, 40, 41].into());
     assert_eq!(block_lengths, [198, 202, 230, 234].into());
     assert_eq!(rebuilt, [20, 40].into());
@@ -97,6 +103,7 @@ fn operations_forged_by_taquito_are_identified() {
         let [content] = operation.contents() else {
             panic!("{entry}: {operation:?}")
         };
+
         let name: OperationName = text(&entry, "name").parse().unwrap();
         let ballot: Option<Ballot> = entry["ballot"]
             .as_str()
@@ -108,7 +115,8 @@ fn operations_forged_by_taquito_are_identified() {
         );
         unseen.retain(|other| *other != name);
     }
-    // taquito cannot write this one.
+
+    // Taquito can't forge this operation.
     assert_eq!(unseen, [OperationName::VdfRevelation]);
 }
 
@@ -165,12 +173,13 @@ fn a_block_after_the_magic_byte_of_operations_is_refused() {
 fn a_socket_frame_of_octez_has_a_message_and_a_key_hash() {
     for entry in cases::group("socket_frames") {
         let frame = bytes(&entry, "frame_hex");
-        // Two bytes of length, the tag of the request, a version tag, the hash, the signature
-        // version, and four bytes of length.
+        // The frame starts with its length (2 bytes), a request tag, a version tag, the key hash
+        // (21 bytes), the signature version and the message's length (4 bytes).
         let hash: [u8; 21] = frame[4..25].try_into().unwrap();
         let hash = PublicKeyHash::from_bytes(&hash).unwrap();
         assert_eq!(hash.to_string(), text(&entry, "public_key_hash"));
         assert_eq!(hash.to_bytes(), frame[4..25]);
+
         let decoded = SignableMessage::decode(hash.curve(), frame[30..].to_vec()).unwrap();
         assert!(matches!(decoded, SignableMessage::Consensus(operation) if operation.bls_mode()));
     }

@@ -1,4 +1,4 @@
-//! Tests that generic operations are named by their kind, and refused for the field that is wrong.
+//! Tests how generic operations are classified, and that an error names the invalid field.
 
 use tezos::Curve;
 use tezos::message::{DecodeError, PROTOCOLS, SignableMessage};
@@ -53,6 +53,7 @@ fn every_other_operation_is_refused_with_its_tag() {
             other => panic!("{tag}: {other}"),
         }
     }
+
     assert_eq!(by_name, 36);
     assert_eq!(
         operation(&[&[77]]).unwrap_err().to_string(),
@@ -69,6 +70,7 @@ fn every_other_operation_is_refused_with_its_tag() {
 fn only_a_transaction_to_the_source_counts_as_staking() {
     let other = [&[0][..], &[2; 21]].concat();
     let contract = [&[1][..], &[1; 20], &[0]].concat();
+
     for (tag, name) in [
         (6, "stake"),
         (7, "unstake"),
@@ -79,11 +81,13 @@ fn only_a_transaction_to_the_source_counts_as_staking() {
         let transfer =
             |destination: &[u8]| operation(&[&transaction(destination, &parameters)]).unwrap();
         assert_eq!(names(&transfer(&own_account())), [name]);
+
         // A key that may only stake must not be able to call a contract's "stake" and send tez with
         // it.
         assert_eq!(names(&transfer(&other)), ["transaction"]);
         assert_eq!(names(&transfer(&contract)), ["transaction"]);
-        // There is no second encoding of the same call either.
+
+        // Spelling out the entrypoint's name must not disguise the call.
         let spelled = [
             &[0xff, 255, u8::try_from(name.len()).unwrap()],
             name.as_bytes(),
@@ -108,6 +112,7 @@ fn only_manager_operations_can_be_batched() {
     let delegation = [&[110][..], &SOURCE, &FEE_AND_LIMITS, &[0]].concat();
     let batch = operation(&[&delegation, &transfer, &transfer]).unwrap();
     assert_eq!(names(&batch), ["delegation", "transaction", "transaction"]);
+
     let drain = [&[9][..], &SOURCE, &SOURCE, &SOURCE].concat();
     assert_eq!(names(&operation(&[&drain]).unwrap()), ["drain_delegate"]);
     for [first, second] in [[&drain, &transfer], [&transfer, &drain]] {
@@ -174,22 +179,26 @@ fn an_operation_error_names_the_invalid_field_r35() {
         decode_error(&ballot),
         "the ballot at byte 91 is 3, this version knows 0 (yay), 1 (nay) and 2 (pass)"
     );
+
     let period = [&[6][..], &SOURCE, &[0x80, 0, 0, 1], &[5; 32], &[2]].concat();
     assert_eq!(
         decode_error(&period),
         "the voting period at byte 55 is negative"
     );
+
     let proposals = [&[5][..], &SOURCE, &[0, 0, 0, 1], &[0, 0, 0, 33], &[5; 33]].concat();
     assert_eq!(
         decode_error(&proposals),
         "the proposals at byte 59 has 33 bytes, not a multiple of 32"
     );
-    // A length that no message has is refused before that much memory is allocated.
+
+    // A huge length prefix is rejected without allocating that much memory.
     let endless = [&[17][..], &[0xff; 4], &[5; 33]].concat();
     assert_eq!(
         decode_error(&endless),
         "the message ends in its arbitrary bytes at byte 38, short by 4294967262"
     );
+
     let reveal = [
         &[107][..],
         &SOURCE,

@@ -1,5 +1,5 @@
-//! Tests that any bytes are decoded or refused without a panic, and that each value has one text
-//! form.
+//! Property tests: decoding never panics or misreads a message, and each value has exactly one text
+//! encoding.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -27,6 +27,8 @@ const PREFIXES: &[&[u8]] = &[
     &[],
 ];
 
+const BASE58_ALPHABET: &[u8] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
+
 fn check_any_bytes(curve: Curve, bytes: &[u8]) -> Result<(), TestCaseError> {
     if let Ok(decoded) = SignableMessage::decode(curve, bytes.to_vec()) {
         prop_assert_eq!(decoded.bytes(), bytes);
@@ -41,8 +43,12 @@ proptest! {
         let decoded = decode(&sample);
         prop_assert_eq!(decoded.bytes(), &sample.bytes);
         prop_assert_eq!(decoded.digest(), Digest::of(&sample.bytes));
+
         match (&decoded, &sample.expected) {
-            (SignableMessage::Consensus(consensus), Expected::Consensus { magic, chain, level, round, bls_mode }) => {
+            (
+                SignableMessage::Consensus(consensus),
+                Expected::Consensus { magic, chain, level, round, bls_mode },
+            ) => {
                 let kind = match magic {
                     0x11 => Kind::Block,
                     0x12 => Kind::Preattestation,
@@ -54,7 +60,10 @@ proptest! {
                 prop_assert_eq!(consensus.level_round().round.get(), *round);
                 prop_assert_eq!(consensus.bls_mode(), *bls_mode);
             }
-            (SignableMessage::Operation(operation), Expected::Operations { names, ballots, .. }) => {
+            (
+                SignableMessage::Operation(operation),
+                Expected::Operations { names, ballots, .. },
+            ) => {
                 let contents = operation.contents();
                 let found: Vec<_> = contents.iter().map(|content| content.name()).collect();
                 prop_assert_eq!(&found, names);
@@ -74,13 +83,13 @@ proptest! {
             let cut = SignableMessage::decode(sample.curve, sample.bytes[..end].to_vec());
             prop_assert!(cut.is_err(), "cut at {}", end);
         }
+
         let longer = [&sample.bytes[..], &extra].concat();
         let trailing = DecodeError::Trailing { offset: sample.bytes.len(), count: extra.len() };
         prop_assert_eq!(SignableMessage::decode(sample.curve, longer), Err(trailing));
     }
 
-    /// A list of operations has no length, so a cut between two of them gives a shorter list. Every
-    /// other cut is refused.
+    /// A batch has no length prefix, so truncating it between two operations leaves a valid batch.
     #[test]
     fn a_truncated_batch_decodes_only_at_an_operation_boundary(
         sample in operations(),
@@ -100,6 +109,7 @@ proptest! {
                 }
             }
         }
+
         let longer = [&sample.bytes[..], &[extra]].concat();
         prop_assert!(SignableMessage::decode(sample.curve, longer).is_err());
     }
@@ -173,7 +183,7 @@ proptest! {
     #[test]
     fn one_wrong_character_in_a_hash_is_refused(
         offset in 0..36_usize,
-        replacement in proptest::sample::select(&b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"[..]),
+        replacement in proptest::sample::select(BASE58_ALPHABET),
     ) {
         let text = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
         let mut other = text.as_bytes().to_vec();

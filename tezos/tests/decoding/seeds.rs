@@ -1,4 +1,4 @@
-//! Makes the inputs that the fuzzer starts with.
+//! Generates the fuzzer's seed corpus.
 
 use std::path::Path;
 use std::{env, fs};
@@ -16,16 +16,23 @@ const DIRECTORY: &str = "QUORATE_FUZZ_SEEDS";
 
 #[test]
 fn each_fuzz_target_gets_seeds() {
-    let (mut payload, mut words) = (Vec::new(), Vec::new());
-    let (mut runner, messages) = (TestRunner::deterministic(), any_message());
+    let mut payload = Vec::new();
+    let mut words = Vec::new();
+
+    let mut runner = TestRunner::deterministic();
+    let messages = any_message();
     for _ in 0..100 {
         let sample = messages.new_tree(&mut runner).unwrap().current();
         SignableMessage::decode(sample.curve, sample.bytes.clone()).unwrap();
         payload.push(sample.bytes);
     }
+
     let vectors = cases::load();
-    let groups = vectors.as_object().unwrap().values();
-    let entries = groups.flat_map(|group| group.as_array().unwrap());
+    let entries = vectors
+        .as_object()
+        .unwrap()
+        .values()
+        .flat_map(|group| group.as_array().unwrap());
     for (field, value) in entries.flat_map(|entry| entry.as_object().unwrap()) {
         let Some(text) = value.as_str() else { continue };
         match hex::decode(text) {
@@ -35,6 +42,7 @@ fn each_fuzz_target_gets_seeds() {
         }
     }
     assert!(payload.len() > 100 && words.len() > 100);
+
     if let Some(directory) = env::var_os(DIRECTORY) {
         write(&Path::new(&directory).join("payload"), &payload);
         write(&Path::new(&directory).join("words"), &words);

@@ -1,4 +1,4 @@
-//! Tests that every type has a text form and a binary form, and is checked when it is read.
+//! Tests the text and binary encodings of every type, and that deserialization validates its input.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -56,12 +56,15 @@ fn values_are_text_in_json_and_bytes_in_bincode() {
             [&[len + 1, curve.code()], signature.as_raw()].concat()
         );
     }
+
     assert_round_trips(&ChainId::MAINNET, "\"NetXdQprcVkpaWU\"");
     assert_eq!(binary(&ChainId::MAINNET), [4, 0x7a, 0x06, 0xa7, 0x70]);
     assert_round_trips(&Digest::of(b""), &quoted(Digest::of(b"")));
+
     let level_round = LevelRound::new(Level::new(7).unwrap(), Round::new(2).unwrap());
     assert_round_trips(&level_round, "{\"level\":7,\"round\":2}");
     assert_eq!(binary(&level_round), [7, 2]);
+
     assert_round_trips(&Kind::Preattestation, "\"preattestation\"");
     assert_round_trips(&Ballot::Pass, "\"pass\"");
     for name in OperationName::ALL {
@@ -87,10 +90,12 @@ fn the_stored_codes_never_change() {
     fn codes<T: Serialize>(values: &[T]) -> Vec<u8> {
         values.iter().map(|value| binary(value)[1]).collect()
     }
+
     assert_eq!(codes(Curve::ALL), [0, 1, 2, 3]);
     assert_eq!(codes(Kind::ALL), [0, 1, 2]);
     assert_eq!(codes(Ballot::ALL), [0, 1, 2]);
     assert_eq!(codes(OperationName::ALL), (0..16).collect::<Vec<u8>>());
+
     let names: Vec<&str> = OperationName::ALL.iter().map(|name| name.name()).collect();
     assert_eq!(
         names.join(" "),
@@ -110,11 +115,13 @@ fn invalid_values_are_refused_when_they_are_read_r35() {
     json::<Level>("-1").unwrap_err();
     json::<Round>("null").unwrap_err();
     json::<LevelRound>("{\"level\":7}").unwrap_err();
+
     from_binary::<Level>(&binary(&(u32::MAX))).unwrap_err();
     from_binary::<Kind>(&[1, 3]).unwrap_err();
     from_binary::<Kind>(&[2, 0, 0]).unwrap_err();
     from_binary::<ChainId>(&[3, 0, 0, 0]).unwrap_err();
     from_binary::<PublicKeyHash>(&[[21].as_slice(), &[4; 21]].concat()).unwrap_err();
+
     // A P-256 key that is not a point on the curve, and a signature with r and s zero.
     from_binary::<PublicKey>(&[[34, 2].as_slice(), &[0; 33]].concat()).unwrap_err();
     from_binary::<Signature>(&[[65, 2].as_slice(), &[0; 64]].concat()).unwrap_err();
@@ -122,6 +129,7 @@ fn invalid_values_are_refused_when_they_are_read_r35() {
     from_binary::<PublicKey>(&[0]).unwrap_err();
     from_binary::<Signature>(&[0]).unwrap_err();
     from_binary::<EncryptedSecretKey>(&[0]).unwrap_err();
+
     json::<Digest>("\"00\"").unwrap_err();
     json::<Digest>(&format!("\"{}\"", "AA".repeat(32))).unwrap_err();
     json::<Digest>(&format!("\"{}\"", "aa".repeat(32))).unwrap();

@@ -1,4 +1,4 @@
-//! Keys that are split into shares.
+//! Tests splitting a key into shares and combining their partial signatures.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,23 +12,20 @@ fn generate() -> SecretKey {
     SecretKey::generate(Curve::Bls12_381).unwrap()
 }
 
-/// Returns the parts of each group of holders, also of the empty one.
+/// Returns the partial signatures of every subset of the holders, including the empty one.
 fn partial_signature_subsets(
     shares: &BTreeMap<u64, SecretKey>,
     message: &[u8],
 ) -> Vec<BTreeMap<u64, Signature>> {
-    let parts: Vec<_> = shares
-        .iter()
-        .map(|(id, share)| (*id, share.sign(message)))
-        .collect();
-    let group = |bits: u32| {
-        let chosen = parts
-            .iter()
-            .enumerate()
-            .filter(|(offset, _)| bits >> offset & 1 == 1);
-        chosen.map(|(_, part)| part.clone()).collect()
-    };
-    (0..1 << parts.len()).map(group).collect()
+    let mut subsets = vec![BTreeMap::new()];
+    for (holder, share) in shares {
+        let partial = share.sign(message);
+        for mut subset in subsets.clone() {
+            subset.insert(*holder, partial.clone());
+            subsets.push(subset);
+        }
+    }
+    subsets
 }
 
 #[test]
@@ -38,10 +35,12 @@ fn any_threshold_of_shares_reproduces_the_full_keys_signature() {
     for (threshold, holders) in [(2, &five[..3]), (3, &five), (4, &five)] {
         let holders = BTreeSet::from_iter(holders.iter().copied());
         let (sharing, shares) = Sharing::split(&key, threshold, &holders).unwrap();
+
         for parts in partial_signature_subsets(&shares, MESSAGE) {
             let expected = (parts.len() >= threshold).then(|| key.sign(MESSAGE));
             assert_eq!(sharing.combine(&parts), expected, "{:?}", parts.keys());
         }
+
         for (holder, share) in &shares {
             assert_eq!(
                 sharing.public_share(*holder).as_ref(),
@@ -57,12 +56,13 @@ fn any_threshold_of_shares_reproduces_the_full_keys_signature() {
 fn threshold_signatures_match_taquito() {
     let mut reproduced = 0;
     for entry in cases::group("signatures") {
-        let Some(secret) = entry["secret_key"]
-            .as_str()
-            .filter(|_| curve(&entry) == Curve::Bls12_381)
-        else {
+        let Some(secret) = entry["secret_key"].as_str() else {
             continue;
         };
+        if curve(&entry) != Curve::Bls12_381 {
+            continue;
+        }
+
         let key = SecretKey::parse(secret).unwrap();
         let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
         for parts in partial_signature_subsets(&shares, &bytes(&entry, "message_hex"))
@@ -83,9 +83,11 @@ fn threshold_signatures_match_taquito() {
 fn fewer_shares_than_the_threshold_make_no_signature() {
     let key = generate();
     let (sharing, shares) = Sharing::split(&key, 3, &(1..=5).collect()).unwrap();
-    // A thief with two shares adds them up as if two were enough.
+
+    // An attacker with two shares combines them as if the threshold were 2.
     let coefficients: Vec<_> = sharing.coefficients().take(2).cloned().collect();
     let lower = Sharing::new(&coefficients, [1, 2, 3].into()).unwrap();
+
     let parts = [1, 2].map(|id| (id, shares[&id].sign(MESSAGE))).into();
     assert_ne!(lower.combine(&parts).unwrap(), key.sign(MESSAGE));
 }
@@ -94,7 +96,8 @@ fn fewer_shares_than_the_threshold_make_no_signature() {
 fn shares_from_different_splits_cannot_be_combined() {
     let key = generate();
     let split = || Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
-    let ((old, old_shares), (new, new_shares)) = (split(), split());
+    let (old, old_shares) = split();
+    let (new, new_shares) = split();
     assert_ne!(old.id(), new.id());
     let parts = [
         (1, old_shares[&1].sign(MESSAGE)),
@@ -109,6 +112,7 @@ fn a_partial_signature_must_be_a_valid_point_from_a_holder() {
     let key = generate();
     let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
     let own = (2, shares[&2].sign(MESSAGE));
+
     let mut infinity = [0; 96];
     infinity[0] = 0xc0;
     for raw in [infinity, [0xff; 96]] {
@@ -125,6 +129,7 @@ fn unsafe_split_parameters_are_refused() {
         Sharing::split(&key, threshold, &holders.iter().copied().collect()).unwrap_err()
     };
     assert!(matches!(split(2, &[0, 1, 2]), SharingError::Holders));
+
     for (threshold, count) in [
         (0, 3),
         (1, 3),
@@ -140,6 +145,7 @@ fn unsafe_split_parameters_are_refused() {
             "{threshold} of {count}"
         );
     }
+
     let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
     assert!(matches!(
         Sharing::split(&tz1, 2, &[1, 2, 3].into()),

@@ -11,17 +11,20 @@ use crate::cases::{self, bytes, curve, text};
 fn signatures_of_taquito_are_reproduced_and_verified_r14() {
     let mut reproduced = 0;
     for entry in cases::group("signatures") {
-        let (curve, message) = (curve(&entry), bytes(&entry, "message_hex"));
+        let curve = curve(&entry);
+        let message = bytes(&entry, "message_hex");
         assert_eq!(Digest::of(&message).to_string(), text(&entry, "digest"));
         let signature = Signature::parse(curve, text(&entry, "signature")).unwrap();
         assert_eq!(signature.as_raw(), bytes(&entry, "signature_raw_hex"));
         if let Some(generic) = entry["generic_sig"].as_str() {
             assert_eq!(Signature::parse(curve, generic).unwrap(), signature);
         }
+
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         // Octez signs tz3 with a random nonce and accepts a high s. We never release one.
         let signature = signature.normalized();
         public.verify(&message, &signature).unwrap();
+
         if let Some(secret) = entry["secret_key"].as_str() {
             let secret = SecretKey::parse(secret).unwrap();
             assert_eq!(secret.public_key(), &public);
@@ -36,17 +39,20 @@ fn signatures_of_taquito_are_reproduced_and_verified_r14() {
         }
         assert_eq!(public.hash().to_string(), text(&entry, "public_key_hash"));
     }
-    // The other two are from a public chain.
+
+    // Two of the vectors come from a public chain, so they have no secret key.
     assert_eq!((reproduced, cases::group("signatures").len()), (31, 33));
 }
 
 #[test]
 fn a_high_s_is_refused_and_can_be_normalized() {
     for entry in cases::group("twins") {
-        let (curve, message) = (curve(&entry), bytes(&entry, "message_hex"));
+        let curve = curve(&entry);
+        let message = bytes(&entry, "message_hex");
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         let low = Signature::from_raw(curve, &bytes(&entry, "low")).unwrap();
         let high = Signature::from_raw(curve, &bytes(&entry, "high")).unwrap();
+
         public.verify(&message, &low).unwrap();
         assert_eq!(
             public.verify(&message, &high),
@@ -64,6 +70,7 @@ fn flipping_any_bit_invalidates_a_signature() {
         let message = b"\x13 and some bytes";
         let signature = key.sign(message);
         key.public_key().verify(message, &signature).unwrap();
+
         for bit in 0..message.len() * 8 {
             let mut other = message.to_vec();
             other[bit / 8] ^= 1 << (bit % 8);
@@ -73,6 +80,7 @@ fn flipping_any_bit_invalidates_a_signature() {
                 "{curve}, bit {bit} of the message"
             );
         }
+
         for bit in 0..signature.as_raw().len() * 8 {
             let mut other = signature.as_raw().to_vec();
             other[bit / 8] ^= 1 << (bit % 8);
@@ -80,6 +88,7 @@ fn flipping_any_bit_invalidates_a_signature() {
                 key.public_key().verify(message, &other).unwrap_err();
             }
         }
+
         let stranger = SecretKey::generate(*curve).unwrap();
         assert_eq!(
             stranger.public_key().verify(message, &signature),
@@ -138,10 +147,12 @@ fn proofs_of_taquito_are_reproduced_and_verified() {
         let possession = ProofOfPossession::new(&public, None).unwrap();
         assert_eq!(possession.bytes(), public.as_raw());
         assert_eq!(possession.digest(), Digest::of(public.as_raw()));
+
         let proof: Signature = text(&entry, "proof").parse().unwrap();
         assert_eq!(proof.as_raw(), bytes(&entry, "proof_raw_hex"));
         let message = possession.bytes();
         public.verify_possession(message, &proof).unwrap();
+
         let secret = SecretKey::parse(text(&entry, "secret_key")).unwrap();
         assert_eq!(secret.prove_possession(possession.bytes()).unwrap(), proof);
     }
@@ -156,6 +167,7 @@ fn a_proof_is_never_a_signature_and_a_signature_never_a_proof() {
         public.verify(public.as_raw(), &proof),
         Err(VerifyError::Mismatch)
     );
+
     let signature = key.sign(public.as_raw());
     assert_eq!(
         public.verify_possession(public.as_raw(), &signature),
@@ -170,6 +182,7 @@ fn a_proof_can_cover_another_key_only_if_both_are_tz4() {
     let possession =
         ProofOfPossession::new(key.public_key(), Some(other.public_key().clone())).unwrap();
     assert_eq!(possession.bytes(), other.public_key().as_raw());
+
     let proof = key.prove_possession(possession.bytes()).unwrap();
     key.public_key()
         .verify_possession(possession.bytes(), &proof)
@@ -194,6 +207,7 @@ fn the_authentication_message_matches_octez() {
         let key: PublicKeyHash = text(&entry, "request_pkh").parse().unwrap();
         let message = authentication::authentication_message(&key, &bytes(&entry, "data_hex"));
         assert_eq!(message, bytes(&entry, "bytes_to_sign_hex"));
+
         let client = SecretKey::parse(text(&entry, "client_secret")).unwrap();
         assert_eq!(client.public_key().to_string(), text(&entry, "client_key"));
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Writes messages from the tables of the Octez encodings, without the crate under test, and
-//! generates all kinds of them for the property tests.
+//! Generates valid messages for the property tests. The encoders follow Octez's layouts, and share
+//! no code with the decoder under test.
 
 pub(crate) mod operations;
 
@@ -30,6 +30,7 @@ pub(crate) enum Expected {
     Operations {
         names: Vec<OperationName>,
         ballots: Vec<Option<Ballot>>,
+        /// The offset at which each operation ends.
         ends: Vec<usize>,
     },
 }
@@ -129,7 +130,8 @@ prop_compose! {
     }
 }
 
-/// Returns the bytes of a bitset: six bits, then seven in each byte. The last byte is not zero.
+/// Generates a canonical bitset: six bits in the first byte, seven in the others, and no trailing
+/// zero byte.
 fn dal_bitset() -> impl Strategy<Value = Vec<u8>> {
     (0..64_u8, vec(0..128_u8, 0..120)).prop_map(|(first, rest)| {
         let mut groups = vec![first];
@@ -137,11 +139,11 @@ fn dal_bitset() -> impl Strategy<Value = Vec<u8>> {
         while groups.len() > 1 && groups.last() == Some(&0) {
             groups.pop();
         }
+
         let last = groups.len() - 1;
-        groups
-            .iter_mut()
-            .take(last)
-            .for_each(|group| *group |= 0x80);
+        for group in &mut groups[..last] {
+            *group |= 0x80;
+        }
         groups
     })
 }
@@ -177,7 +179,8 @@ prop_compose! {
             if tag == 23 { &dal } else { &[] },
         ]
         .concat();
-        Sample { curve, bytes, expected: Expected::Consensus { magic, chain, level, round, bls_mode } }
+        let expected = Expected::Consensus { magic, chain, level, round, bls_mode };
+        Sample { curve, bytes, expected }
     }
 }
 

@@ -11,14 +11,37 @@ use tezos::{Ballot, OperationName};
 use super::{Expected, Sample, any_curve, non_negative, optional, sized};
 use crate::cases;
 
-/// One operation: its bytes and its kind.
-type EncodedOperation = (Vec<u8>, OperationName, Option<Ballot>);
+#[derive(Debug)]
+struct EncodedOperation {
+    bytes: Vec<u8>,
+    name: OperationName,
+    ballot: Option<Ballot>,
+}
+
+impl EncodedOperation {
+    fn new(bytes: Vec<u8>, name: OperationName) -> Self {
+        Self {
+            bytes,
+            name,
+            ballot: None,
+        }
+    }
+}
+
+/// A manager operation without the fee, counter and limits, which go between `source` and `body`.
+#[derive(Debug)]
+struct ManagerFields {
+    tag: u8,
+    source: Vec<u8>,
+    body: Vec<u8>,
+    name: OperationName,
+}
 
 fn key_hash() -> impl Strategy<Value = Vec<u8>> {
     (0..4_u8, any::<[u8; 20]>()).prop_map(|(tag, hash)| [&[tag][..], &hash].concat())
 }
 
-/// Returns a natural number below 2^63 in seven bits per byte.
+/// Encodes a variable-length integer, with seven bits per byte.
 fn natural(mut value: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     while value > 127 {
@@ -34,7 +57,7 @@ fn any_natural() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![Just(0), Just(MAX), 0..1000_u64, 0..=MAX].prop_map(natural)
 }
 
-/// Public keys of the four curves with their tag. They are slow to make, so they are from the cases.
+/// Picks a tagged public key from the test vectors, because generating keys is slow.
 fn public_key() -> impl Strategy<Value = Vec<u8>> {
     static KEYS: LazyLock<Vec<Value>> = LazyLock::new(|| cases::group("keys"));
     proptest::sample::select(KEYS.as_slice()).prop_map(|entry| {
@@ -55,7 +78,7 @@ fn entrypoint() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)> {
+fn transaction() -> impl Strategy<Value = ManagerFields> {
     (
         key_hash(),
         any_natural(),
@@ -81,6 +104,7 @@ fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)>
                 },
                 _ => OperationName::Transaction,
             };
+
             let parameters =
                 parameters.map(|(entrypoint, argument)| [entrypoint, sized(&argument)].concat());
             let body = [
@@ -89,7 +113,12 @@ fn transaction() -> impl Strategy<Value = (u8, Vec<u8>, Vec<u8>, OperationName)>
                 optional(parameters),
             ]
             .concat();
-            (108, source, body, name)
+            ManagerFields {
+                tag: 108,
+                source,
+                body,
+                name,
+            }
         })
 }
 
@@ -98,28 +127,43 @@ fn manager_operation() -> impl Strategy<Value = EncodedOperation> {
         (key_hash(), public_key(), option::of(vec(any::<u8>(), 96))).prop_map(
             move |(source, key, proof)| {
                 let proof = optional(proof.map(|proof| sized(&proof)));
-                (tag, source, [key, proof].concat(), name)
+                ManagerFields {
+                    tag,
+                    source,
+                    body: [key, proof].concat(),
+                    name,
+                }
             },
         )
     };
-    let body = prop_oneof![
+    let fields = prop_oneof![
         3 => transaction(),
         1 => with_key(107, OperationName::Reveal),
         1 => with_key(114, OperationName::UpdateConsensusKey),
         1 => with_key(115, OperationName::UpdateCompanionKey),
-        1 => (key_hash(), option::of(key_hash())).prop_map(|(source, delegate)| {
-            (110, source, optional(delegate), OperationName::Delegation)
+        1 => (key_hash(), option::of(key_hash())).prop_map(|(source, delegate)| ManagerFields {
+            tag: 110,
+            source,
+            body: optional(delegate),
+            name: OperationName::Delegation,
         }),
-        1 => (key_hash(), option::of(any_natural())).prop_map(|(source, limit)| {
-            (112, source, optional(limit), OperationName::SetDepositsLimit)
+        1 => (key_hash(), option::of(any_natural())).prop_map(|(source, limit)| ManagerFields {
+            tag: 112,
+            source,
+            body: optional(limit),
+            name: OperationName::SetDepositsLimit,
         }),
     ];
-    (body, vec(any_natural(), 4)).prop_map(|((tag, source, body, name), numbers)| {
-        (
-            [vec![tag], source, numbers.concat(), body].concat(),
-            name,
-            None,
-        )
+
+    (fields, vec(any_natural(), 4)).prop_map(|(fields, fee_and_limits)| {
+        let bytes = [
+            vec![fields.tag],
+            fields.source,
+            fee_and_limits.concat(),
+            fields.body,
+        ]
+        .concat();
+        EncodedOperation::new(bytes, fields.name)
     })
 }
 
@@ -128,41 +172,39 @@ fn standalone_operation() -> impl Strategy<Value = EncodedOperation> {
     prop_oneof![
         (non_negative(), any::<[u8; 32]>()).prop_map(|(level, nonce)| {
             let bytes = [&[1][..], &level.to_be_bytes(), &nonce].concat();
-            (bytes, OperationName::SeedNonceRevelation, None)
+            EncodedOperation::new(bytes, OperationName::SeedNonceRevelation)
         }),
         (key_hash(), non_negative(), vec(any::<[u8; 32]>(), 0..4)).prop_map(
             |(source, period, hashes)| {
                 let hashes = sized(&hashes.concat());
                 let bytes = [&[5][..], &source, &period.to_be_bytes(), &hashes].concat();
-                (bytes, OperationName::Proposals, None)
+                EncodedOperation::new(bytes, OperationName::Proposals)
             }
         ),
         (key_hash(), non_negative(), any::<[u8; 32]>(), 0..3_usize).prop_map(
             move |(source, period, proposal, ballot)| {
                 let (code, ballot) = ballots[ballot];
                 let bytes = [&[6][..], &source, &period.to_be_bytes(), &proposal, &[code]].concat();
-                (bytes, OperationName::Ballot, Some(ballot))
+                EncodedOperation {
+                    bytes,
+                    name: OperationName::Ballot,
+                    ballot: Some(ballot),
+                }
             }
         ),
         vec(any::<u8>(), 200).prop_map(|solution| {
-            (
-                [vec![8], solution].concat(),
-                OperationName::VdfRevelation,
-                None,
-            )
+            EncodedOperation::new([vec![8], solution].concat(), OperationName::VdfRevelation)
         }),
         vec(key_hash(), 3).prop_map(|hashes| {
-            (
+            EncodedOperation::new(
                 [vec![9], hashes.concat()].concat(),
                 OperationName::DrainDelegate,
-                None,
             )
         }),
         vec(any::<u8>(), 0..40).prop_map(|bytes| {
-            (
+            EncodedOperation::new(
                 [vec![17], sized(&bytes)].concat(),
                 OperationName::FailingNoop,
-                None,
             )
         }),
     ]
@@ -180,12 +222,13 @@ prop_compose! {
     ) -> Sample {
         let mut bytes = [&[0x03][..], &branch].concat();
         let mut ends = Vec::new();
-        for (content, _, _) in &list {
-            bytes.extend(content);
+        for operation in &list {
+            bytes.extend(&operation.bytes);
             ends.push(bytes.len());
         }
-        let names = list.iter().map(|(_, name, _)| *name).collect();
-        let ballots = list.iter().map(|(_, _, ballot)| *ballot).collect();
+
+        let names = list.iter().map(|operation| operation.name).collect();
+        let ballots = list.iter().map(|operation| operation.ballot).collect();
         Sample { curve, bytes, expected: Expected::Operations { names, ballots, ends } }
     }
 }
