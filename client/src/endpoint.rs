@@ -3,10 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The URL of a node's signer API with its base path, like `http://127.0.0.1:6732/a/b`.
+/// The base URL of a node's signer API, such as `http://127.0.0.1:6732`. It can include a path.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Endpoint(
-    /// Without a slash at the end.
+    /// Never ends with a slash, so that a route can be appended directly.
     String,
 );
 
@@ -22,12 +22,15 @@ impl FromStr for Endpoint {
     fn from_str(text: &str) -> Result<Self, String> {
         let url =
             reqwest::Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
-        let plain = url.query().is_none() && url.fragment().is_none();
-        if !matches!(url.scheme(), "http" | "https") || !url.has_host() || !plain {
+
+        let is_http = matches!(url.scheme(), "http" | "https");
+        let ends_with_path = url.query().is_none() && url.fragment().is_none();
+        if !is_http || !url.has_host() || !ends_with_path {
             return Err(format!(
                 "{text:?} is neither http:// nor https:// with a host and nothing after the path"
             ));
         }
+
         Ok(Self(url.as_str().trim_end_matches('/').to_owned()))
     }
 }
@@ -49,6 +52,7 @@ mod tests {
             endpoint.url("/keys/tz1"),
             "http://127.0.0.1:6732/signer/a/keys/tz1"
         );
+
         let without_path: Endpoint = "https://signer.example".parse().unwrap();
         assert_eq!(
             without_path.url("/authorized_keys"),

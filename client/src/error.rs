@@ -1,52 +1,56 @@
-//! Errors of a client. Refusals and failures are separate variants (P4).
+//! The client's error type, which distinguishes a cluster's decision from a failure to reach one.
 
 use crate::Endpoint;
 
-/// A request without a result.
+/// The reason that a request didn't succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// A node refused the request (any 4xx), or cannot serve it now (500, or 503 of a proxy). No other node was
-    /// tried, because the answer is that of the cluster.
+    /// A node refused the request (4xx) or can't currently serve it (500, or 503 from a proxy).
+    ///
+    /// The response speaks for the whole cluster, so no further nodes were tried. A 502 appears
+    /// only inside [`Self::AllNodesFailed`].
     #[error("{node} replied with {status}: {message}")]
     ErrorResponse {
-        /// The node.
+        /// The node that responded.
         node: Endpoint,
         /// The HTTP status.
         status: u16,
-        /// The `msg` of the error trace, or the whole body.
+        /// The messages in the Octez error trace, or the whole body if it isn't one.
         message: String,
     },
-    /// The connection to a node failed, or there was no complete response in time.
+    /// The connection to a node failed or timed out. Appears inside [`Self::AllNodesFailed`].
     #[error("{node}: {why}")]
     NoResponse {
-        /// The node.
+        /// The node that didn't respond.
         node: Endpoint,
-        /// The reason.
+        /// A description of the underlying network error.
         why: String,
     },
-    /// No node decided: each one was unreachable, too slow, or replied with 502, because it has no
-    /// leader or no majority, or the time was up. It is unknown whether the message was signed, and
-    /// safe to send it again.
+    /// Every node was unreachable, timed out or responded with 502, for example because the cluster
+    /// has no quorum.
+    ///
+    /// The message may or may not have been signed. Either way, it's safe to retry.
     #[error("no node decided: {}", join_errors(attempts))]
     AllNodesFailed {
-        /// The error of each node, in the order of the requests.
+        /// Each node's error, in the order that the nodes were tried.
         attempts: Vec<Self>,
     },
-    /// A node replied with status 200, but not with what was requested, such as a signature of this key. It
-    /// is not returned.
+    /// A node responded with status 200, but the body was malformed or failed verification.
     #[error("{node} sent an invalid reply: {why}")]
     InvalidSignature {
-        /// The node.
+        /// The node that responded.
         node: Endpoint,
-        /// The reason.
+        /// What was wrong with the response.
         why: String,
     },
 }
 
 impl ClientError {
-    pub(crate) fn invalid(node: Endpoint, why: &impl ToString) -> Self {
-        let why = why.to_string();
-        Self::InvalidSignature { node, why }
+    pub(crate) fn invalid(node: Endpoint, reason: &impl ToString) -> Self {
+        Self::InvalidSignature {
+            node,
+            why: reason.to_string(),
+        }
     }
 }
 

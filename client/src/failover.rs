@@ -1,39 +1,77 @@
-//! Sends a request to the nodes of a cluster, one after the other.
+//! Sends a request to each of a cluster's nodes in turn, until one of them gives a definite answer.
 
 use std::error::Error;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 
-use crate::{Client, ClientError, Endpoint};
+use crate::{ClientError, Endpoint};
 
-/// The maximum size of a response.
+/// The length at which a response is truncated, so that a faulty server can't exhaust our memory.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-impl Client {
-    /// Sends a request to each node once, until one decides. Posts `json`, if there is one. Returns that
-    /// node and the body of its response with status 200. All values in `path` are base58 or digits, so
-    /// nothing needs escaping.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+/// An HTTP client for a set of interchangeable nodes.
+#[derive(Debug)]
+pub(crate) struct Failover {
+    http: reqwest::Client,
+    nodes: Vec<Endpoint>,
+    /// The index of the node that last gave a definite answer. It's tried first, so that a dead
+    /// node doesn't delay every request. This is only a hint, so relaxed ordering is enough.
+    preferred: AtomicUsize,
+}
+
+/// A successful response, and the node to blame if its contents turn out to be invalid.
+pub(crate) struct Reply<T> {
+    pub(crate) node: Endpoint,
+    pub(crate) body: T,
+}
+
+impl Failover {
+    pub(crate) const fn new(http: reqwest::Client, nodes: Vec<Endpoint>) -> Self {
+        Self {
+            http,
+            nodes,
+            preferred: AtomicUsize::new(0),
+        }
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Reply<T>, ClientError> {
+        self.request(path, None).await
+    }
+
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        json: &str,
+    ) -> Result<Reply<T>, ClientError> {
+        self.request(path, Some(json)).await
+    }
+
+    /// Tries each node at most once. `path` isn't escaped, because the API's parameters contain
+    /// only letters and digits.
+    async fn request<T: DeserializeOwned>(
         &self,
         path: &str,
         json: Option<&str>,
-    ) -> Result<(Endpoint, T), ClientError> {
+    ) -> Result<Reply<T>, ClientError> {
         let first = self.preferred.load(Ordering::Relaxed);
-        let in_turn = self
+        let candidates = self
             .nodes
             .iter()
             .enumerate()
             .cycle()
             .skip(first)
             .take(self.nodes.len());
+
         let mut attempts = Vec::new();
-        for (number, node) in in_turn {
-            let response = self.send(node.url(path), json).await;
+        for (index, node) in candidates {
             let node = node.clone();
-            let (status, body) = match response {
+            let (status, body) = match self.send(node.url(path), json).await {
                 Ok(response) => response,
                 Err(error) => {
                     let why = describe_failure(&error);
@@ -41,25 +79,23 @@ impl Client {
                     continue;
                 }
             };
-            if status != StatusCode::BAD_GATEWAY {
-                self.preferred.store(number, Ordering::Relaxed);
+
+            // This node couldn't get a decision, but another one might still reach a quorum.
+            if status == StatusCode::BAD_GATEWAY {
+                attempts.push(error_response(node, status, &body));
+                continue;
             }
-            if status == StatusCode::OK {
-                return match serde_json::from_slice(&body) {
-                    Ok(body) => Ok((node, body)),
-                    Err(error) => Err(ClientError::invalid(node, &error)),
-                };
+
+            self.preferred.store(index, Ordering::Relaxed);
+            if status != StatusCode::OK {
+                return Err(error_response(node, status, &body));
             }
-            let error = ClientError::ErrorResponse {
-                node,
-                status: status.as_u16(),
-                message: error_text(&body),
+            return match serde_json::from_slice(&body) {
+                Ok(body) => Ok(Reply { node, body }),
+                Err(error) => Err(ClientError::invalid(node, &error)),
             };
-            if status != StatusCode::BAD_GATEWAY {
-                return Err(error);
-            }
-            attempts.push(error);
         }
+
         Err(ClientError::AllNodesFailed { attempts })
     }
 
@@ -69,32 +105,43 @@ impl Client {
         json: Option<&str>,
     ) -> Result<(StatusCode, Bytes), reqwest::Error> {
         let request = match json {
-            Some(json) => {
-                let request = self.http.post(url).body(json.to_owned());
-                request.header("content-type", "application/json")
-            }
+            Some(json) => self
+                .http
+                .post(url)
+                .body(json.to_owned())
+                .header("content-type", "application/json"),
             None => self.http.get(url),
         };
         let mut response = request.send().await?;
         let status = response.status();
+
         let mut body = Vec::new();
-        while let Some(piece) = response.chunk().await? {
-            let room = BODY_BYTES_MAX.saturating_sub(body.len());
-            body.extend(piece.iter().take(room));
-            if room == 0 {
+        while let Some(chunk) = response.chunk().await? {
+            let remaining = BODY_BYTES_MAX.saturating_sub(body.len());
+            if remaining == 0 {
                 break;
             }
+            body.extend(chunk.iter().take(remaining));
         }
         Ok((status, body.into()))
     }
 }
 
-/// Returns the `msg` of an octez error trace, or the whole text.
+fn error_response(node: Endpoint, status: StatusCode, body: &[u8]) -> ClientError {
+    ClientError::ErrorResponse {
+        node,
+        status: status.as_u16(),
+        message: error_text(body),
+    }
+}
+
+/// Extracts the messages from an Octez error trace, falling back to the whole body.
 fn error_text(body: &[u8]) -> String {
     #[derive(serde::Deserialize)]
     struct Trace {
         msg: String,
     }
+
     match serde_json::from_slice::<Vec<Trace>>(body) {
         Ok(trace) if !trace.is_empty() => {
             let lines: Vec<String> = trace.into_iter().map(|error| error.msg).collect();
@@ -104,13 +151,14 @@ fn error_text(body: &[u8]) -> String {
     }
 }
 
-/// Returns the whole chain of causes, because reqwest shows only the first.
+/// Describes a network error with its chain of causes, which reqwest's own message omits.
 fn describe_failure(error: &reqwest::Error) -> String {
     let mut text = if error.is_timeout() {
         "no response in time".to_owned()
     } else {
         "no response".to_owned()
     };
+
     let mut source = error.source();
     while let Some(cause) = source {
         text = format!("{text}: {cause}");

@@ -1,12 +1,14 @@
-//! A client of the signer API that fails over between nodes.
+//! A client for the signer API that fails over between the nodes of a Quorate cluster.
 //!
-//! It uses the HTTP protocol of octez-signer, so it works with any such signer. It may try the next
-//! node of a cluster, because a repeated request gets the same signature (P3).
+//! [`Client`] speaks octez-signer's HTTP protocol, so it also works with other Tezos remote
+//! signers. Retrying on another node is safe, because a cluster returns the same signature for the
+//! same message.
 //!
-//! **Invariant:** it tries the next node only after a failed connection or a 502. Any other
-//! response is the decision of the cluster.
+//! **Invariant:** the client fails over only if a node doesn't respond, or responds with 502. Any
+//! other response is the cluster's decision.
 //!
-//! **Invariant:** it verifies every signature and public key with the requested key before it returns it.
+//! **Invariant:** every signature and public key is verified against the requested key before it's
+//! returned.
 
 #![warn(missing_docs, clippy::missing_errors_doc)]
 
@@ -20,7 +22,7 @@ pub use endpoint::Endpoint;
 pub use error::ClientError;
 pub use signer::{Authorized, Client, Options};
 
-// Compiles the example.
+// Compiles the example in the manual as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/dev/client.md")]
-struct Page;
+struct ManualPage;

@@ -1,6 +1,5 @@
-//! The requests of the signer API.
+//! The public [`Client`], with one method per route of the signer API.
 
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -8,25 +7,28 @@ use tezos::authentication::{authentication_message, possession_authentication_me
 use tezos::possession::ProofOfPossession;
 use tezos::{PublicKey, PublicKeyHash, SecretKey, Signature};
 
+use crate::failover::{Failover, Reply};
 use crate::{ClientError, Endpoint, tls};
 
-/// The version of signatures. Octez's own clients send 3 since protocol 025. For tz4 keys it stands
-/// for the proof-of-possession scheme, which is the only one that Quorate supports.
+/// The signature version that we request, as Octez has done since protocol 025. For tz4 keys it
+/// selects the proof-of-possession scheme, the only one that Quorate supports.
 const SIGNATURE_VERSION: &str = "3";
 
-/// The options of a client. Set some, and take the others from `Options::default()`.
+/// Settings for a [`Client`]. Use `..Options::default()` for those that you don't need to change.
 #[derive(Debug)]
 pub struct Options {
-    /// The key that signs each request. Default: none.
+    /// The authorized key with which to authenticate requests. Default: none.
     pub authentication: Option<SecretKey>,
     /// How long to wait for a connection to a node. Default: 500 ms.
     pub connect_timeout: Duration,
-    /// How long to wait for the response of a node. Default: 2.5 s. A node replies with 502 after 2
-    /// s.
+    /// How long to wait for each node's response. Default: 2.5 s, which is slightly longer than the
+    /// 2 s after which a node gives up and responds with 502.
     pub response_timeout: Duration,
-    /// Certificates in PEM format: those of `https://` nodes, or of the authorities that signed them. A
-    /// node's own certificate may have expired, and needs no name. Default: none. Those of the system are
-    /// not used.
+    /// The PEM certificates to trust for `https://` nodes. Default: none. The system's trust store
+    /// is never used.
+    ///
+    /// Each can be a certificate authority or a node's own certificate. A node's own certificate is
+    /// pinned, so its name and expiration date aren't checked.
     pub trusted_certificates: Option<Vec<u8>>,
 }
 
@@ -41,35 +43,32 @@ impl Default for Options {
     }
 }
 
-/// Who may send requests.
+/// The clients from which a signer accepts requests.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Authorized {
-    /// Anyone: requests need no signature.
+    /// Requests don't need to be authenticated.
     Anyone,
     /// Requests must be signed with one of these keys.
     Only(Vec<PublicKeyHash>),
 }
 
-/// A client of a signer or of the nodes of a cluster.
+/// A client for a single remote signer, or for the nodes of one cluster.
 #[derive(Debug)]
 pub struct Client {
-    pub(crate) http: reqwest::Client,
-    /// At least one.
-    pub(crate) nodes: Vec<Endpoint>,
-    /// The node that replied last. It is tried first, so that a dead node delays only one request.
-    pub(crate) preferred: AtomicUsize,
+    nodes: Failover,
     authentication: Option<SecretKey>,
 }
 
 impl Client {
-    /// Creates a client for these nodes. It connects with the first request.
+    /// Creates a client for `nodes`. It doesn't connect until the first request.
     ///
     /// # Errors
-    /// Returns an error if there is no node, a certificate is invalid, or TLS does not start.
+    /// Returns an error if `nodes` is empty, a certificate is invalid, or TLS can't be initialized.
     pub fn new(nodes: Vec<Endpoint>, options: Options) -> Result<Self, String> {
         if nodes.is_empty() {
             return Err("there is no node to connect to".to_owned());
         }
+
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls::config(options.trusted_certificates.as_deref())?)
             .connect_timeout(options.connect_timeout)
@@ -78,89 +77,96 @@ impl Client {
             .no_proxy()
             .build()
             .map_err(|error| format!("the HTTP client cannot start: {error}"))?;
+
         Ok(Self {
-            http,
-            nodes,
-            preferred: AtomicUsize::new(0),
+            nodes: Failover::new(http, nodes),
             authentication: options.authentication,
         })
     }
 
-    /// Signs a message, which includes its magic byte: `POST /keys/<pkh>`. Other signers may answer with a high s.
-    /// Such a signature is returned with the low one.
+    /// Signs `message`, which must include its magic byte (`POST /keys/<pkh>`).
+    ///
+    /// An ECDSA signature is always returned in its low-s form, even if the signer sent a high s.
     ///
     /// # Errors
-    /// Returns an error if there is no valid signature. After [`ClientError::AllNodesFailed`] it is
-    /// safe to try again.
+    /// Returns an error if the request is refused or fails, or if the signature doesn't verify.
+    /// It's safe to retry after [`ClientError::AllNodesFailed`].
     pub async fn sign(&self, key: &PublicKey, message: &[u8]) -> Result<Signature, ClientError> {
         #[derive(Deserialize)]
         struct Body {
             signature: String,
         }
+
         let hash = key.hash();
         let mut path = format!("/keys/{hash}?version={SIGNATURE_VERSION}");
         if let Some(secret) = &self.authentication {
             let proof = secret.sign(&authentication_message(&hash, message));
             path = format!("{path}&authentication={proof}");
         }
+
         let message_json = format!("\"{}\"", hex::encode(message));
-        let (node, body): (_, Body) = self.ask(&path, Some(&message_json)).await?;
-        let is_valid = |signature: &Signature| key.verify(message, signature).is_ok();
-        parse_and_verify(node, key, &body.signature, is_valid)
+        let Reply { node, body } = self.nodes.post::<Body>(&path, &message_json).await?;
+        parse_and_verify(node, key, &body.signature, |signature| {
+            key.verify(message, signature).is_ok()
+        })
     }
 
-    /// Returns who may send requests: `GET /authorized_keys`.
+    /// Returns the keys that can authenticate requests (`GET /authorized_keys`).
     ///
     /// # Errors
-    /// Returns an error if there is no valid response.
+    /// Returns an error if no node sends a valid response.
     pub async fn authorized_keys(&self) -> Result<Authorized, ClientError> {
         #[derive(Deserialize)]
         struct Body {
             authorized_keys: Option<Vec<PublicKeyHash>>,
         }
-        let (_, body): (_, Body) = self.ask("/authorized_keys", None).await?;
-        let keys = body.authorized_keys;
-        Ok(keys.map_or(Authorized::Anyone, Authorized::Only))
+
+        let reply = self.nodes.get::<Body>("/authorized_keys").await?;
+        match reply.body.authorized_keys {
+            Some(keys) => Ok(Authorized::Only(keys)),
+            None => Ok(Authorized::Anyone),
+        }
     }
 
-    /// Returns the public key of a hash: `GET /keys/<pkh>`.
+    /// Returns the public key for an address (`GET /keys/<pkh>`).
     ///
     /// # Errors
-    /// Returns an error if there is no such key. That is an [`ErrorResponse`](ClientError::ErrorResponse)
-    /// with status 404.
+    /// Returns an error if no node sends the matching key. An unknown key results in a
+    /// [`ClientError::ErrorResponse`] with status 404.
     pub async fn public_key(&self, key: &PublicKeyHash) -> Result<PublicKey, ClientError> {
         #[derive(Deserialize)]
         struct Body {
             public_key: PublicKey,
         }
-        let (node, body): (_, Body) = self.ask(&format!("/keys/{key}"), None).await?;
-        match body.public_key.hash() == *key {
-            true => Ok(body.public_key),
-            false => Err(ClientError::invalid(
-                node,
-                &format!("the public key is not that of {key}"),
-            )),
+
+        let Reply { node, body } = self.nodes.get::<Body>(&format!("/keys/{key}")).await?;
+        if body.public_key.hash() != *key {
+            let reason = format!("the public key is not that of {key}");
+            return Err(ClientError::invalid(node, &reason));
         }
+        Ok(body.public_key)
     }
 
-    /// Returns all keys of the signer: `GET /known_keys`. Signers refuse this unless it is allowed.
+    /// Lists the signer's keys (`GET /known_keys`).
     ///
     /// # Errors
-    /// Returns an error if there is no valid response.
+    /// Returns an error if the signer doesn't enable this route, or no node sends a valid response.
     pub async fn known_keys(&self) -> Result<Vec<PublicKeyHash>, ClientError> {
         #[derive(Deserialize)]
         struct Body {
             known_keys: Vec<PublicKeyHash>,
         }
-        let (_, body): (_, Body) = self.ask("/known_keys", None).await?;
-        Ok(body.known_keys)
+
+        let reply = self.nodes.get::<Body>("/known_keys").await?;
+        Ok(reply.body.known_keys)
     }
 
-    /// Returns the proof of possession of a tz4 key, over its own public key or `instead`:
-    /// `GET /bls_prove_possession/<pkh>`. Signers refuse this unless it is allowed.
+    /// Requests a proof of possession from a tz4 key (`GET /bls_prove_possession/<pkh>`). The proof
+    /// covers `proved_key` if one is given, and `key` itself otherwise.
     ///
     /// # Errors
-    /// Returns an error if there is no valid proof. Only tz4 keys have one.
+    /// Returns an error if the signer doesn't enable this route, either key isn't a tz4 key, or no
+    /// node sends a valid proof.
     pub async fn prove_possession(
         &self,
         key: &PublicKey,
@@ -170,6 +176,7 @@ impl Client {
         struct Body {
             bls_prove_possession: String,
         }
+
         let hash = key.hash();
         let mut query = Vec::new();
         if let Some(other) = &proved_key {
@@ -182,18 +189,18 @@ impl Client {
             ));
             query.push(format!("authentication={proof}"));
         }
+
         let path = format!("/bls_prove_possession/{hash}?{}", query.join("&"));
-        let (node, body): (_, Body) = self.ask(&path, None).await?;
+        let Reply { node, body } = self.nodes.get::<Body>(&path).await?;
+
         let message = ProofOfPossession::new(key, proved_key);
-        let is_valid = |proof: &Signature| {
-            let message = message.as_ref();
+        parse_and_verify(node, key, &body.bls_prove_possession, |proof| {
             message.is_some_and(|message| key.verify_possession(message.bytes(), proof).is_ok())
-        };
-        parse_and_verify(node, key, &body.bls_prove_possession, is_valid)
+        })
     }
 }
 
-/// Returns the signature in a reply, if it is valid.
+/// Parses and normalizes the signature that `node` sent, and returns it if it passes `is_valid`.
 fn parse_and_verify(
     node: Endpoint,
     key: &PublicKey,

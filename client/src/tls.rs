@@ -1,5 +1,6 @@
-//! Which certificates a node may have.
+//! TLS configuration that trusts only the certificates that the caller provides.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
@@ -8,36 +9,45 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// Returns the settings of TLS, which reqwest needs even for plain HTTP. `trusted` has certificates in PEM
-/// format.
-pub(crate) fn config(trusted: Option<&[u8]>) -> Result<ClientConfig, String> {
+/// Builds the TLS configuration, which reqwest requires even for plain HTTP. Without `trusted_pem`,
+/// no server is trusted.
+pub(crate) fn config(trusted_pem: Option<&[u8]>) -> Result<ClientConfig, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| format!("TLS cannot start: {error}"))?;
+
     let mut roots = RootCertStore::empty();
-    let Some(pem) = trusted else {
-        return Ok(config.with_root_certificates(roots).with_no_client_auth());
+    let Some(pem) = trusted_pem else {
+        return Ok(builder.with_root_certificates(roots).with_no_client_auth());
     };
-    let invalid = |why: String| format!("the trusted certificates are invalid: {why}");
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let trusted = certificates.map_err(|error| invalid(error.to_string()))?;
+
+    let trusted = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(invalid_certificates)?;
     for certificate in &trusted {
-        let added = roots.add(certificate.clone());
-        added.map_err(|error| invalid(error.to_string()))?;
+        roots
+            .add(certificate.clone())
+            .map_err(invalid_certificates)?;
     }
     let web_pki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()
-        .map_err(|error| invalid(error.to_string()))?;
-    let verifier = Arc::new(PinningVerifier { trusted, web_pki });
-    let config = config
+        .map_err(invalid_certificates)?;
+
+    Ok(builder
         .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    Ok(config.with_no_client_auth())
+        .with_custom_certificate_verifier(Arc::new(PinningVerifier { trusted, web_pki }))
+        .with_no_client_auth())
 }
 
-/// Accepts a trusted certificate itself, and what it has signed. `openssl req -x509` marks its certificates
-/// as authorities, and rustls alone would accept none of these for a server.
+fn invalid_certificates(error: impl Display) -> String {
+    format!("the trusted certificates are invalid: {error}")
+}
+
+/// Accepts a server certificate that is either in the trusted list or issued by one that is.
+///
+/// The first case is needed for self-signed certificates: `openssl req -x509` marks them as
+/// certificate authorities, which the standard verifier rejects as server certificates.
 #[derive(Debug)]
 struct PinningVerifier {
     trusted: Vec<CertificateDer<'static>>,
@@ -56,6 +66,7 @@ impl ServerCertVerifier for PinningVerifier {
         if self.trusted.contains(certificate) {
             return Ok(ServerCertVerified::assertion());
         }
+
         self.web_pki
             .verify_server_cert(certificate, intermediates, name, ocsp, now)
     }

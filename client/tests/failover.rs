@@ -1,17 +1,15 @@
-//! Tests the client against listeners that answer with hand-written HTTP, so that each fault really
-//! happens on a socket.
+//! Tests the client against mock servers, so that every fault happens on a real socket.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test ends at the first thing that is not as it should be"
-)]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod listener;
 
-use client::{Authorized, Client, ClientError, Endpoint, Options};
-use listener::{Behavior, Listener};
 use std::time::Duration;
+
+use client::{Authorized, Client, ClientError, Endpoint, Options};
 use tezos::{Curve, SecretKey, Signature, authentication};
+
+use listener::{Behavior, Listener};
 
 const MESSAGE: [u8; 80] = [0x13; 80];
 
@@ -46,9 +44,8 @@ fn error_response(status: u16) -> Behavior {
 #[tokio::test]
 async fn a_high_s_signature_is_normalized() {
     let secret = secret(Curve::P256);
-    let mut signatures =
-        std::iter::repeat_with(|| test_kit::device::sign_randomly(&secret, &MESSAGE)).take(200);
-    let high = signatures
+    let high = std::iter::repeat_with(|| test_kit::device::sign_randomly(&secret, &MESSAGE))
+        .take(200)
         .find(|signature| signature.clone().normalized() != *signature)
         .unwrap();
     let node = Listener::start(Behavior::respond(
@@ -56,6 +53,7 @@ async fn a_high_s_signature_is_normalized() {
         &format!("{{\"signature\":\"{high}\"}}"),
     ))
     .await;
+
     assert_eq!(
         client(&[&node])
             .sign(secret.public_key(), &MESSAGE)
@@ -122,13 +120,14 @@ async fn an_unresponsive_node_delays_a_request_by_one_timeout() {
     let secret = secret(Curve::Ed25519);
     let silent = Listener::start(Behavior::Hang).await;
     let alive = Listener::start(signature_response(&secret)).await;
-    // The node that answers must do so within this time, also on a busy machine.
+    // Long enough for the healthy node to respond, even on a busy machine.
     let timeout = Duration::from_secs(2);
     let options = Options {
         response_timeout: timeout,
         ..Options::default()
     };
     let client = client_with(&[&silent, &alive], options);
+
     let started = tokio::time::Instant::now();
     client.sign(secret.public_key(), &MESSAGE).await.unwrap();
     assert!(started.elapsed() >= timeout);
@@ -155,6 +154,7 @@ async fn the_client_tries_no_other_node_after_a_decision() {
     for status in [400, 401, 403, 404, 409, 413, 500, 503, 504] {
         let first = Listener::start(error_response(status)).await;
         let second = Listener::start(signature_response(&secret)).await;
+
         let error = client(&[&first, &second])
             .sign(secret.public_key(), &MESSAGE)
             .await
@@ -180,6 +180,7 @@ async fn a_redirect_is_not_followed() {
         elsewhere.url()
     );
     let node = Listener::start(Behavior::Write(redirect)).await;
+
     let error = client(&[&node])
         .sign(secret(Curve::Ed25519).public_key(), &MESSAGE)
         .await
@@ -196,10 +197,12 @@ async fn the_error_names_every_node_that_failed() {
     let secret = secret(Curve::Ed25519);
     let dead = Listener::start(Behavior::RefuseConnections).await;
     let leaderless = Listener::start(error_response(502)).await;
+
     let error = client(&[&dead, &leaderless])
         .sign(secret.public_key(), &MESSAGE)
         .await
         .unwrap_err();
+
     let text = error.to_string();
     let ClientError::AllNodesFailed { attempts } = error else {
         panic!("{error}");
@@ -219,6 +222,7 @@ async fn the_error_names_every_node_that_failed() {
 async fn a_signature_by_another_key_is_never_returned() {
     let requested = secret(Curve::Ed25519);
     let node = Listener::start(signature_response(&secret(Curve::Ed25519))).await;
+
     let error = client(&[&node])
         .sign(requested.public_key(), &MESSAGE)
         .await
@@ -267,12 +271,15 @@ async fn request_authentication_covers_the_key_and_the_message() {
 
 #[tokio::test]
 async fn key_queries_and_proofs_are_parsed_and_verified() {
-    let [key, other] = [(); 2].map(|()| secret(Curve::Bls12_381));
-    let (public_key, hash) = (key.public_key().clone(), key.public_key().hash());
+    let key = secret(Curve::Bls12_381);
+    let other = secret(Curve::Bls12_381);
+    let public_key = key.public_key().clone();
+    let hash = key.public_key().hash();
     let connect_to_mock = async |body: String| {
         let node = Listener::start(Behavior::respond(200, &body)).await;
         (client(&[&node]), node)
     };
+
     let (client, node) = connect_to_mock(format!("{{\"authorized_keys\":[\"{hash}\"]}}")).await;
     let authorized = client.authorized_keys().await.unwrap();
     assert_eq!(authorized, Authorized::Only(vec![hash]));

@@ -1,11 +1,11 @@
-//! A listener that reads whole HTTP requests, keeps them, and sends back exact bytes.
+//! A mock HTTP server that records requests and responds with exact bytes, valid or not.
 
 use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What the listener does with each request after it has read all of it.
+/// What the server does after it has read a complete request.
 #[derive(Clone)]
 pub(crate) enum Behavior {
     /// Writes these bytes and closes the connection.
@@ -20,7 +20,10 @@ impl Behavior {
     pub(crate) fn respond(status: u16, body: &str) -> Self {
         let length = body.len();
         Self::Write(format!(
-            "HTTP/1.1 {status} Said\r\ncontent-type: application/json\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
+            "HTTP/1.1 {status} Mock\r\n\
+             content-type: application/json\r\n\
+             content-length: {length}\r\n\
+             connection: close\r\n\r\n{body}"
         ))
     }
 }
@@ -60,6 +63,7 @@ impl Listener {
             port: socket.local_addr().unwrap().port(),
             requests: Arc::default(),
         };
+
         if !matches!(behavior, Behavior::RefuseConnections) {
             let requests = Arc::clone(&node.requests);
             tokio::spawn(async move {
@@ -86,6 +90,7 @@ async fn serve(mut stream: TcpStream, behavior: Behavior, requests: Arc<Mutex<Ve
         return;
     };
     requests.lock().unwrap().push(request);
+
     match behavior {
         Behavior::Write(bytes) => {
             stream.write_all(bytes.as_bytes()).await.unwrap();
@@ -111,6 +116,7 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
                 return Some(request);
             }
         }
+
         let mut chunk = [0; 4096];
         match stream.read(&mut chunk).await.unwrap() {
             0 => return None,
