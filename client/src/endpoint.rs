@@ -3,15 +3,15 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The URL of a node's signer API with its base path, like `http://127.0.0.1:6732/a/b`.
+/// The base URL of a node's signer API, such as `http://127.0.0.1:6732`. It can include a path.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Endpoint(
-    /// Without a slash at the end.
+    /// Never ends with a slash, so that a route can be appended directly.
     String,
 );
 
 impl Endpoint {
-    pub(crate) fn at(&self, path: &str) -> String {
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("{}{path}", self.0)
     }
 }
@@ -22,12 +22,15 @@ impl FromStr for Endpoint {
     fn from_str(text: &str) -> Result<Self, String> {
         let url =
             reqwest::Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
-        let plain = url.query().is_none() && url.fragment().is_none();
-        if !matches!(url.scheme(), "http" | "https") || !url.has_host() || !plain {
+
+        let is_http = matches!(url.scheme(), "http" | "https");
+        let ends_with_path = url.query().is_none() && url.fragment().is_none();
+        if !is_http || !url.has_host() || !ends_with_path {
             return Err(format!(
                 "{text:?} is neither http:// nor https:// with a host and nothing after the path"
             ));
         }
+
         Ok(Self(url.as_str().trim_end_matches('/').to_owned()))
     }
 }
@@ -46,12 +49,13 @@ mod tests {
     fn an_endpoint_keeps_its_base_path() {
         let endpoint: Endpoint = "http://127.0.0.1:6732/signer/a/".parse().unwrap();
         assert_eq!(
-            endpoint.at("/keys/tz1"),
+            endpoint.url("/keys/tz1"),
             "http://127.0.0.1:6732/signer/a/keys/tz1"
         );
+
         let without_path: Endpoint = "https://signer.example".parse().unwrap();
         assert_eq!(
-            without_path.at("/authorized_keys"),
+            without_path.url("/authorized_keys"),
             "https://signer.example/authorized_keys"
         );
     }
@@ -65,8 +69,8 @@ mod tests {
             "http://h/p?q=1",
             "http://h/#f",
         ] {
-            let fault = text.parse::<Endpoint>().unwrap_err();
-            assert!(fault.contains(&format!("{text:?}")), "{fault}");
+            let error = text.parse::<Endpoint>().unwrap_err();
+            assert!(error.contains(&format!("{text:?}")), "{error}");
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Enums whose variants have a name for people and a code for stored bytes.
+//! A macro for enums that are written as a name in text and as a one-byte code in stored data.
 //!
-//! The codes are written by hand, so that sorting the variants does not change stored bytes.
+//! The codes are explicit, so that reordering the variants can't change the stored bytes.
 
-/// Declares an enum whose variants have a code and a name. It implements `Display`, `FromStr` and
-/// serde (the name in text formats, the code in binary ones).
+/// Declares an enum whose variants have the form `Variant = code "name"`, and implements `Display`,
+/// `FromStr` and the serde traits for it.
+///
+/// Parse errors refer to the type as `$label`, and offer `$known` as the list of valid names.
 macro_rules! coded_enum {
     (
         $(#[$meta:meta])*
-        pub enum $type:ident as $what:literal known $known:literal {
+        pub enum $type:ident as $label:literal known $known:literal {
             $($(#[$variant_meta:meta])* $variant:ident = $code:literal $name:literal,)+
         }
     ) => {
@@ -21,12 +23,12 @@ macro_rules! coded_enum {
             /// All variants, in the order of their codes.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
 
-            /// Returns the name.
+            /// Returns the name used in configuration, JSON and messages.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)+ }
             }
 
-            /// Returns the code in stored bytes. It never changes.
+            /// Returns the stable code used in binary formats.
             pub const fn code(self) -> u8 {
                 match self { $(Self::$variant => $code,)+ }
             }
@@ -34,18 +36,18 @@ macro_rules! coded_enum {
             /// Returns the variant with this code.
             ///
             /// # Errors
-            /// Returns an error if there is none.
+            /// Returns an error if the code is unknown.
             pub const fn from_code(code: u8) -> Result<Self, $crate::ParseError> {
                 match code {
                     $($code => Ok(Self::$variant),)+
-                    _ => Err($crate::ParseError::UnknownCode { what: $what, code }),
+                    _ => Err($crate::ParseError::UnknownCode { what: $label, code }),
                 }
             }
         }
 
         impl std::fmt::Display for $type {
-            fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                out.pad(self.name())
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.name())
             }
         }
 
@@ -55,25 +57,25 @@ macro_rules! coded_enum {
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 match $crate::typed::trim(text) {
                     $($name => Ok(Self::$variant),)+
-                    _ => Err($crate::ParseError::UnknownName { what: $what, known: $known }),
+                    _ => Err($crate::ParseError::UnknownName { what: $label, known: $known }),
                 }
             }
         }
 
-        impl $crate::text_and_binary::TextAndBinary for $type {
-            const WHAT: &'static str = $what;
+        impl $crate::encoding::TextAndBinary for $type {
+            const NAME: &'static str = $label;
 
             fn to_binary(&self) -> Vec<u8> {
                 vec![self.code()]
             }
 
             fn from_binary(bytes: &[u8]) -> Result<Self, $crate::ParseError> {
-                let [code] = $crate::text_and_binary::exactly($what, bytes)?;
+                let [code] = $crate::encoding::exact_array($label, bytes)?;
                 Self::from_code(code)
             }
         }
 
-        $crate::text_and_binary::serde_in_two_forms!($type);
+        $crate::encoding::impl_serde!($type);
     };
 }
 

@@ -1,4 +1,4 @@
-//! BLAKE2b hashes.
+//! The BLAKE2b hashes that identify messages and public keys.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,10 +7,9 @@ use blake2::digest::consts::{U20, U32};
 use blake2::{Blake2b, Digest as _};
 
 use crate::ParseError;
-use crate::text_and_binary::{TextAndBinary, exactly, serde_in_two_forms};
+use crate::encoding::{TextAndBinary, exact_array, impl_serde};
 
-/// The BLAKE2b-256 hash of a whole message. Two messages are the same only if their digests are
-/// equal.
+/// The BLAKE2b-256 hash of a whole message, written as lowercase hexadecimal.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Digest(pub [u8; 32]);
 
@@ -20,20 +19,20 @@ impl Digest {
         Self(Blake2b::<U32>::digest(message).into())
     }
 
-    /// Returns the 32 bytes.
+    /// Returns the raw hash, which is what tz1, tz2 and tz3 keys sign.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 }
 
 /// Returns the BLAKE2b-160 hash of a raw public key.
-pub(crate) fn of_public_key(raw: &[u8]) -> [u8; 20] {
+pub(crate) fn blake2b_160(raw: &[u8]) -> [u8; 20] {
     Blake2b::<U20>::digest(raw).into()
 }
 
 impl fmt::Display for Digest {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&hex::encode(self.0))
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -41,30 +40,32 @@ impl FromStr for Digest {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refused = ParseError::Form {
-            what: Self::WHAT,
+        let malformed = ParseError::Form {
+            what: Self::NAME,
             problem: "is not 64 lower-case hexadecimal digits",
         };
-        // Only lower case, so that a digest has one text form.
+
+        // Reject uppercase digits, so that each digest has exactly one text encoding.
         if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return Err(refused);
+            return Err(malformed);
         }
+
         let mut bytes = [0; 32];
-        hex::decode_to_slice(text, &mut bytes).map_err(|_not_64_digits| refused)?;
+        hex::decode_to_slice(text, &mut bytes).map_err(|_not_64_digits| malformed)?;
         Ok(Self(bytes))
     }
 }
 
 impl TextAndBinary for Digest {
-    const WHAT: &'static str = "digest";
+    const NAME: &'static str = "digest";
 
     fn to_binary(&self) -> Vec<u8> {
         self.0.to_vec()
     }
 
     fn from_binary(bytes: &[u8]) -> Result<Self, ParseError> {
-        exactly(Self::WHAT, bytes).map(Self)
+        exact_array(Self::NAME, bytes).map(Self)
     }
 }
 
-serde_in_two_forms!(Digest);
+impl_serde!(Digest);

@@ -1,19 +1,24 @@
-//! Reads Tenderbake block headers without their signature.
+//! Decodes unsigned Tenderbake block headers.
+//!
+//! The watermark needs only the chain, level and round. The remaining fields are still read and
+//! cross-checked, so that a header in an unknown layout is refused rather than misread.
 
 use super::reader::Reader;
 use super::{DecodeError, Header, Kind};
 use crate::{ChainId, Level, LevelRound, Round};
 
 /// The fitness version of Tenderbake (Octez, `constants_repr.ml`, `fitness_version_number`).
-const VERSION: u8 = 2;
+const FITNESS_VERSION: u8 = 2;
 
-/// The size of a fitness without and with a locked round: five items, each after its 32-bit length.
+/// The length of a fitness without and with a locked round.
 const UNLOCKED_LEN: u32 = 33;
 const LOCKED_LEN: u32 = 37;
 
-/// Reads what follows the magic byte.
+/// Reads a block header, starting after the magic byte.
 pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     let chain = ChainId(reader.array("chain id")?);
+
+    // The shell header, which all protocols share.
     let level = reader.non_negative("level")?;
     reader.slice("protocol level", 1)?;
     reader.slice("predecessor", 32)?;
@@ -22,6 +27,8 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     reader.slice("operations hash", 32)?;
     let round = read_fitness(reader, level)?;
     reader.slice("context hash", 32)?;
+
+    // The protocol-specific data.
     reader.slice("payload hash", 32)?;
     let payload_round: Round = reader.non_negative("payload round")?;
     if payload_round > round {
@@ -33,8 +40,9 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     reader.optional("seed nonce hash", |reader| {
         reader.slice("seed nonce hash", 32)
     })?;
-    // One vote on protocol parameters in 025, two in 024 and before.
+    // This byte holds one vote in protocol 025, and two in earlier protocols.
     reader.slice("per-block votes", 1)?;
+
     Ok(Header {
         kind: Kind::Block,
         chain,
@@ -43,68 +51,80 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
     })
 }
 
-/// Reads the five items of the fitness: version, level, locked round, -1 - predecessor round, round. Returns
-/// the round.
+/// Reads the block's fitness, and returns the round in it.
+///
+/// A fitness has five length-prefixed items: the version, the level, the locked round (which can be
+/// empty), the predecessor's round and the block's own round.
 fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     let length = reader.u32("fitness")?;
     if length != UNLOCKED_LEN && length != LOCKED_LEN {
-        return Err(unexpected("length", at, length, "33 or 37"));
+        return Err(fitness_error("length", offset, length, "33 or 37"));
     }
-    read_length(reader, "version length", 1)?;
-    let at = reader.at();
+
+    expect_length(reader, "version length", 1)?;
+    let offset = reader.offset();
     let version = reader.u8("fitness version")?;
-    if version != VERSION {
-        return Err(unexpected("version", at, version.into(), "2"));
+    if version != FITNESS_VERSION {
+        return Err(fitness_error("version", offset, version.into(), "2"));
     }
-    read_length(reader, "level length", 4)?;
+
+    expect_length(reader, "level length", 4)?;
     let fitness_level: Level = reader.non_negative("fitness level")?;
     if fitness_level != level {
         return Err(DecodeError::Inconsistent(format!(
             "the header has level {level}, but its fitness has level {fitness_level}"
         )));
     }
+
     let locked_round: Option<Round> = if length == LOCKED_LEN {
-        read_length(reader, "locked round length", 4)?;
+        expect_length(reader, "locked round length", 4)?;
         Some(reader.non_negative("locked round")?)
     } else {
-        read_length(reader, "locked round length", 0)?;
+        expect_length(reader, "locked round length", 0)?;
         None
     };
-    read_length(reader, "predecessor round length", 4)?;
-    let at = reader.at();
-    // In two's complement, -1 - x is the complement of x.
-    if Round::new(!reader.u32("predecessor round")?).is_none() {
+
+    expect_length(reader, "predecessor round length", 4)?;
+    let offset = reader.offset();
+    // The round is stored as -1 - round, which is its bitwise complement.
+    let predecessor_round = !reader.u32("predecessor round")?;
+    if Round::new(predecessor_round).is_none() {
         let problem = "is not negative, as fitness stores it";
-        return Err(DecodeError::field("predecessor round", at, problem));
+        return Err(DecodeError::field("predecessor round", offset, problem));
     }
-    read_length(reader, "round length", 4)?;
+
+    expect_length(reader, "round length", 4)?;
     let round: Round = reader.non_negative("round")?;
-    match locked_round {
-        Some(locked) if locked >= round => Err(DecodeError::Inconsistent(format!(
+    if let Some(locked) = locked_round
+        && locked >= round
+    {
+        return Err(DecodeError::Inconsistent(format!(
             "the locked round {locked} is not below the round {round}"
-        ))),
-        Some(_) | None => Ok(round),
+        )));
     }
+
+    Ok(round)
 }
 
-/// Reads the length of an item, which must be `expected`.
-fn read_length(
+/// Reads the length prefix of a fitness item, which must equal `expected`.
+fn expect_length(
     reader: &mut Reader<'_>,
     field: &'static str,
     expected: u32,
 ) -> Result<(), DecodeError> {
-    let at = reader.at();
-    match reader.u32(field)? {
-        found if found == expected => Ok(()),
-        found => Err(unexpected(field, at, found, &expected.to_string())),
+    let offset = reader.offset();
+    let found = reader.u32(field)?;
+    if found != expected {
+        return Err(fitness_error(field, offset, found, &expected.to_string()));
     }
+    Ok(())
 }
 
-fn unexpected(field: &'static str, at: usize, found: u32, expected: &str) -> DecodeError {
+fn fitness_error(field: &'static str, offset: usize, found: u32, expected: &str) -> DecodeError {
     DecodeError::Fitness {
         field,
-        at,
+        offset,
         problem: format!("is {found}, not {expected}"),
     }
 }

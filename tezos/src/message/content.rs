@@ -1,4 +1,8 @@
-//! Reads one operation of a message, to find out what it does.
+//! Decodes a single generic operation, which Octez calls a "content".
+//!
+//! A signing policy needs only the operation's type and vote. However, operations have no length
+//! prefix, so we must read every field to find where the next one starts. The tags and layouts come
+//! from `operation_repr.ml` in Octez.
 
 use super::natural;
 use super::reader::Reader;
@@ -6,7 +10,7 @@ use super::transaction;
 use super::{Ballot, DecodeError, OperationName};
 use crate::Level;
 
-/// What one operation does.
+/// The properties of an operation that a signing policy can restrict.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Content {
     name: OperationName,
@@ -18,6 +22,7 @@ impl Content {
     /// Reads an operation, starting with its tag.
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let tag = reader.u8("operation tag")?;
+
         let mut ballot = None;
         let name = match tag {
             1 => {
@@ -50,7 +55,7 @@ impl Content {
                 OperationName::DrainDelegate
             }
             17 => {
-                reader.sized("arbitrary bytes")?;
+                reader.length_prefixed("arbitrary bytes")?;
                 OperationName::FailingNoop
             }
             107 | 108 | 110 | 112 | 114 | 115 => {
@@ -60,8 +65,9 @@ impl Content {
                     is_manager: true,
                 });
             }
-            _ => return Err(not_signed(tag)),
+            _ => return Err(unsupported_operation(tag)),
         };
+
         Ok(Self {
             name,
             ballot,
@@ -69,31 +75,32 @@ impl Content {
         })
     }
 
-    /// Returns what the operation does.
+    /// Returns the operation's type, as named in signing policies.
     pub const fn name(&self) -> OperationName {
         self.name
     }
 
-    /// Returns the ballot, if it is one.
+    /// Returns the vote, if the operation is a ballot.
     pub const fn ballot(&self) -> Option<Ballot> {
         self.ballot
     }
 
-    /// Returns whether this is a manager operation. Only these can be in one message with others.
+    /// Returns whether this is a manager operation, the only type that can be batched.
     pub(super) const fn is_manager(&self) -> bool {
         self.is_manager
     }
 }
 
-/// Reads a manager operation: what the owner of an account signs and pays for.
+/// Reads a manager operation, meaning one for which the source account pays a fee.
 fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationName, DecodeError> {
     let source = reader.public_key_hash("source")?;
     for field in ["fee", "counter", "gas limit", "storage limit"] {
         natural::read(reader, field)?;
     }
+
     Ok(match tag {
         107 => {
-            read_proved_key(reader)?;
+            read_key_with_proof(reader)?;
             OperationName::Reveal
         }
         108 => transaction::read(reader, &source)?,
@@ -106,51 +113,56 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationN
             OperationName::SetDepositsLimit
         }
         114 => {
-            read_proved_key(reader)?;
+            read_key_with_proof(reader)?;
             OperationName::UpdateConsensusKey
         }
         115 => {
-            read_proved_key(reader)?;
+            read_key_with_proof(reader)?;
             OperationName::UpdateCompanionKey
         }
-        _ => return Err(not_signed(tag)),
+        _ => return Err(unsupported_operation(tag)),
     })
 }
 
-/// Reads a public key and, for tz4, its proof of possession.
-fn read_proved_key(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+/// Reads a public key and the optional proof of possession that accompanies a tz4 key.
+fn read_key_with_proof(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     const PROOF: &str = "proof of possession";
+
     reader.public_key()?;
     reader.optional(PROOF, |reader| {
-        let at = reader.at();
-        match reader.sized(PROOF)?.len() {
+        let offset = reader.offset();
+        match reader.length_prefixed(PROOF)?.len() {
             96 => Ok(()),
-            found => Err(DecodeError::length(PROOF, at, found, "96")),
+            found => Err(DecodeError::length(PROOF, offset, found, "96")),
         }
     })?;
     Ok(())
 }
 
 fn read_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
-    let at = reader.at();
+    let offset = reader.offset();
     let found = reader.u8("ballot")?;
     Ballot::from_code(found).map_err(|_unknown| {
-        DecodeError::unknown("ballot", at, found, "0 (yay), 1 (nay) and 2 (pass)")
+        DecodeError::unknown("ballot", offset, found, "0 (yay), 1 (nay) and 2 (pass)")
     })
 }
 
 fn read_proposals(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-    let at = reader.at();
-    let length = reader.sized("proposals")?.len();
-    if length.is_multiple_of(32) {
-        return Ok(());
+    let offset = reader.offset();
+    let length = reader.length_prefixed("proposals")?.len();
+    if !length.is_multiple_of(32) {
+        return Err(DecodeError::length(
+            "proposals",
+            offset,
+            length,
+            "a multiple of 32",
+        ));
     }
-    let expected = "a multiple of 32";
-    Err(DecodeError::length("proposals", at, length, expected))
+    Ok(())
 }
 
-/// Returns the error for an operation that is never signed, with its name if this version knows it.
-const fn not_signed(tag: u8) -> DecodeError {
+/// Builds the error for an operation that Quorate doesn't sign, naming the operation if possible.
+const fn unsupported_operation(tag: u8) -> DecodeError {
     let name = match tag {
         2 => "double_consensus_operation_evidence",
         3 => "double_baking_evidence",

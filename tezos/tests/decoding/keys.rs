@@ -5,8 +5,8 @@ use tezos::{Curve, EncryptedSecretKey, ParseError, PublicKey, PublicKeyHash, Sec
 use crate::cases::{self, bytes, curve, text};
 
 #[test]
-fn every_key_has_the_public_key_and_hash_of_taquito() {
-    for entry in cases::of("keys") {
+fn derived_public_keys_and_hashes_match_taquito() {
+    for entry in cases::group("keys") {
         let key = SecretKey::parse(text(&entry, "secret_key")).unwrap();
         assert_eq!(key.public_key().curve(), curve(&entry));
         assert_eq!(key.public_key().to_string(), text(&entry, "public_key"));
@@ -15,11 +15,13 @@ fn every_key_has_the_public_key_and_hash_of_taquito() {
             text(&entry, "public_key_hash")
         );
         assert_eq!(key.reveal().as_str(), text(&entry, "secret_key"));
+
         let prefixed = format!("unencrypted:{}", text(&entry, "secret_key"));
         assert_eq!(
             SecretKey::parse(&prefixed).unwrap().public_key(),
             key.public_key()
         );
+
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         assert_eq!(public, *key.public_key());
         let hash: PublicKeyHash = text(&entry, "public_key_hash").parse().unwrap();
@@ -29,7 +31,7 @@ fn every_key_has_the_public_key_and_hash_of_taquito() {
 
 #[test]
 fn a_secret_key_has_the_bytes_of_its_seed() {
-    for entry in cases::of("keys") {
+    for entry in cases::group("keys") {
         let seed = bytes(&entry, "seed_hex");
         let raw = match curve(&entry) {
             Curve::Bls12_381 => {
@@ -47,19 +49,21 @@ fn a_secret_key_has_the_bytes_of_its_seed() {
 
 #[test]
 fn an_encrypted_key_is_decrypted_only_with_its_password() {
-    for entry in &cases::of("encrypted_keys") {
-        let text_form = text(entry, "encrypted_secret_key");
-        let encrypted: EncryptedSecretKey = text_form.parse().unwrap();
-        assert_eq!(encrypted.to_string(), format!("encrypted:{text_form}"));
+    for entry in &cases::group("encrypted_keys") {
+        let encoded = text(entry, "encrypted_secret_key");
+        let encrypted: EncryptedSecretKey = encoded.parse().unwrap();
+        assert_eq!(encrypted.to_string(), format!("encrypted:{encoded}"));
         assert_eq!(
             encrypted.to_string().parse::<EncryptedSecretKey>().unwrap(),
             encrypted
         );
         assert_eq!(encrypted.curve(), curve(entry));
+
         let key = encrypted
             .decrypt(text(entry, "password").as_bytes())
             .unwrap();
         assert_eq!(key.public_key().to_string(), text(entry, "public_key"));
+
         let wrong = encrypted.decrypt(b"another password").unwrap_err();
         assert_eq!(
             wrong.to_string(),
@@ -69,7 +73,7 @@ fn an_encrypted_key_is_decrypted_only_with_its_password() {
             )
         );
         assert_eq!(
-            SecretKey::parse(text_form).unwrap_err(),
+            SecretKey::parse(encoded).unwrap_err(),
             ParseError::Encrypted
         );
         assert_eq!(
@@ -88,14 +92,15 @@ fn an_altered_encrypted_key_is_refused() {
         let sealed = key.encrypt(b"correct horse").unwrap();
         let again = key.encrypt(b"correct horse").unwrap();
         assert_ne!(sealed, again, "the salt is new each time");
+
         let opened = sealed.to_string().parse::<EncryptedSecretKey>().unwrap();
         let opened = opened.decrypt(b"correct horse").unwrap();
         assert_eq!(opened.reveal(), key.reveal());
         sealed.decrypt(b"").unwrap_err();
 
-        let text_form = sealed.to_string();
-        let content = cases::from_base58(5, text_form.strip_prefix("encrypted:").unwrap());
-        let prefix = &bs58::decode(&text_form["encrypted:".len()..])
+        let encoded = sealed.to_string();
+        let content = cases::from_base58(5, encoded.strip_prefix("encrypted:").unwrap());
+        let prefix = &bs58::decode(&encoded["encrypted:".len()..])
             .into_vec()
             .unwrap()[..5];
         for byte in [0, 8, 24, 55] {
@@ -110,41 +115,41 @@ fn an_altered_encrypted_key_is_refused() {
 #[test]
 fn two_new_keys_differ() {
     for curve in Curve::ALL {
-        let (one, other) = (
-            SecretKey::generate(*curve).unwrap(),
-            SecretKey::generate(*curve).unwrap(),
-        );
-        assert_ne!(one.public_key(), other.public_key());
-        assert_eq!(one.public_key().curve(), *curve);
+        let first = SecretKey::generate(*curve).unwrap();
+        let second = SecretKey::generate(*curve).unwrap();
+        assert_ne!(first.public_key(), second.public_key());
+        assert_eq!(first.public_key().curve(), *curve);
     }
 }
 
 #[test]
 fn nothing_that_is_printed_shows_a_secret_r32() {
-    let entry = &cases::of("keys")[0];
-    let text_form = text(entry, "secret_key");
-    let key = SecretKey::parse(text_form).unwrap();
+    let entry = &cases::group("keys")[0];
+    let encoded = text(entry, "secret_key");
+    let key = SecretKey::parse(encoded).unwrap();
     assert_eq!(
         format!("{key:?}"),
         format!("SecretKey(of {})", text(entry, "public_key_hash"))
     );
-    let mut mistyped = text_form.to_owned();
+
+    let mut mistyped = encoded.to_owned();
     mistyped.pop();
     mistyped.push('1');
     let error = SecretKey::parse(&mistyped).unwrap_err();
     for shown in [error.to_string(), format!("{error:?}")] {
-        assert!(!shown.contains(&text_form[..12]), "{shown}");
+        assert!(!shown.contains(&encoded[..12]), "{shown}");
     }
 }
 
 #[test]
 fn two_halves_of_different_ed25519_keys_are_refused() {
-    let entry = &cases::of("key_pairs")[0];
+    let entry = &cases::group("key_pairs")[0];
     let pair = text(entry, "secret_key");
     assert_eq!(
         SecretKey::parse(pair).unwrap().public_key().to_string(),
         text(entry, "public_key")
     );
+
     let mut halves = cases::from_base58(4, pair);
     halves[40] ^= 1;
     let other = cases::to_base58(&[0x2b, 0xf6, 0x4e, 0x07], &halves);
@@ -165,9 +170,9 @@ fn scalars_out_of_range_are_refused() {
         ([0x03, 0x96, 0xc0, 0x28], Curve::Bls12_381),
     ] {
         for raw in [[0; 32], [0xff; 32]] {
-            let text_form = cases::to_base58(&prefix, &raw);
+            let encoded = cases::to_base58(&prefix, &raw);
             assert_eq!(
-                SecretKey::parse(&text_form).unwrap_err(),
+                SecretKey::parse(&encoded).unwrap_err(),
                 ParseError::Invalid {
                     what: "secret key",
                     curve
@@ -188,17 +193,20 @@ fn bytes_that_are_not_a_point_are_not_a_public_key() {
             })
         );
     };
-    // y = 2 is on no point of Edwards25519; y = 1 is its neutral element.
+
+    // No point on Edwards25519 has y = 2, and y = 1 is the identity.
     let mut y = [0; 32];
     y[0] = 2;
     refused(Curve::Ed25519, &y);
     y[0] = 1;
     refused(Curve::Ed25519, &y);
+
     // y = p + 3 is another encoding of y = 3.
-    let mut second_spelling = [0xff; 32];
-    second_spelling[0] = 0xf0;
-    second_spelling[31] = 0x7f;
-    refused(Curve::Ed25519, &second_spelling);
+    let mut noncanonical = [0xff; 32];
+    noncanonical[0] = 0xf0;
+    noncanonical[31] = 0x7f;
+    refused(Curve::Ed25519, &noncanonical);
+
     for curve in [Curve::Secp256k1, Curve::P256] {
         refused(curve, &[0; 33]);
         refused(curve, &[0xff; 33]);
@@ -208,6 +216,7 @@ fn bytes_that_are_not_a_point_are_not_a_public_key() {
         raw[0] = 5;
         refused(curve, &raw);
     }
+
     // The point at infinity, and x = 4, which is on the curve but outside the group.
     let mut infinity = [0; 48];
     infinity[0] = 0xc0;
@@ -238,10 +247,11 @@ fn a_hash_of_an_unknown_curve_is_refused() {
         PublicKeyHash::from_bytes(&tz5).unwrap_err().to_string(),
         "public key hash has the curve tag 4, this version knows 0 (tz1) to 3 (tz4)"
     );
-    let text_form = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
-    assert!(text_form.starts_with("tz5"));
+
+    let encoded = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
+    assert!(encoded.starts_with("tz5"));
     assert_eq!(
-        text_form.parse::<PublicKeyHash>().unwrap_err().to_string(),
+        encoded.parse::<PublicKeyHash>().unwrap_err().to_string(),
         "public key hash does not start with tz1, tz2, tz3 or tz4"
     );
 }

@@ -1,15 +1,15 @@
-//! Tests of the `tezos` crate. They are one program, because linking BLS takes long.
+//! The `tezos` crate's tests, combined into one binary because linking the BLS library is slow.
 
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::wildcard_enum_match_arm,
-    reason = "a test that overflows or meets another case fails, which is what it is for"
+    reason = "an overflow or an unexpected variant should fail the test"
 )]
 
 #[cfg(test)]
 mod cases;
 #[cfg(test)]
-mod forms;
+mod generators;
 #[cfg(test)]
 mod keys;
 #[cfg(test)]
@@ -23,8 +23,8 @@ mod properties;
 #[cfg(test)]
 mod seeds;
 #[cfg(test)]
+mod serialization;
+#[cfg(test)]
 mod sharing;
 #[cfg(test)]
 mod signatures;
-#[cfg(test)]
-mod written;

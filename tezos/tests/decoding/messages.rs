@@ -1,5 +1,4 @@
-//! Tests that the messages of taquito and of public chains are decoded, or refused for the right
-//! reason.
+//! Tests the decoder against messages forged by Taquito or captured from public chains.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ use tezos::{Ballot, ChainId, Curve, Kind, OperationName, PublicKeyHash};
 
 use crate::cases::{self, bytes, number, text};
 
-/// Returns the curves that sign a message with this tag, and their name in an error.
+/// Returns the curves that can sign a message with this tag, and how errors refer to them.
 fn signers(tag: u8) -> (&'static [Curve], &'static str) {
     match tag {
         40 | 41 => (&[Curve::Bls12_381], "tz4"),
@@ -29,26 +28,32 @@ fn tag(entry: &Value) -> u8 {
 
 #[test]
 fn every_consensus_message_is_decoded() {
-    let (mut tags, mut block_lengths, mut rebuilt) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for entry in cases::of("consensus") {
-        let (message, tag) = (bytes(&entry, "message_hex"), tag(&entry));
+    let mut tags = BTreeSet::new();
+    let mut block_lengths = BTreeSet::new();
+    let mut rebuilt = BTreeSet::new();
+
+    for entry in cases::group("consensus") {
+        let message = bytes(&entry, "message_hex");
+        let tag = tag(&entry);
         for curve in signers(tag).0 {
             let decoded = SignableMessage::decode(*curve, message.clone());
             let Ok(SignableMessage::Consensus(consensus)) = decoded else {
                 panic!("{entry}: {decoded:?}")
             };
+
             let kind: Kind = text(&entry, "kind").parse().unwrap();
             let chain: ChainId = text(&entry, "chain").parse().unwrap();
             assert_eq!((consensus.kind(), consensus.chain()), (kind, chain));
             assert_eq!(consensus.level_round().level.get(), number(&entry, "level"));
             assert_eq!(consensus.level_round().round.get(), number(&entry, "round"));
             assert_eq!(consensus.bls_mode(), tag >= 40);
+
             if kind == Kind::Block {
                 block_lengths.insert(message.len());
             } else {
                 tags.insert(tag);
             }
+
             if kind == Kind::Preattestation {
                 let fields = Preattestation {
                     branch: text(&entry, "branch"),
@@ -63,14 +68,15 @@ fn every_consensus_message_is_decoded() {
             }
         }
     }
+
     assert_eq!(tags, [20, 21, 23, 40, 41].into());
     assert_eq!(block_lengths, [198, 202, 230, 234].into());
     assert_eq!(rebuilt, [20, 40].into());
 }
 
 #[test]
-fn a_key_cannot_sign_the_layout_of_other_keys() {
-    for entry in cases::of("consensus") {
+fn a_consensus_layout_must_match_the_keys_curve() {
+    for entry in cases::group("consensus") {
         let tag = tag(&entry);
         let (curves, signers) = signers(tag);
         for &curve in Curve::ALL.iter().filter(|curve| !curves.contains(curve)) {
@@ -87,9 +93,9 @@ fn a_key_cannot_sign_the_layout_of_other_keys() {
 }
 
 #[test]
-fn every_operation_of_taquito_gets_its_name() {
+fn operations_forged_by_taquito_are_identified() {
     let mut unseen = OperationName::ALL.to_vec();
-    for entry in cases::of("operations") {
+    for entry in cases::group("operations") {
         let decoded = SignableMessage::decode(Curve::Ed25519, bytes(&entry, "message_hex"));
         let Ok(SignableMessage::Operation(operation)) = decoded else {
             panic!("{entry}: {decoded:?}")
@@ -97,8 +103,11 @@ fn every_operation_of_taquito_gets_its_name() {
         let [content] = operation.contents() else {
             panic!("{entry}: {operation:?}")
         };
+
         let name: OperationName = text(&entry, "name").parse().unwrap();
-        let ballot: Option<Ballot> = entry["ballot"].as_str().map(|it| it.parse().unwrap());
+        let ballot: Option<Ballot> = entry["ballot"]
+            .as_str()
+            .map(|ballot| ballot.parse().unwrap());
         assert_eq!(
             (content.name(), content.ballot()),
             (name, ballot),
@@ -106,13 +115,14 @@ fn every_operation_of_taquito_gets_its_name() {
         );
         unseen.retain(|other| *other != name);
     }
-    // taquito cannot write this one.
+
+    // Taquito can't forge this operation.
     assert_eq!(unseen, [OperationName::VdfRevelation]);
 }
 
 #[test]
 fn other_operations_are_refused_with_their_name() {
-    for entry in cases::of("refused_operations") {
+    for entry in cases::group("refused_operations") {
         let decoded = SignableMessage::decode(Curve::Ed25519, bytes(&entry, "message_hex"));
         let Err(DecodeError::OperationRefused { tag: found, name }) = decoded else {
             panic!("{entry}: {decoded:?}")
@@ -123,7 +133,7 @@ fn other_operations_are_refused_with_their_name() {
 
 #[test]
 fn a_ballot_cannot_hide_a_refused_operation() {
-    let operations = cases::of("operations");
+    let operations = cases::group("operations");
     let ballot = operations.iter().find(|entry| entry["name"] == "ballot");
     let message = [bytes(ballot.unwrap(), "message_hex"), vec![7]].concat();
     assert_eq!(
@@ -137,7 +147,7 @@ fn a_ballot_cannot_hide_a_refused_operation() {
 
 #[test]
 fn emmy_blocks_are_refused() {
-    for entry in cases::of("emmy_blocks") {
+    for entry in cases::group("emmy_blocks") {
         let decoded = SignableMessage::decode(Curve::Bls12_381, bytes(&entry, "message_hex"));
         assert_eq!(
             decoded.unwrap_err().to_string(),
@@ -149,7 +159,7 @@ fn emmy_blocks_are_refused() {
 
 #[test]
 fn a_block_after_the_magic_byte_of_operations_is_refused() {
-    let mut message = bytes(&cases::of("emmy_blocks")[0], "message_hex");
+    let mut message = bytes(&cases::group("emmy_blocks")[0], "message_hex");
     message[0] = 0x03;
     // This byte of the predecessor is not the tag of any operation.
     let tag = message[33];
@@ -161,14 +171,15 @@ fn a_block_after_the_magic_byte_of_operations_is_refused() {
 
 #[test]
 fn a_socket_frame_of_octez_has_a_message_and_a_key_hash() {
-    for entry in cases::of("socket_frames") {
+    for entry in cases::group("socket_frames") {
         let frame = bytes(&entry, "frame_hex");
-        // Two bytes of length, the tag of the request, a version tag, the hash, the signature
-        // version, and four bytes of length.
+        // The frame starts with its length (2 bytes), a request tag, a version tag, the key hash
+        // (21 bytes), the signature version and the message's length (4 bytes).
         let hash: [u8; 21] = frame[4..25].try_into().unwrap();
         let hash = PublicKeyHash::from_bytes(&hash).unwrap();
         assert_eq!(hash.to_string(), text(&entry, "public_key_hash"));
         assert_eq!(hash.to_bytes(), frame[4..25]);
+
         let decoded = SignableMessage::decode(hash.curve(), frame[30..].to_vec()).unwrap();
         assert!(matches!(decoded, SignableMessage::Consensus(operation) if operation.bls_mode()));
     }
