@@ -224,7 +224,7 @@ impl Auditor {
     /// Reports that the log is about to store a vote. openraft leads from this moment on, so
     /// nothing that it does as a leader comes before this.
     pub(crate) fn writing_vote(&self, vote: &Vote) {
-        if self.is_mine(vote) && vote.committed {
+        if self.is_own_vote(vote) && vote.committed {
             self.emit(|| AuditEvent::BecameLeader {
                 term: vote.leader_id.term,
             });
@@ -233,7 +233,7 @@ impl Auditor {
 
     /// Reports that a vote was synced. A vote for another node is reported when the reply is sent.
     pub(crate) fn vote_synced(&self, vote: &Vote) {
-        if self.is_mine(vote) && !vote.committed {
+        if self.is_own_vote(vote) && !vote.committed {
             self.emit(|| AuditEvent::Vote {
                 term: vote.leader_id.term,
                 candidate: vote.leader_id.voted_for,
@@ -255,7 +255,7 @@ impl Auditor {
         }
     }
 
-    fn is_mine(&self, vote: &Vote) -> bool {
+    fn is_own_vote(&self, vote: &Vote) -> bool {
         self.node() == Some(vote.leader_id.voted_for)
     }
 }

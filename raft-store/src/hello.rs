@@ -15,7 +15,7 @@ use tezos::PublicKeyHash;
 
 use crate::codec::as_form;
 use crate::state_machine::StateHash;
-use crate::types::{LogId, Vote, covers, holds, or_none};
+use crate::types::{LogId, Vote, display_or_none, log_contains, vote_is_at_least};
 
 /// One start of a node. It is counted and synced before anything else happens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ impl PeerRecord {
     /// Compares a hello with this record, and updates the record. A hello that is not trusted
     /// changes nothing, because a restored peer must not become trusted by repeating itself.
     pub fn check(&mut self, hello: &Hello) -> Result<(), PeerCheckError> {
-        if self.forgets_earlier_boots(hello) {
+        if self.mutant_forgets_record(hello) {
             let fingerprint = self.fingerprint;
             *self = Self {
                 fingerprint,
@@ -141,7 +141,7 @@ impl PeerRecord {
     }
 
     /// Returns whether the active mutant ignores what an earlier boot said.
-    fn forgets_earlier_boots(&self, hello: &Hello) -> bool {
+    fn mutant_forgets_record(&self, hello: &Hello) -> bool {
         let another = self.boot.is_some_and(|boot| boot != hello.boot);
         // Its log has only the first membership.
         let is_new = hello.durable.is_none_or(|durable| durable.index == 0);
@@ -163,16 +163,22 @@ impl PeerRecord {
                 Ordering::Greater => {}
             }
         }
-        if let Some(before) = self.vote.filter(|before| !covers(hello.vote, *before)) {
+        if let Some(before) = self
+            .vote
+            .filter(|before| !vote_is_at_least(hello.vote, *before))
+        {
             return Err(PeerCheckError::OlderVote {
                 before: before.to_string(),
-                now: or_none(hello.vote),
+                now: display_or_none(hello.vote),
             });
         }
-        if let Some(before) = self.committed.filter(|id| !holds(hello.durable, *id)) {
+        if let Some(before) = self
+            .committed
+            .filter(|id| !log_contains(hello.durable, *id))
+        {
             return Err(PeerCheckError::ShorterLog {
                 before: before.to_string(),
-                now: or_none(hello.durable),
+                now: display_or_none(hello.durable),
             });
         }
         Ok(())

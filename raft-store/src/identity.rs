@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_the_same_after_it_is_read() {
+    fn an_identity_survives_an_encoding_round_trip() {
         let identity = identity();
         let read = Identity::decode(&identity.encode().unwrap()).unwrap();
         assert_eq!(read.fingerprint(), identity.fingerprint());

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, as_form};
 use crate::database::DurableExtent;
 use crate::disk;
-use crate::types::{LogId, Vote, covers, holds, or_none};
+use crate::types::{LogId, Vote, display_or_none, log_contains, vote_is_at_least};
 
 /// How often the guard is written, if anything has changed.
 pub const INTERVAL: Duration = Duration::from_millis(250);
@@ -75,16 +75,19 @@ impl RollbackGuard {
         database: &DurableExtent,
         found: Option<LogId>,
     ) -> Result<(), RollbackError> {
-        if let Some(guard) = self.vote.filter(|guard| !covers(database.vote, *guard)) {
+        if let Some(guard) = self
+            .vote
+            .filter(|guard| !vote_is_at_least(database.vote, *guard))
+        {
             return Err(RollbackError::Vote {
                 guard: guard.to_string(),
-                now: or_none(database.vote),
+                now: display_or_none(database.vote),
             });
         }
         if let Some(committed) = self.committed {
             let guard = committed.to_string();
-            if !holds(database.last, committed) {
-                let now = or_none(database.last);
+            if !log_contains(database.last, committed) {
+                let now = display_or_none(database.last);
                 return Err(RollbackError::Log { guard, now });
             }
             if let Some(other) = found.filter(|found| *found != committed) {

@@ -61,18 +61,18 @@ impl fmt::Display for EntryId {
 
 /// Returns whether a log that ends at `last` has the committed entry `id`. It compares both the id
 /// and the index, because a restored log may have grown in a later term.
-pub(crate) fn holds(last: Option<LogId>, id: LogId) -> bool {
+pub(crate) fn log_contains(last: Option<LogId>, id: LogId) -> bool {
     last.is_some_and(|last| last.index >= id.index && last >= id)
 }
 
 /// Returns whether `now` is at least `before`. Two votes in one term for different nodes cannot be
 /// compared, and cannot come from one history.
-pub(crate) fn covers(now: Option<Vote>, before: Vote) -> bool {
+pub(crate) fn vote_is_at_least(now: Option<Vote>, before: Vote) -> bool {
     let order = now.and_then(|now| now.partial_cmp(&before));
     matches!(order, Some(Ordering::Equal | Ordering::Greater))
 }
 
 /// Returns the text of a vote or id, for errors.
-pub(crate) fn or_none<T: ToString>(value: Option<T>) -> String {
+pub(crate) fn display_or_none<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "none".to_owned(), |value| value.to_string())
 }

@@ -27,7 +27,7 @@ pub const FORMAT: u8 = 1;
 /// The maximum size of a frame in bytes.
 pub const MAX_FRAME: usize = 4 << 20;
 
-const HEADER: usize = 5;
+const HEADER_LEN: usize = 5;
 
 /// An error while encoding or decoding a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,12 +63,12 @@ impl From<CodecError> for io::Error {
 
 /// Encodes a value as a frame.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut frame = vec![0; HEADER];
+    let mut frame = vec![0; HEADER_LEN];
     bincode::serde::encode_into_std_write(value, &mut frame, config())
         .map_err(|error| CodecError::Body(error.to_string()))?;
     let size = frame.len();
     let (header, body) = frame
-        .split_at_mut_checked(HEADER)
+        .split_at_mut_checked(HEADER_LEN)
         .ok_or(CodecError::Short(size))?;
     if size > MAX_FRAME {
         return Err(CodecError::TooLarge(size));
@@ -95,7 +95,7 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
         return Err(CodecError::TooLarge(frame.len()));
     }
     let (header, body) = frame
-        .split_at_checked(HEADER)
+        .split_at_checked(HEADER_LEN)
         .ok_or(CodecError::Short(frame.len()))?;
     match header {
         [FORMAT, sum @ ..] if *sum == checksum(body) => Ok(body),

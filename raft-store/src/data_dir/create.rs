@@ -10,7 +10,7 @@ use super::directory::{self, Directory};
 use super::files::Files;
 use super::{
     BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED,
-    PEERS, RESERVE, SNAPSHOT, earlier,
+    PEERS, RESERVE, SNAPSHOT, legacy,
 };
 use crate::audit::Auditor;
 use crate::hello::{Boot, PeerRecord};
@@ -19,13 +19,13 @@ use crate::rollback_guard::RollbackGuard;
 use crate::{disk, rocks};
 
 /// What `prepare` deletes. The identity is the first, because nothing opens the others without it.
-const CONTENT: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
+const NODE_FILES: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
 /// What else a node leaves in its directory, and another node must not find.
-const LEFTOVERS: [&str; 5] = [
+const AUXILIARY_FILES: [&str; 5] = [
     CREATING,
     CONVERTING,
     LAST_SIGNED,
-    earlier::OLD_GUARD,
+    legacy::OLD_GUARD,
     "db.checked",
 ];
 
@@ -55,7 +55,7 @@ impl DataDir {
     ) -> Result<(Fingerprint, Option<PathBuf>), DataDirError> {
         disk::create_dir(path)?;
         let directory = Directory::lock(path)?;
-        let old = set_aside(path)?;
+        let old = archive_node(path)?;
         if let Some(mirror) = mirror.filter(|mirror| mirror.exists()) {
             let mut start = mirror.as_os_str().to_owned();
             start.push(".old-");
@@ -67,7 +67,7 @@ impl DataDir {
     /// Deletes the node in a directory, and all earlier ones. Other files stay.
     pub fn erase(path: &Path) -> Result<(), DataDirError> {
         let _locked = Directory::lock(path)?;
-        set_aside(path)?;
+        archive_node(path)?;
         for entry in fs::read_dir(path)?.flatten() {
             if entry.file_name() == RESERVE
                 || entry.file_name().to_string_lossy().starts_with("old-node-")
@@ -110,8 +110,8 @@ impl DataDir {
         rocks::create(&path.join(DATABASE))?;
         let key = NodeKey::generate()?;
         let fingerprint = key.fingerprint();
-        fill(files, key, cluster)?;
-        disk::sync_chain(path)?;
+        write_initial_files(files, key, cluster)?;
+        disk::sync_ancestors(path)?;
         fs::remove_file(path.join(CREATING))?;
         disk::sync_dir(path)?;
         Ok(fingerprint)
@@ -119,8 +119,11 @@ impl DataDir {
 }
 
 /// Moves the files of a node into a new directory, and returns that. Returns `None` if there are none.
-fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
-    let names = CONTENT.iter().chain(&LEFTOVERS).map(|name| path.join(name));
+fn archive_node(path: &Path) -> io::Result<Option<PathBuf>> {
+    let names = NODE_FILES
+        .iter()
+        .chain(&AUXILIARY_FILES)
+        .map(|name| path.join(name));
     let mut files: Vec<PathBuf> = names.flat_map(|file| [disk::staged(&file), file]).collect();
     files.retain(|file| file.symlink_metadata().is_ok());
     if files.is_empty() {
@@ -135,7 +138,11 @@ fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// Writes the small files of a new node.
-pub(crate) fn fill(files: &dyn Files, key: NodeKey, cluster: ClusterState) -> io::Result<()> {
+pub(crate) fn write_initial_files(
+    files: &dyn Files,
+    key: NodeKey,
+    cluster: ClusterState,
+) -> io::Result<()> {
     let boot = Boot {
         counter: 0,
         nonce: [0; 16],
@@ -157,7 +164,7 @@ fn prepare(path: &Path) -> Result<(), DataDirError> {
         Err(DataDirError::InitIncomplete(_)) => {}
         Err(error) => return Err(error),
     }
-    for name in CONTENT {
+    for name in NODE_FILES {
         let file = path.join(name);
         disk::remove(&disk::staged(&file))?;
         disk::remove(&file)?;

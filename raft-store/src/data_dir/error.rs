@@ -83,7 +83,7 @@ pub enum DataDirError {
         "{0}: the copy of the rollback guard is missing; mount its volume, which `rollback_guard_file` \
          names. If the file is lost, {CREATE_AGAIN}"
     )]
-    NoSecondGuard(PathBuf),
+    MirrorMissing(PathBuf),
     /// The database is missing or damaged.
     #[error("{0}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
     Store(StoreError),
@@ -103,7 +103,7 @@ impl DataDirError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Damaged { .. }
-            | Self::NoSecondGuard(_)
+            | Self::MirrorMissing(_)
             | Self::Store(_)
             | Self::RolledBack { .. }
             | Self::Outdated(_) => EXIT_DAMAGED,
@@ -128,7 +128,7 @@ impl DataDirError {
             Self::Empty(_)
             | Self::NotADataDir { .. }
             | Self::InitIncomplete(_)
-            | Self::NoSecondGuard(_)
+            | Self::MirrorMissing(_)
             | Self::Locked(_)
             | Self::Io(_) => true,
             Self::UnsuitableFilesystem { path, .. } => DataDir::owner(path).is_none(),

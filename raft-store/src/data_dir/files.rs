@@ -38,7 +38,7 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn open_database(&self, guard: &RollbackGuard) -> Result<Log, StoreError>;
 
     /// Calls [`PeriodicWriter::write`] regularly, and [`PeriodicWriter::close`] when the returned value is dropped.
-    fn write_regularly(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>>;
+    fn run_periodically(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>>;
 }
 
 impl dyn Files + '_ {

@@ -23,10 +23,10 @@
 
 pub(crate) mod create;
 mod directory;
-mod earlier;
 mod error;
 pub(crate) mod files;
 mod guard_file;
+mod legacy;
 mod open;
 mod peers;
 mod periodic_writer;
@@ -193,7 +193,7 @@ impl DataDir {
         check_log(&log, &self.guard, self.boot, auditor)?;
 
         let writer = PeriodicWriter::start(self, log.clone())?;
-        *self.periodic_writer.lock() = Some(self.files.write_regularly(writer)?);
+        *self.periodic_writer.lock() = Some(self.files.run_periodically(writer)?);
         Ok(log)
     }
 

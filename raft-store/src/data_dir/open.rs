@@ -16,7 +16,7 @@ use crate::disk;
 use crate::hello::Boot;
 use crate::identity::{ClusterState, Identity};
 use crate::rollback_guard::RollbackGuard;
-use crate::types::covers;
+use crate::types::vote_is_at_least;
 
 impl DataDir {
     /// Returns whether the node in a directory is in a cluster, only to give advice. It changes and locks nothing.
@@ -48,7 +48,7 @@ impl DataDir {
         let mut nonce = [0; 16];
         getrandom::fill(&mut nonce).map_err(io::Error::other)?;
         let opened = Self::load(Arc::new(directory), mirror, nonce)?;
-        disk::sync_chain(path)?;
+        disk::sync_ancestors(path)?;
         if opened.guard.mirrored && mirror.is_none() {
             tracing::warn!(
                 path = %path.display(),
@@ -74,7 +74,7 @@ impl DataDir {
         // Read even if the guard supersedes it, because a missing or damaged file is evidence of lost data.
         let peers_at_last_shutdown = files.decode(PEERS)?;
         let peers = PeerRecords::new(peers.unwrap_or(peers_at_last_shutdown));
-        let boot = count_boot(&*files, &guard, nonce)?;
+        let boot = record_boot(&*files, &guard, nonce)?;
         Ok(Self {
             periodic_writer: Mutex::new(None),
             database: Mutex::new(None),
@@ -115,7 +115,7 @@ pub(super) fn read_guards(
 fn merge_mirror(guard: RollbackGuard, mirror: &Path) -> Result<RollbackGuard, DataDirError> {
     if !mirror.exists() {
         if guard.mirrored && may_be_unmounted(mirror) {
-            return Err(DataDirError::NoSecondGuard(mirror.to_owned()));
+            return Err(DataDirError::MirrorMissing(mirror.to_owned()));
         }
         if !guard.mirrored {
             // It is new in the configuration, and written when the store opens.
@@ -128,7 +128,7 @@ fn merge_mirror(guard: RollbackGuard, mirror: &Path) -> Result<RollbackGuard, Da
     Ok(RollbackGuard {
         boot: guard.boot.max(other.boot),
         vote: match other.vote {
-            Some(vote) if !covers(guard.vote, vote) => Some(vote),
+            Some(vote) if !vote_is_at_least(guard.vote, vote) => Some(vote),
             Some(_) | None => guard.vote,
         },
         committed: guard.committed.max(other.committed),
@@ -161,7 +161,7 @@ fn decode_guard(path: &Path, bytes: &[u8], own: Fingerprint) -> Result<StoredGua
 
 /// Counts this start, and syncs that before anything else happens. If the last start is lower than
 /// in the guard, a part of the directory was restored.
-fn count_boot(
+fn record_boot(
     files: &dyn Files,
     guard: &RollbackGuard,
     nonce: [u8; 16],

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_gets_the_reserve_back_r17() {
+    fn the_reserve_is_released_when_the_disk_is_full_r17() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("reserve");
         assert_eq!(update_for(&path, FULL), DiskHealth::AlmostFull);

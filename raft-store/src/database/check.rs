@@ -8,11 +8,11 @@ use rules::mutant::{self, Mutant};
 use super::rows::{self, APPLIED, COMMITTED, Family, PURGED, VOTE};
 use super::{Database, DurableExtent, StoreError};
 use crate::codec::{self, SerdeForm};
-use crate::types::{LogId, Vote, or_none};
+use crate::types::{LogId, Vote, display_or_none};
 
 /// What a database contains.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Found {
+pub(crate) struct Inventory {
     vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
     /// The last entry, or the last purged one.
@@ -25,12 +25,12 @@ pub(crate) struct Found {
     /// The first index that may have a row.
     pub(super) first_row: u64,
     /// What was cut off the write-ahead log.
-    pub(crate) torn: Option<Torn>,
+    pub(crate) torn: Option<TornTail>,
 }
 
 /// The end of a write-ahead log that was cut off when the database was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Torn {
+pub struct TornTail {
     /// The file.
     pub path: PathBuf,
     /// The number of readable bytes, which are still there.
@@ -62,11 +62,11 @@ pub(crate) fn id_at(database: &dyn Database, index: u64) -> Result<Option<LogId>
     let Some(frame) = database.value(Family::Log, &key)? else {
         return Ok(None);
     };
-    let entry = rows::log_row(database.path(), &key, &frame)?;
+    let entry = rows::decode_entry(database.path(), &key, &frame)?;
     Ok(Some(entry.log_id))
 }
 
-impl Found {
+impl Inventory {
     /// Syncs an opened database, and reads and checks every row.
     ///
     /// **Invariant:** nothing that was read counts as durable until this process has synced it. A
@@ -92,7 +92,7 @@ impl Found {
         let mut first_row = None;
         for item in database.rows(Family::Log, b"")? {
             let (key, value) = item?;
-            let id = rows::log_row(database.path(), &key, &value)?.log_id;
+            let id = rows::decode_entry(database.path(), &key, &value)?.log_id;
             first_row.get_or_insert(id.index);
             if self.purged.is_some_and(|purged| id.index <= purged.index) {
                 continue; // rows of purged entries are deleted later, in batches
@@ -134,7 +134,7 @@ impl Found {
             let state = snapshot.map_or("is missing", |_| "is older");
             return Err(damaged(format!(
                 "the log is purged up to entry {}, and the file `snapshot` beside it {state}",
-                or_none(*purged)
+                display_or_none(*purged)
             )));
         }
         if committed > last.max(applied) {

@@ -12,15 +12,15 @@ use openraft::{LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::check::{self, Found};
+use super::check::{self, Inventory};
+use super::entry_cache::EntryCache;
 use super::progress::{Effect, Waiter};
 use super::rows::{self, Batch, COMMITTED, Family, PURGED, VOTE};
-use super::tail::Tail;
-use super::{Database, DurableExtent, StoreError, Torn};
+use super::{Database, DurableExtent, StoreError, TornTail};
 use crate::audit::{Auditor, audited_entry};
 use crate::codec::MAX_FRAME;
 use crate::state_machine::run_blocking;
-use crate::types::{Entry, LogId, Types, Vote, holds};
+use crate::types::{Entry, LogId, Types, Vote, log_contains};
 
 /// The minimum number of purged rows to delete at a time. Many small tombstones slow down every
 /// seek.
@@ -36,7 +36,7 @@ pub struct Log {
     pub(super) database: Arc<dyn Database>,
     bounds: Arc<Mutex<Bounds>>,
     /// What the database had when it was opened.
-    found: Arc<Found>,
+    found: Arc<Inventory>,
     /// The last entry that was appended.
     appended: watch::Sender<Option<LogId>>,
 }
@@ -51,18 +51,18 @@ struct Bounds {
     /// The last written value of [`COMMITTED`].
     committed_row: Option<LogId>,
     /// The newest entries.
-    tail: Tail,
+    entry_cache: EntryCache,
 }
 
 impl Log {
-    pub(crate) fn new(database: impl Database + 'static, found: Found) -> Self {
+    pub(crate) fn new(database: impl Database + 'static, found: Inventory) -> Self {
         *database.progress().extent() = found.durable_log();
         let bounds = Bounds {
             purged: found.purged,
             last: found.last,
             first_row: found.first_row,
             committed_row: found.committed,
-            tail: Tail::default(),
+            entry_cache: EntryCache::default(),
         };
         Self {
             database: Arc::new(database),
@@ -89,7 +89,7 @@ impl Log {
     }
 
     /// Returns what was cut off the write-ahead log when it was opened.
-    pub fn torn(&self) -> Option<&Torn> {
+    pub fn torn(&self) -> Option<&TornTail> {
         self.found.torn.as_ref()
     }
 
@@ -167,7 +167,7 @@ impl Log {
             let bounds = self.bounds.lock();
             // Start after the purged entry, because its rows and tombstones may still be there.
             let start = start.max(bounds.purged.next_index());
-            (start, bounds.tail.read(start, &range, limit))
+            (start, bounds.entry_cache.read(start, &range, limit))
         };
         if newest
             .first()
@@ -192,7 +192,7 @@ impl Log {
         let mut bytes: usize = 0;
         for row in self.database.rows(Family::Log, &rows::log_key(start))? {
             let (key, value) = row?;
-            let entry = rows::log_row(path, &key, &value)?;
+            let entry = rows::decode_entry(path, &key, &value)?;
             let index = entry.log_id.index;
             if !range.contains(&index) || end == Some(index) || bytes > limit {
                 break;
@@ -215,8 +215,11 @@ impl Log {
     /// Writes a batch and waits until it is synced.
     async fn write(&self, batch: Batch, effect: Effect) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
-        let job = self.database.progress().job(effect, Waiter::Call(done));
-        self.database.write(batch, Some(job))?;
+        let completion = self
+            .database
+            .progress()
+            .completion(effect, Waiter::Call(done));
+        self.database.write(batch, Some(completion))?;
         let ended = |_dropped| io::Error::other("the database was closed before the sync");
         wait.await.map_err(ended)
     }
@@ -307,14 +310,15 @@ impl RaftLogStorage<Types> for Log {
             bounds.put_committed(&mut batch, extent.committed)?;
             bounds.last = bounds.last.max(last);
             for (entry, bytes) in written {
-                bounds.tail.push(entry, bytes);
+                bounds.entry_cache.push(entry, bytes);
             }
-            bounds.tail.make_room(extent.last.index());
+            bounds.entry_cache.evict(extent.last.index());
             bounds.last
         };
         self.appended.send_replace(end);
-        let job = progress.job(Effect::Appended(synced, end), Waiter::Append(callback));
-        self.database.write(batch, Some(job))
+        let completion =
+            progress.completion(Effect::Appended(synced, end), Waiter::Append(callback));
+        self.database.write(batch, Some(completion))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
@@ -327,7 +331,7 @@ impl RaftLogStorage<Types> for Log {
                 batch.delete(Family::Log, &rows::log_key(from), &rows::log_key(to));
             }
             bounds.last = bounds.last.min(last);
-            bounds.tail.truncate(last.index());
+            bounds.entry_cache.truncate(last.index());
             bounds.last
         };
         self.write(batch, Effect::Truncated(end)).await
@@ -355,7 +359,7 @@ impl RaftLogStorage<Types> for Log {
 /// Refuses to truncate committed entries, because they were acknowledged.
 fn check_truncation(committed: Option<LogId>, last: Option<LogId>) -> io::Result<()> {
     match committed {
-        Some(committed) if !holds(last, committed) => Err(io::Error::other(format!(
+        Some(committed) if !log_contains(last, committed) => Err(io::Error::other(format!(
             "refusing to truncate the log to {last:?}: {committed} is committed"
         ))),
         Some(_) | None => Ok(()),

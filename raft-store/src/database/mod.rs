@@ -4,19 +4,19 @@
 //! trait `Database` is the same for both.
 
 pub(crate) mod check;
+mod entry_cache;
 mod error;
 mod log;
 pub(crate) mod progress;
 pub(crate) mod rows;
 mod state;
-mod tail;
 
 use std::{fmt::Debug, io, path::Path};
 
 pub(crate) use self::state::Row;
-pub use self::{check::Torn, error::StoreError, log::Log, progress::DurableExtent};
+pub use self::{check::TornTail, error::StoreError, log::Log, progress::DurableExtent};
 use self::{
-    progress::{Job, Progress},
+    progress::{Completion, Progress},
     rows::{Batch, Family},
 };
 use crate::types::SnapshotMeta;
@@ -40,7 +40,7 @@ pub(crate) trait Database: Debug + Send + Sync {
 
     /// Queues a batch, and completes `job` once that is written and synced. Without a job, the batch is
     /// written immediately, perhaps before queued ones, and synced with a later one.
-    fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()>;
+    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()>;
 
     /// Syncs everything, and returns the number of the last write that is certainly synced.
     fn sync(&self) -> io::Result<u64>;

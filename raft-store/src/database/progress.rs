@@ -60,7 +60,7 @@ pub(crate) enum Waiter {
 }
 
 /// What to do once a write is synced.
-pub(crate) struct Job {
+pub(crate) struct Completion {
     effect: Effect,
     waiter: Waiter,
 }
@@ -90,9 +90,9 @@ impl Progress {
     }
 
     /// Creates the job of the next write.
-    pub(crate) fn job(&self, effect: Effect, waiter: Waiter) -> Job {
+    pub(crate) fn completion(&self, effect: Effect, waiter: Waiter) -> Completion {
         self.unfinished.lock().push_back(Instant::now());
-        Job { effect, waiter }
+        Completion { effect, waiter }
     }
 
     /// Returns the age of the oldest unfinished job.
@@ -102,8 +102,8 @@ impl Progress {
     }
 
     /// Applies the effects of synced writes and notifies their waiters, in order.
-    pub(crate) fn complete(&self, jobs: impl IntoIterator<Item = Job>) {
-        for Job { effect, waiter } in jobs {
+    pub(crate) fn complete(&self, completions: impl IntoIterator<Item = Completion>) {
+        for Completion { effect, waiter } in completions {
             self.apply(effect);
             self.unfinished.lock().pop_front();
             match waiter {
@@ -132,7 +132,7 @@ impl Progress {
 }
 
 #[cfg(feature = "memory")]
-impl Job {
+impl Completion {
     /// Returns whether the active mutant does not wait for the sync of this job.
     pub(crate) fn skips_sync(&self) -> bool {
         match self.effect {

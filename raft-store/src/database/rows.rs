@@ -78,7 +78,7 @@ pub(super) const fn log_key(index: u64) -> [u8; 8] {
 }
 
 /// Decodes an entry of the log, and checks that it has the index in its key.
-pub(super) fn log_row(database: &Path, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
+pub(super) fn decode_entry(database: &Path, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
     let damaged =
         |reason: String| StoreError::damaged(database, format!("{}: {reason}", name(key)));
     let entry: Entry = codec::decode_form(value).map_err(|error| damaged(error.to_string()))?;

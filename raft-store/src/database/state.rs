@@ -26,7 +26,7 @@ impl Log {
     }
 
     /// Reads the rows that an earlier version has left, sorted by name, and up to which entry they go.
-    pub(crate) fn earlier_rows(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
+    pub(crate) fn legacy_rows(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
         let database = self.database.as_ref();
         let mut rows = Vec::new();
         for row in database.rows(Family::State, ROW)? {
@@ -42,7 +42,7 @@ impl Log {
 
     /// Deletes these rows durably, and the log up to the entry `purged`. The published snapshot must cover
     /// both. After a purge, the database must be opened again.
-    pub(crate) fn delete_earlier_rows(&self, purged: Option<LogId>) -> io::Result<()> {
+    pub(crate) fn delete_legacy_rows(&self, purged: Option<LogId>) -> io::Result<()> {
         let mut batch = Batch::default();
         batch.delete(Family::State, APPLIED, ROW_END); // all keys
         if let Some(purged) = purged {

@@ -187,11 +187,11 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
         .mode(0o700)
         .create(path)
         .map_err(|error| at(path, error))?;
-    sync_chain(path)
+    sync_ancestors(path)
 }
 
 /// Fsyncs a directory and all its parents on the same device that this user may open.
-pub fn sync_chain(path: &Path) -> io::Result<()> {
+pub fn sync_ancestors(path: &Path) -> io::Result<()> {
     let whole = path.canonicalize().map_err(|error| at(path, error))?;
     let device = fs::metadata(&whole)
         .map_err(|error| at(&whole, error))?
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replaced_file_is_complete() {
+    fn an_atomic_write_replaces_the_file_and_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         write_atomically(&path, &[b"one"]).unwrap();

@@ -49,7 +49,7 @@ impl Mount {
     /// Returns the mount that has a file. Like the kernel, it goes from the root to the file, so that
     /// a mount below another one is not found.
     pub(super) fn of<'a>(mounts: &'a [Self], path: &Path) -> Option<&'a Self> {
-        let is_root = |mount: &&Self| !mounts.iter().any(|above| mount.is_on(above));
+        let is_root = |mount: &&Self| !mounts.iter().any(|above| mount.is_child_of(above));
         let mut found = mounts
             .iter()
             .filter(is_root)
@@ -57,7 +57,7 @@ impl Mount {
         loop {
             let inner = mounts
                 .iter()
-                .filter(|inner| inner.is_on(found) && path.starts_with(&inner.point));
+                .filter(|inner| inner.is_child_of(found) && path.starts_with(&inner.point));
             match inner.min_by_key(|inner| inner.point.components().count()) {
                 Some(inner) => found = inner,
                 None => return Some(found),
@@ -67,8 +67,8 @@ impl Mount {
 
     /// Returns whether this only makes a directory writable for a service: it shows the same files as
     /// the mount above it. systemd does that for each of `ReadWritePaths=`.
-    fn is_same_directory(&self, mounts: &[Self]) -> bool {
-        let mut above = mounts.iter().filter(|above| self.is_on(above));
+    fn is_self_bind_mount(&self, mounts: &[Self]) -> bool {
+        let mut above = mounts.iter().filter(|above| self.is_child_of(above));
         above.any(|above| {
             let inner = self.point.strip_prefix(&above.point);
             above.device == self.device
@@ -76,7 +76,7 @@ impl Mount {
         })
     }
 
-    fn is_on(&self, other: &Self) -> bool {
+    fn is_child_of(&self, other: &Self) -> bool {
         self.parent == other.id && self.id != other.id
     }
 
@@ -102,7 +102,7 @@ pub(super) fn missing(fstab: &str, mounts: &[Mount], path: &Path) -> Option<Path
     });
     let is_mounted = |point: &PathBuf| {
         let mut at_point = mounts.iter().filter(|mount| mount.point == *point);
-        at_point.any(|mount| !mount.is_same_directory(mounts))
+        at_point.any(|mount| !mount.is_self_bind_mount(mounts))
     };
     points.into_iter().find(|point| !is_mounted(point))
 }
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_of_fstab_must_be_mounted() {
+    fn a_volume_listed_in_fstab_must_be_mounted() {
         let fstab = r"
             # /dev/sdz1 /srv ext4 defaults 0 2
             UUID=1 / ext4 errors=remount-ro 0 1
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mount_of_a_file_is_the_visible_one() {
+    fn mount_lookup_skips_shadowed_mounts() {
         let mounts = [
             "28 1 254:0 / / rw - ext4 /dev/vda rw",
             "40 28 0:40 / /data rw - tmpfs one rw",

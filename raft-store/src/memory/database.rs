@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{ENOSPC, MemoryDisk, fail, notify};
-use crate::database::progress::{Job, Progress};
+use super::{ENOSPC, MemoryDisk, fail, notify_driver};
+use crate::database::progress::{Completion, Progress};
 use crate::database::rows::{Batch, Family, Write};
 use crate::database::{Database, Rows, StoreError};
 use crate::snapshot;
@@ -64,13 +64,13 @@ impl Database for MemoryDatabase {
     }
 
     fn value(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let content = self.disk.lock_for(self.epoch)?;
-        Ok(content.live.rows.get(&(family, key.to_vec())).cloned())
+        let state = self.disk.lock_for(self.epoch)?;
+        Ok(state.live.rows.get(&(family, key.to_vec())).cloned())
     }
 
     fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError> {
-        let content = self.disk.lock_for(self.epoch)?;
-        let rows = content
+        let state = self.disk.lock_for(self.epoch)?;
+        let rows = state
             .live
             .rows
             .range((family, first.to_vec())..)
@@ -79,29 +79,29 @@ impl Database for MemoryDatabase {
         Ok(Box::new(rows.collect::<Vec<_>>().into_iter()))
     }
 
-    fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        if content.full {
-            return Err(fail(content, "write", ENOSPC));
+    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()> {
+        let mut state = self.disk.lock_for(self.epoch)?;
+        if state.full {
+            return Err(fail(state, "write", ENOSPC));
         }
-        content.live.apply(&batch);
-        content.written = content.written.saturating_add(1);
-        let number = content.written;
-        content.pending.push((number, batch));
-        let Some(job) = job else {
+        state.live.apply(&batch);
+        state.written = state.written.saturating_add(1);
+        let number = state.written;
+        state.pending.push((number, batch));
+        let Some(completion) = completion else {
             return Ok(());
         };
-        if job.skips_sync() {
-            drop(content);
-            self.progress.complete([job]);
+        if completion.skips_sync() {
+            drop(state);
+            self.progress.complete([completion]);
             return Ok(());
         }
-        content.jobs.push((number, job));
-        let (held, driver) = (content.held, content.driver.clone());
-        drop(content);
+        state.completions.push((number, completion));
+        let (syncs_held, driver) = (state.syncs_held, state.driver.clone());
+        drop(state);
         match driver {
             Some(driver) => driver.sync_requested(),
-            None if held => {}
+            None if syncs_held => {}
             None => self.disk.sync(),
         }
         Ok(())
@@ -109,11 +109,11 @@ impl Database for MemoryDatabase {
 
     /// Syncs without notifying the waiters of earlier writes: their own sync is in progress.
     fn sync(&self) -> io::Result<u64> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        let synced = content.sync(usize::MAX);
-        let (written, driver) = (content.written, content.driver.clone());
-        drop(content);
-        notify(driver.as_ref(), &synced);
+        let mut state = self.disk.lock_for(self.epoch)?;
+        let synced = state.sync(usize::MAX);
+        let (written, driver) = (state.written, state.driver.clone());
+        drop(state);
+        notify_driver(driver.as_ref(), &synced);
         Ok(written)
     }
 
@@ -124,15 +124,15 @@ impl Database for MemoryDatabase {
             return Ok(());
         }
         let file = [snapshot::header(meta, bytes)?.as_slice(), bytes].concat();
-        let mut content = self.disk.lock_for(self.epoch)?;
-        content.durable.files.insert(SNAPSHOT, file.clone());
-        content.live.files.insert(SNAPSHOT, file);
+        let mut state = self.disk.lock_for(self.epoch)?;
+        state.durable.files.insert(SNAPSHOT, file.clone());
+        state.live.files.insert(SNAPSHOT, file);
         Ok(())
     }
 
     fn snapshot(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
-        let content = self.disk.lock_for(self.epoch)?;
-        let file = content.live.files.get(SNAPSHOT);
+        let state = self.disk.lock_for(self.epoch)?;
+        let file = state.live.files.get(SNAPSHOT);
         file.map(|file| snapshot::decode(file)).transpose()
     }
 }

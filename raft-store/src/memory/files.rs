@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::MemoryDisk;
-use crate::data_dir::create::fill;
+use crate::data_dir::create::write_initial_files;
 use crate::data_dir::files::Files;
 use crate::data_dir::{DataDir, DataDirError, IDENTITY, PeriodicWriter};
 use crate::database::{Log, StoreError};
@@ -31,7 +31,7 @@ impl MemoryDisk {
         if self.has_node() {
             return Err(DataDirError::Exists(self.path().to_owned()));
         }
-        Ok(fill(&self.start(), key, cluster)?)
+        Ok(write_initial_files(&self.start(), key, cluster)?)
     }
 
     /// Starts the node, as [`DataDir::open`] does. `nonce` must be different for each start.
@@ -39,19 +39,19 @@ impl MemoryDisk {
         if !self.has_node() {
             return Err(DataDirError::Empty(self.path().to_owned()));
         }
-        if self.content.lock().locked {
+        if self.state.lock().locked {
             return Err(DataDirError::Locked(self.path().to_owned()));
         }
         DataDir::load(Arc::new(self.start()), None, nonce)
     }
 
     fn has_node(&self) -> bool {
-        self.content.lock().live.files.contains_key(IDENTITY)
+        self.state.lock().live.files.contains_key(IDENTITY)
     }
 
     fn start(&self) -> MemoryFiles {
         let epoch = self.next_epoch();
-        self.content.lock().locked = true;
+        self.state.lock().locked = true;
         MemoryFiles {
             disk: self.clone(),
             epoch,
@@ -69,17 +69,17 @@ impl Files for MemoryFiles {
     }
 
     fn read(&self, name: &'static str) -> Result<Vec<u8>, DataDirError> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        content.finish_overwrite(name);
-        let file = content.live.files.get(name).cloned();
+        let mut state = self.disk.lock_for(self.epoch)?;
+        state.finish_overwrite(name);
+        let file = state.live.files.get(name).cloned();
         file.ok_or_else(|| DataDirError::damaged(&self.path().join(name), "the file is missing"))
     }
 
     fn write(&self, name: &'static str, bytes: &[u8]) -> io::Result<()> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        content.finish_overwrite(name);
-        content.durable.files.insert(name, bytes.to_owned());
-        content.live.files.insert(name, bytes.to_owned());
+        let mut state = self.disk.lock_for(self.epoch)?;
+        state.finish_overwrite(name);
+        state.durable.files.insert(name, bytes.to_owned());
+        state.live.files.insert(name, bytes.to_owned());
         Ok(())
     }
 
@@ -97,7 +97,7 @@ impl Files for MemoryFiles {
     }
 
     fn check_disk(&self) -> DiskHealth {
-        if self.disk.content.lock().full {
+        if self.disk.state.lock().full {
             DiskHealth::Full
         } else {
             DiskHealth::Healthy
@@ -110,26 +110,26 @@ impl Files for MemoryFiles {
         Ok(Log::new(database, found))
     }
 
-    fn write_regularly(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>> {
+    fn run_periodically(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>> {
         let writer = Arc::new(Mutex::new(Some(writer)));
-        runtime::spawn(write_regularly(Arc::clone(&writer)));
-        Ok(Box::new(LastWrite(writer)))
+        runtime::spawn(run_periodically(Arc::clone(&writer)));
+        Ok(Box::new(CloseOnDrop(writer)))
     }
 }
 
 impl Drop for MemoryFiles {
     fn drop(&mut self) {
-        if let Ok(mut content) = self.disk.lock_for(self.epoch) {
-            content.end_process();
+        if let Ok(mut state) = self.disk.lock_for(self.epoch) {
+            state.end_process();
         }
     }
 }
 
 /// Writes a last time when it is dropped. That fails if the process has crashed.
 #[derive(Debug)]
-struct LastWrite(Arc<Mutex<Option<PeriodicWriter>>>);
+struct CloseOnDrop(Arc<Mutex<Option<PeriodicWriter>>>);
 
-impl Drop for LastWrite {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         if let Some(writer) = self.0.lock().take() {
             writer.close().ok();
@@ -138,7 +138,7 @@ impl Drop for LastWrite {
 }
 
 /// Writes until the process or its data directory is gone.
-async fn write_regularly(writer: Arc<Mutex<Option<PeriodicWriter>>>) {
+async fn run_periodically(writer: Arc<Mutex<Option<PeriodicWriter>>>) {
     let mut tick = interval(INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

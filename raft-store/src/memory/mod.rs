@@ -25,8 +25,8 @@ use self::database::MemoryDatabase;
 pub use self::driver::{Driver, Synced};
 use self::overwrite::Overwrite;
 use crate::codec;
-use crate::database::check::Found;
-use crate::database::progress::{Job, Progress};
+use crate::database::check::Inventory;
+use crate::database::progress::{Completion, Progress};
 use crate::database::rows::{Batch, Family, PURGED};
 use crate::database::{Log, StoreError};
 use crate::types::{Entry, LogId};
@@ -38,7 +38,7 @@ const ENOSPC: i32 = 28;
 /// A disk in memory. Clones are the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
-    content: Arc<Mutex<Content>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 /// A sync in progress, and what it covers.
@@ -52,7 +52,7 @@ pub struct PendingSync {
 }
 
 #[derive(Default)]
-struct Content {
+struct DiskState {
     live: DiskImage,
     durable: DiskImage,
     /// The number of the last write.
@@ -60,10 +60,10 @@ struct Content {
     /// The batches in `live` that are not in `durable`, with their numbers. A batch is atomic.
     pending: Vec<(u64, Batch)>,
     /// What to do when the batch with this number is synced.
-    jobs: Vec<(u64, Job)>,
+    completions: Vec<(u64, Completion)>,
     overwrite: Option<Overwrite>,
     progress: Arc<Progress>,
-    held: bool,
+    syncs_held: bool,
     full: bool,
     /// Why the disk ended the last process, if it did.
     failed: Option<String>,
@@ -74,12 +74,12 @@ struct Content {
     locked: bool,
 }
 
-impl std::fmt::Debug for Content {
+impl std::fmt::Debug for DiskState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Content")
             .field("epoch", &self.epoch)
             .field("unsynced", &self.pending.len())
-            .field("held", &self.held)
+            .field("held", &self.syncs_held)
             .finish_non_exhaustive()
     }
 }
@@ -99,32 +99,32 @@ impl MemoryDisk {
 
     /// Kills the process. Unsynced writes stay in the page cache, and no waiter is notified.
     pub fn crash(&self) {
-        self.content.lock().end_process();
+        self.state.lock().end_process();
     }
 
     /// Cuts the power. Only the first `survivors` unsynced batches have reached the disk.
     pub fn power_cut(&self, survivors: usize) {
-        let mut content = self.content.lock();
-        content.end_process();
-        let synced = content.sync(survivors);
-        content.lose_unsynced();
-        let driver = content.driver.clone();
-        drop(content);
-        notify(driver.as_ref(), &synced);
+        let mut state = self.state.lock();
+        state.end_process();
+        let synced = state.sync(survivors);
+        state.lose_unsynced();
+        let driver = state.driver.clone();
+        drop(state);
+        notify_driver(driver.as_ref(), &synced);
     }
 
     /// Lets a simulation decide when to sync, with [`Self::begin_sync`] and [`Self::finish_sync`].
     pub fn set_driver(&self, driver: Arc<dyn Driver>) {
-        let mut content = self.content.lock();
-        content.driver = Some(driver);
+        let mut state = self.state.lock();
+        state.driver = Some(driver);
     }
 
     /// Begins a sync of everything that is written now.
     pub fn begin_sync(&self) -> PendingSync {
-        let content = self.content.lock();
+        let state = self.state.lock();
         PendingSync {
-            epoch: content.epoch,
-            written: content.written,
+            epoch: state.epoch,
+            written: state.written,
             began: Instant::now(),
         }
     }
@@ -132,48 +132,52 @@ impl MemoryDisk {
     /// Finishes a sync and notifies its waiters in order. Returns `false` if their process has
     /// ended.
     pub fn finish_sync(&self, sync: PendingSync) -> bool {
-        let mut content = self.content.lock();
-        if content.epoch != sync.epoch {
+        let mut state = self.state.lock();
+        if state.epoch != sync.epoch {
             return false;
         }
         let is_covered = |number: u64| number <= sync.written;
-        let batches = content
+        let batches = state
             .pending
             .partition_point(|(number, _)| is_covered(*number));
-        let synced = content.sync(batches);
-        let jobs = content
-            .jobs
+        let synced = state.sync(batches);
+        let completions = state
+            .completions
             .partition_point(|(number, _)| is_covered(*number));
-        let jobs: Vec<_> = content.jobs.drain(..jobs).map(|(_, job)| job).collect();
-        let (driver, progress) = (content.driver.clone(), Arc::clone(&content.progress));
-        drop(content);
-        notify(driver.as_ref(), &synced);
+        let completions: Vec<_> = state
+            .completions
+            .drain(..completions)
+            .map(|(_, completion)| completion)
+            .collect();
+        let (driver, progress) = (state.driver.clone(), Arc::clone(&state.progress));
+        drop(state);
+        notify_driver(driver.as_ref(), &synced);
         progress.extent().fsync_time = sync.began.elapsed();
-        progress.complete(jobs);
+        progress.complete(completions);
         true
     }
 
     /// Fails a sync: all unsynced writes are lost, and the process ends. Returns `false` if it had
     /// ended before.
     pub fn fail_sync(&self, sync: PendingSync) -> bool {
-        let mut content = self.content.lock();
-        if content.epoch != sync.epoch {
+        let mut state = self.state.lock();
+        if state.epoch != sync.epoch {
             return false;
         }
-        content.lose_unsynced();
-        fail(content, "fsync of the write-ahead log", EIO);
+        state.lose_unsynced();
+        fail(state, "fsync of the write-ahead log", EIO);
         true
     }
 
     /// Fills the disk, or makes space again. The next write to a full disk ends the process.
     pub fn set_full(&self, full: bool) {
-        self.content.lock().full = full;
+        self.state.lock().full = full;
     }
 
     /// Delays all syncs until [`Self::sync`] or until this is called with `false`.
-    pub fn hold_syncs(&self, held: bool) {
-        self.content.lock().held = held;
-        if !held {
+    pub fn hold_syncs(&self, syncs_held: bool) {
+        self.state.lock().syncs_held = syncs_held;
+        if !syncs_held {
             self.sync();
         }
     }
@@ -186,13 +190,13 @@ impl MemoryDisk {
 
     /// Returns the number of unsynced batches.
     pub fn unsynced(&self) -> usize {
-        self.content.lock().pending.len()
+        self.state.lock().pending.len()
     }
 
     /// Returns the synced entries that are not purged.
     pub fn durable_log(&self) -> Vec<LogId> {
-        let content = self.content.lock();
-        let rows = &content.durable.rows;
+        let state = self.state.lock();
+        let rows = &state.durable.rows;
         let purged = rows
             .get(&(Family::Meta, PURGED.to_vec()))
             .and_then(|frame| codec::decode_form::<LogId>(frame).ok());
@@ -206,17 +210,17 @@ impl MemoryDisk {
 
     /// Returns a copy of everything that a process would read now.
     pub fn image(&self) -> DiskImage {
-        self.content.lock().live.clone()
+        self.state.lock().live.clone()
     }
 
     /// Replaces the content of the disk. A running process ends.
     pub fn set_image(&self, image: DiskImage) {
-        let mut content = self.content.lock();
-        content.end_process();
-        content.pending.clear();
-        content.overwrite = None;
-        content.durable.clone_from(&image);
-        content.live = image;
+        let mut state = self.state.lock();
+        state.end_process();
+        state.pending.clear();
+        state.overwrite = None;
+        state.durable.clone_from(&image);
+        state.live = image;
     }
 
     /// Deletes the content of the disk. A running process ends.
@@ -225,14 +229,14 @@ impl MemoryDisk {
     }
 
     fn next_epoch(&self) -> u64 {
-        let mut content = self.content.lock();
-        content.end_process();
-        content.failed = None;
-        content.epoch
+        let mut state = self.state.lock();
+        state.end_process();
+        state.failed = None;
+        state.epoch
     }
 
     /// Syncs and reads the database for the process of `epoch`.
-    fn load(&self, epoch: u64) -> Result<(MemoryDatabase, Found), StoreError> {
+    fn load(&self, epoch: u64) -> Result<(MemoryDatabase, Inventory), StoreError> {
         let progress = Arc::<Progress>::default();
         self.lock_for(epoch)?.progress = Arc::clone(&progress);
         let database = MemoryDatabase {
@@ -240,23 +244,23 @@ impl MemoryDisk {
             epoch,
             progress,
         };
-        let found = Found::read(&database)?;
+        let found = Inventory::read(&database)?;
         Ok((database, found))
     }
 
     /// Locks the content for the process of `epoch`, if that still runs.
-    fn lock_for(&self, epoch: u64) -> io::Result<MutexGuard<'_, Content>> {
-        let content = self.content.lock();
-        if content.epoch == epoch {
-            return Ok(content);
+    fn lock_for(&self, epoch: u64) -> io::Result<MutexGuard<'_, DiskState>> {
+        let state = self.state.lock();
+        if state.epoch == epoch {
+            return Ok(state);
         }
-        let failed = content.failed.clone();
+        let failed = state.failed.clone();
         let crashed = || "this process has crashed: its disk belongs to the next one".to_owned();
         Err(io::Error::other(failed.unwrap_or_else(crashed)))
     }
 }
 
-impl Content {
+impl DiskState {
     /// Syncs the first `batches` unsynced batches, and returns what they contain.
     fn sync(&mut self, batches: usize) -> Vec<Synced> {
         let batches = batches.min(self.pending.len());
@@ -277,26 +281,26 @@ impl Content {
 
     fn end_process(&mut self) {
         self.epoch = self.epoch.saturating_add(1);
-        self.jobs.clear();
+        self.completions.clear();
         self.progress = Arc::default();
         self.locked = false;
     }
 }
 
 /// Ends the process, as a real node does when its disk fails.
-fn fail(mut content: MutexGuard<'_, Content>, what: &str, code: i32) -> io::Error {
+fn fail(mut state: MutexGuard<'_, DiskState>, what: &str, code: i32) -> io::Error {
     let reason = format!("{what}: {}", io::Error::from_raw_os_error(code));
-    content.end_process();
-    content.failed = Some(reason.clone());
-    let driver = content.driver.clone();
-    drop(content);
+    state.end_process();
+    state.failed = Some(reason.clone());
+    let driver = state.driver.clone();
+    drop(state);
     if let Some(driver) = driver {
         driver.stopped(&reason);
     }
     io::Error::other(reason)
 }
 
-fn notify(driver: Option<&Arc<dyn Driver>>, synced: &[Synced]) {
+fn notify_driver(driver: Option<&Arc<dyn Driver>>, synced: &[Synced]) {
     if let Some(driver) = driver.filter(|_| !synced.is_empty()) {
         driver.durable(synced);
     }

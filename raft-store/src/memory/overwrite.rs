@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Content, MemoryDisk};
+use super::{DiskState, MemoryDisk};
 
 /// How long an in-place write takes to become durable. A simulated writer can't block, so the write
 /// returns immediately and stays vulnerable for this long, or until its file is synced again.
@@ -28,7 +28,7 @@ impl MemoryDisk {
     /// `survivors` receives the write's length and returns how many bytes reached the disk. If none
     /// did, the old bytes remain. Otherwise, the rest of the range is destroyed.
     pub fn tear_overwrite(&self, survivors: impl FnOnce(usize) -> usize) -> bool {
-        let overwrite = self.content.lock().overwrite.take();
+        let overwrite = self.state.lock().overwrite.take();
         let Some(Overwrite {
             name,
             offset,
@@ -45,14 +45,14 @@ impl MemoryDisk {
         } else {
             vec![ERASED; previous.len().saturating_sub(survivors)]
         };
-        self.content
+        self.state
             .lock()
             .patch(name, offset.saturating_add(survivors), &rest);
         true
     }
 }
 
-impl Content {
+impl DiskState {
     /// Behaves like [`disk::overwrite`](crate::disk::overwrite).
     pub(super) fn begin_overwrite(
         &mut self,

@@ -160,7 +160,7 @@ impl Replica {
             subject: subject.permitted(),
         };
         let committed = self.commit(Action::Permit(request), deadline).await?;
-        grant::decide_other(allowed, ticket, committed)
+        grant::decide_permit(allowed, ticket, committed)
     }
 
     /// Releases a signature. If the key has [recorded](SignatureMode::Recorded)
@@ -220,8 +220,8 @@ impl Replica {
 }
 
 impl fmt::Debug for Replica {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Replica")
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replica")
             .field("outstanding", &self.outstanding)
             .finish_non_exhaustive()
     }

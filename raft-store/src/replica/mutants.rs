@@ -12,32 +12,32 @@ use crate::types::EntryId;
 
 impl Replica {
     /// Returns the wrong result of the active mutant, if it has one for `action`.
-    pub(super) async fn commit_wrongly(
+    pub(super) async fn commit_with_mutant(
         &self,
         action: &Action,
         deadline: Instant,
     ) -> Option<Result<Committed, CommitError>> {
         match action {
-            Action::Advance(_) if active(Mutant::ReleaseBeforeCommit) && self.leads() => {
-                let outcome = self.apply_here(action);
-                Some(Ok(self.commit_later(action, outcome, deadline)))
+            Action::Advance(_) if active(Mutant::ReleaseBeforeCommit) && self.is_leader() => {
+                let outcome = self.apply_to_copy(action);
+                Some(Ok(self.commit_in_background(action, outcome, deadline)))
             }
             Action::Advance(_) if active(Mutant::DecisionFromLocalState) => {
-                let outcome = self.apply_here(action);
+                let outcome = self.apply_to_copy(action);
                 let committed = self.commit_action(action.clone(), deadline).await;
                 Some(committed.map(|Committed { entry, .. }| Committed { entry, outcome }))
             }
-            Action::Advance(_) if active(Mutant::FollowerSigns) && !self.leads() => {
+            Action::Advance(_) if active(Mutant::FollowerSigns) && !self.is_leader() => {
                 let entry = self.state().applied()?.into();
-                let outcome = self.apply_here(action);
+                let outcome = self.apply_to_copy(action);
                 Some(Ok(Committed { entry, outcome }))
             }
             Action::Command(OperatorCommand::Disable { generation, .. })
-                if active(Mutant::DisableAnsweredBeforeCommitted) && self.leads() =>
+                if active(Mutant::DisableAnsweredBeforeCommitted) && self.is_leader() =>
             {
                 let generation = generation.saturating_add(1);
                 let outcome = ApplyOutcome::Applied { generation };
-                Some(Ok(self.commit_later(action, outcome, deadline)))
+                Some(Ok(self.commit_in_background(action, outcome, deadline)))
             }
             Action::Advance(_)
             | Action::AdvanceFor { .. }
@@ -48,14 +48,14 @@ impl Replica {
         }
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.current_leader == Some(metrics.id)
     }
 
     /// Applies `action` to a copy of the present state.
-    fn apply_here(&self, action: &Action) -> ApplyOutcome {
+    fn apply_to_copy(&self, action: &Action) -> ApplyOutcome {
         let mut state = (*self.state()).clone();
         let proposal = Proposal {
             at_s: (self.clock)().as_secs(),
@@ -65,7 +65,12 @@ impl Replica {
     }
 
     /// Proposes `action` and does not wait for it.
-    fn commit_later(&self, action: &Action, outcome: ApplyOutcome, deadline: Instant) -> Committed {
+    fn commit_in_background(
+        &self,
+        action: &Action,
+        outcome: ApplyOutcome,
+        deadline: Instant,
+    ) -> Committed {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let entry = EntryId {
             term: metrics.current_term,

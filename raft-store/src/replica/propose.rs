@@ -18,7 +18,7 @@ use crate::types::{EntryId, Types};
 /// waiting for a change of consensus instead would spin.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-fn not_leader(leader: Option<u64>) -> String {
+fn not_leader_message(leader: Option<u64>) -> String {
     match leader {
         Some(leader) => format!("node {leader} is the leader, not this one"),
         None => "there is no leader; check that a majority of the nodes is running".to_owned(),
@@ -29,7 +29,7 @@ fn not_leader(leader: Option<u64>) -> String {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum CommitError {
     /// This node is not the leader, and proposed nothing.
-    #[error("{}", not_leader(*leader))]
+    #[error("{}", not_leader_message(*leader))]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<u64>,
@@ -69,7 +69,7 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Committed, CommitError> {
         #[cfg(feature = "mutants")]
-        if let Some(result) = self.commit_wrongly(&action, deadline).await {
+        if let Some(result) = self.commit_with_mutant(&action, deadline).await {
             return result;
         }
         self.commit_action(action, deadline).await

@@ -21,8 +21,8 @@ use rocksdb::{
 };
 
 use self::preallocate::Preallocator;
-use crate::database::check::Found;
-use crate::database::progress::{Job, Progress};
+use crate::database::check::Inventory;
+use crate::database::progress::{Completion, Progress};
 use crate::database::rows::{Batch, Family, Write};
 use crate::database::{Database, Log, Rows, StoreError};
 use crate::disk;
@@ -36,7 +36,7 @@ use crate::worker::Worker;
 const WAL_LIMIT: u64 = 16 << 20;
 
 /// The size of a memory table in bytes. Each column family has one.
-const TABLE_BYTES: usize = 4 << 20;
+const MEMTABLE_BYTES: usize = 4 << 20;
 
 /// The maximum number of open tables. RocksDB opens others when it reads them.
 pub const OPEN_TABLES_MAX: u16 = 64;
@@ -45,7 +45,7 @@ pub const OPEN_TABLES_MAX: u16 = 64;
 #[derive(Debug)]
 struct RocksDatabase {
     // Dropped first: the thread ends before the database is closed.
-    sync_thread: Worker<(Batch, Job)>,
+    sync_thread: Worker<(Batch, Completion)>,
     connection: Arc<Connection>,
     snapshot: SnapshotFile,
 }
@@ -70,7 +70,7 @@ pub fn create(path: &Path) -> Result<(), StoreError> {
     db.flush_wal(true)
         .map_err(|error| StoreError::opening(path, &error))?;
     drop(db);
-    disk::sync_chain(path)?;
+    disk::sync_ancestors(path)?;
     Ok(())
 }
 
@@ -89,7 +89,7 @@ pub fn open(
         return Err(StoreError::damaged(path, "the database is missing"));
     }
     let logs = guard
-        .map(|guard| torn::cut_torn_tail(path, snapshot, guard))
+        .map(|guard| torn::truncate_torn_tail(path, snapshot, guard))
         .transpose()?
         .unwrap_or_default();
     let (database, mut found) = load(path, snapshot)?;
@@ -103,7 +103,7 @@ pub fn open(
     Ok(log)
 }
 
-fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Found), StoreError> {
+fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inventory), StoreError> {
     let db = DB::open_cf_descriptors(&options(), path, families())
         .map_err(|error| StoreError::opening(path, &error))?;
     let connection = Arc::new(Connection {
@@ -116,11 +116,11 @@ fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Found), StoreErr
         .map_err(|error| StoreError::from_read(snapshot, error))?;
     let shared = Arc::clone(&connection);
     let database = RocksDatabase {
-        sync_thread: Worker::start("wal-sync", move |jobs| shared.sync_jobs(&jobs))?,
+        sync_thread: Worker::start("wal-sync", move |jobs| shared.run_sync_loop(&jobs))?,
         connection,
         snapshot,
     };
-    let mut found = Found::read(&database)?;
+    let mut found = Inventory::read(&database)?;
     found.check(&database)?;
     found.written = Some(database.connection.written());
     Ok((database, found))
@@ -172,13 +172,13 @@ impl Connection {
     ///
     /// **Invariant:** waiters are notified in the order in which they were queued, because for
     /// openraft a later append includes all earlier ones.
-    fn sync_jobs(&self, jobs: &mpsc::Receiver<(Batch, Job)>) {
+    fn run_sync_loop(&self, jobs: &mpsc::Receiver<(Batch, Completion)>) {
         let mut preallocator = Preallocator::default();
         while let Ok(first) = jobs.recv() {
             let (mut all, mut group) = (Batch::default(), Vec::new());
-            for (Batch(writes), job) in std::iter::once(first).chain(jobs.try_iter()) {
+            for (Batch(writes), completion) in std::iter::once(first).chain(jobs.try_iter()) {
                 all.0.extend(writes);
-                group.push(job);
+                group.push(completion);
             }
             if let Err(error) = self.write(all) {
                 disk::exit_on_io_error("write", &self.path, &error);
@@ -220,9 +220,9 @@ impl Database for RocksDatabase {
         })))
     }
 
-    fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()> {
-        match job {
-            Some(job) => self.sync_thread.queue((batch, job)),
+    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()> {
+        match completion {
+            Some(completion) => self.sync_thread.queue((batch, completion)),
             None => Ok(self.connection.write(batch)?),
         }
     }
@@ -265,7 +265,7 @@ fn options() -> Options {
     options.set_max_file_opening_threads(1);
     // Limit the size of the directory: logs, manifests and RocksDB's own text log.
     options.set_max_total_wal_size(WAL_LIMIT);
-    options.set_write_buffer_size(TABLE_BYTES);
+    options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_target_file_size_base(4 << 20);
     options.set_max_bytes_for_level_base(16 << 20);
     options.set_max_manifest_file_size(1 << 20);

@@ -22,25 +22,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::wal::{self, Wal};
-use crate::database::{StoreError, Torn, check};
+use crate::database::{StoreError, TornTail, check};
 use crate::disk;
 use crate::rollback_guard::RollbackGuard;
 
 /// The size of the empty record at the start of each log, see [`open`](super::open).
-const FIRST_RECORD: usize = 19;
+const FIRST_RECORD_LEN: usize = 19;
 
 /// The content of all write-ahead logs.
 #[derive(Debug, Default)]
 pub(super) struct LogEnd {
     /// The newest log, if its end is unreadable.
-    pub(super) torn: Option<Torn>,
+    pub(super) torn: Option<TornTail>,
     /// The number of the last write in the newest log, if it has one.
     pub(super) written: Option<u64>,
 }
 
 /// Cuts off the unreadable end of the newest log, if everything up to the guard is readable.
 /// Nothing is cut if the guard has no number of a write.
-pub(super) fn cut_torn_tail(
+pub(super) fn truncate_torn_tail(
     dir: &Path,
     snapshot: &Path,
     guard: &RollbackGuard,
@@ -52,7 +52,7 @@ pub(super) fn cut_torn_tail(
     let Some(synced) = guard.synced else {
         return Ok(LogEnd::default());
     };
-    let end = read_end(&logs, synced)?;
+    let end = inspect_end(&logs, synced)?;
     let Some(torn) = &end.torn else {
         trim_zeros(&logs, dir)?;
         return Ok(end);
@@ -107,7 +107,7 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
 
 /// Returns the content of the logs, and whether the newest one has an unreadable end. Zeros count
 /// as unused space only if the records before them include write number `synced`.
-fn read_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
+fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     let Some((newest, older)) = logs.split_last() else {
         return Ok(LogEnd::default());
     };
@@ -124,7 +124,7 @@ fn read_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     let before = older.last().and_then(|log| log.readable.last);
     let dropped = newest.length.saturating_sub(newest.readable.end);
     let torn = match written.or(before) {
-        Some(written) if dropped > 0 && whole => Some(Torn {
+        Some(written) if dropped > 0 && whole => Some(TornTail {
             path: newest.path.clone(),
             readable: u64::try_from(newest.readable.end).map_err(io::Error::other)?,
             dropped: u64::try_from(dropped).map_err(io::Error::other)?,
@@ -132,7 +132,7 @@ fn read_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
         }),
         // Each start writes one synced record before the guard. A shorter log is from a start that
         // ended before that, and has nothing that counts.
-        None if dropped > FIRST_RECORD => {
+        None if dropped > FIRST_RECORD_LEN => {
             let reason = "it is unreadable from its first record on, and there is no log before it";
             return Err(StoreError::damaged(&newest.path, reason));
         }
@@ -141,7 +141,7 @@ fn read_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     Ok(LogEnd { torn, written })
 }
 
-impl Torn {
+impl TornTail {
     /// Cuts the log in a copy of the database, opens that, and compares it with the guard.
     fn check(
         &self,

@@ -112,7 +112,7 @@ fn scan(bytes: &[u8]) -> Readable {
                 _ => return readable,
             };
             if let Some(record) = whole {
-                if kind <= LAST && readable.takes(&record).is_none() {
+                if kind <= LAST && readable.accept_record(&record).is_none() {
                     return readable;
                 }
                 readable.end = start.saturating_add(block.len().saturating_sub(rest.len()));
@@ -139,7 +139,7 @@ fn fragment(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 
 impl Readable {
     /// Adds a record. Its number must follow the last one.
-    fn takes(&mut self, record: &[u8]) -> Option<()> {
+    fn accept_record(&mut self, record: &[u8]) -> Option<()> {
         let (number, rest) = record.split_first_chunk::<8>()?;
         let (count, _writes) = rest.split_first_chunk::<4>()?;
         let number = u64::from_le_bytes(*number);

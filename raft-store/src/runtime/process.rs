@@ -19,10 +19,10 @@ thread_local! {
 /// It has the futures that [`Self::run`] gets and everything that they spawn with
 /// [`spawn`](super::spawn) or [`within`]. They are polled only while the process runs.
 #[derive(Clone, Debug, Default)]
-pub struct Process(Arc<Mutex<Run>>);
+pub struct Process(Arc<Mutex<Shared>>);
 
 #[derive(Debug, Default)]
-struct Run {
+struct Shared {
     state: State,
     /// The tasks to wake when the process runs again or has ended.
     waiting: Vec<Waker>,
@@ -162,7 +162,7 @@ mod tests {
     use crate::runtime::spawn;
 
     /// Counts tenths of a second in a task that another task spawns.
-    fn counting(process: &Process) -> Arc<AtomicU64> {
+    fn spawn_counter(process: &Process) -> Arc<AtomicU64> {
         let count = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&count);
         process.spawn(async move {
@@ -179,7 +179,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_paused_process_continues_after_it_is_resumed() {
         let (process, other) = (Process::new(), Process::new());
-        let (count, others) = (counting(&process), counting(&other));
+        let (count, others) = (spawn_counter(&process), spawn_counter(&other));
         sleep(Duration::from_millis(450)).await;
         process.pause();
         sleep(Duration::from_secs(10)).await;
@@ -201,7 +201,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_ended_process_drops_its_tasks() {
         let process = Process::new();
-        let count = counting(&process);
+        let count = spawn_counter(&process);
         sleep(Duration::from_millis(450)).await;
         process.end();
         sleep(Duration::from_secs(1)).await;
@@ -215,7 +215,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_paused_process_can_be_ended() {
         let process = Process::new();
-        let count = counting(&process);
+        let count = spawn_counter(&process);
         sleep(Duration::from_millis(450)).await;
         process.pause();
         sleep(Duration::from_secs(1)).await;

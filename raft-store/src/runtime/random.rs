@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 
 thread_local! {
     /// The seed of the next generator, during a simulation in this thread.
-    static NEXT: Cell<Option<u64>> = const { Cell::new(None) };
+    static NEXT_SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Keeps the seed of this thread until it is dropped.
@@ -24,7 +24,7 @@ pub struct Seeded {
 /// Derives openraft's random numbers in this thread from `seed`. They only spread election
 /// timeouts, so the seed need not be secret.
 pub fn seed(seed: u64) -> Seeded {
-    let before = NEXT.replace(Some(seed));
+    let before = NEXT_SEED.replace(Some(seed));
     Seeded {
         before,
         _thread: std::marker::PhantomData,
@@ -33,17 +33,17 @@ pub fn seed(seed: u64) -> Seeded {
 
 impl Drop for Seeded {
     fn drop(&mut self) {
-        NEXT.set(self.before);
+        NEXT_SEED.set(self.before);
     }
 }
 
 /// Returns a random number generator for one draw.
 pub(super) fn generator() -> ChaCha8Rng {
-    let Some(seed) = NEXT.get() else {
+    let Some(seed) = NEXT_SEED.get() else {
         return ChaCha8Rng::from_rng(&mut TokioRuntime::thread_rng());
     };
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    NEXT.set(Some(random.next_u64()));
+    NEXT_SEED.set(Some(random.next_u64()));
     random
 }
 
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn random_numbers_without_a_seed_are_the_systems() {
+    fn random_numbers_vary_once_the_seed_is_dropped() {
         let seeded = seed(7);
         drop(seeded);
         assert_ne!(draws(), draws());

@@ -27,7 +27,7 @@ pub(super) fn apply(
     let changed = |state: &State| match &entry.payload {
         EntryPayload::Blank => Vec::new(),
         EntryPayload::Normal(proposal) => rows::changed_by(state, &proposal.action),
-        EntryPayload::Membership(_) => rows::of_nodes(state),
+        EntryPayload::Membership(_) => rows::node_rows(state),
     };
     let rows_before = rows::write(&applied.state, changed(&applied.state))?;
     let outcome = match &entry.payload {
@@ -40,7 +40,7 @@ pub(super) fn apply(
                 proposal.to_mut().at_s = later;
             }
             let outcome = rules::apply(&mut applied.state, &proposal);
-            applied.note_grant(&proposal, &outcome);
+            applied.record_grant(&proposal, &outcome);
             outcome
         }
         EntryPayload::Membership(membership) => {
@@ -75,7 +75,7 @@ pub(super) fn apply(
 
 impl Applied {
     /// Remembers the time and the level of a grant.
-    fn note_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
+    fn record_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
         if let (Some(granted), ApplyOutcome::Granted { .. }) = (proposal.action.advance(), outcome)
         {
             let watermark = (granted.key, granted.chain, granted.kind);

@@ -4,7 +4,7 @@
 //! again. A node that cannot read an entry stops, and never skips it (R36).
 
 mod apply;
-pub(crate) mod earlier;
+pub(crate) mod legacy;
 mod rows;
 mod snapshot_format;
 mod state_hash;
@@ -47,12 +47,12 @@ struct Applied {
     hashes: VecDeque<(u64, StateHash)>,
     last: Option<LogId>,
     membership: StoredMembership,
-    grants: BTreeMap<(PublicKeyHash, ChainId, Kind), Grants>,
+    grants: BTreeMap<(PublicKeyHash, ChainId, Kind), RecentGrants>,
 }
 
 /// The last grants of a high watermark. They are only in memory, and for operators.
 #[derive(Clone, Debug, Default)]
-struct Grants {
+struct RecentGrants {
     /// The time of the last one, in seconds since 1970 by the clock of the leader.
     at_s: u64,
     /// Their levels, each once.
@@ -173,7 +173,7 @@ impl Applied {
 impl StateMachine {
     /// Reads the snapshot, and applies the entries after it that are known to be committed.
     pub fn open(log: Log) -> io::Result<Self> {
-        earlier::replace_rows(&log)?;
+        legacy::migrate_rows(&log)?;
         let applied = match log.snapshot()? {
             Some((meta, bytes)) => Applied::at(&meta, snapshot_format::read(&meta, &bytes)?),
             None => {
@@ -261,7 +261,7 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         let before = self.reader().state().clone();
         let after = Applied::at(meta, snapshot_format::read(meta, &bytes)?);
-        snapshot_format::check_rises(&before, &after.state)?;
+        snapshot_format::check_no_regression(&before, &after.state)?;
         run_blocking(|| self.log.publish_snapshot(meta, &bytes))?;
         if let Some(last) = meta.last_log_id.filter(|_| self.auditor.is_enabled()) {
             let (before, after) = (rows::write_all(&before)?, rows::write_all(&after.state)?);

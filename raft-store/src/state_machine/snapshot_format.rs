@@ -25,7 +25,7 @@ pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     push(&mut body, &last.to_form())?;
     #[cfg(feature = "mutants")]
-    let state = &with_mistakes(state);
+    let state = &apply_mutants(state);
     for (key, value) in rows::write_all(state)? {
         push(&mut body, &(ByteBuf::from(key), ByteBuf::from(value)))?;
     }
@@ -40,7 +40,7 @@ pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
 }
 
 #[cfg(feature = "mutants")]
-fn with_mistakes(state: &State) -> State {
+fn apply_mutants(state: &State) -> State {
     use rules::mutant::{Mutant, active};
     let mut state = state.clone();
     if active(Mutant::SnapshotWithoutBakers) {
@@ -63,7 +63,7 @@ pub(super) fn read(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<(State, Stat
 
 /// Decodes the rows in the snapshot that `meta` describes.
 pub(super) fn read_rows(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<Row>> {
-    let mut frames = Frames(check(bytes)?);
+    let mut frames = FrameReader(check(bytes)?);
     let last: Option<Form<LogId>> = frames.next()?.ok_or_else(|| unreadable("it is empty"))?;
     if last != meta.last_log_id.to_form() {
         return Err(unreadable("its last entry is not that of its metadata"));
@@ -77,7 +77,7 @@ pub(super) fn read_rows(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<Row
 
 /// Checks that a snapshot lowers nothing. One that does comes from another history, and would allow
 /// messages to be signed again (R2).
-pub(super) fn check_rises(ours: &State, theirs: &State) -> io::Result<()> {
+pub(super) fn check_no_regression(ours: &State, theirs: &State) -> io::Result<()> {
     for (hash, ours) in &ours.keys {
         let Some(theirs) = theirs.keys.get(hash) else {
             return Err(damaged(format_args!("a snapshot has no key {hash}")));
@@ -197,9 +197,9 @@ fn push<T: Serialize>(body: &mut Vec<u8>, value: &T) -> io::Result<()> {
 }
 
 /// The frames that are not read yet.
-struct Frames<'a>(&'a [u8]);
+struct FrameReader<'a>(&'a [u8]);
 
-impl Frames<'_> {
+impl FrameReader<'_> {
     fn next<T: serde::de::DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
         if self.0.is_empty() {
             return Ok(None);

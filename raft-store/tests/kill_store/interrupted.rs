@@ -9,19 +9,19 @@ use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 
 use crate::archive::state;
-use crate::{TURN, require_strace, start_with_fault};
+use crate::{SERIAL, require_strace, start_with_fault};
 use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
 #[ignore = "needs strace"]
 async fn an_interrupted_init_is_refused_and_then_completed_r9() {
-    let _turn = TURN.lock().await;
+    let _serial = SERIAL.lock().await;
     require_strace();
     let mut kills = 0;
     for call in ["fsync", "rename", "unlink"] {
         for when in 1.. {
-            let keep = tempfile::tempdir().unwrap();
-            let path = keep.path().join("data");
+            let temp = tempfile::tempdir().unwrap();
+            let path = temp.path().join("data");
             let fault = format!("signal=SIGKILL:when={when}");
             let status = start_with_fault(&path, call, &fault, "create")
                 .wait_with_output()
@@ -53,7 +53,7 @@ async fn an_interrupted_init_is_refused_and_then_completed_r9() {
 }
 
 /// Returns the content of all files of a node, but not those of a conversion.
-fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn node_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let names = [
         "boot",
         "guard",
@@ -74,21 +74,21 @@ fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[tokio::test]
 #[ignore = "needs strace"]
-async fn an_interrupted_conversion_continues_r34() {
-    let _turn = TURN.lock().await;
+async fn an_interrupted_conversion_resumes_r34() {
+    let _serial = SERIAL.lock().await;
     require_strace();
-    let keep = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let temp = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     for release in releases() {
         if !release.ends_with("5d0fd31") && !release.ends_with("27e3e53") {
             continue; // the layout is today's
         }
         let fresh = || {
-            let root = tempfile::tempdir_in(keep.path()).unwrap();
+            let root = tempfile::tempdir_in(temp.path()).unwrap();
             unpack(&release, root.path());
             (root.path().join("node1/data"), root)
         };
         let (path, _root) = fresh();
-        let (old, wanted) = (content(&path), state(&path));
+        let (old, wanted) = (node_files(&path), state(&path));
         for (call, step) in [("fsync", 7), ("rename", 1), ("unlink", 1), ("unlinkat", 5)] {
             for when in (1..).step_by(step) {
                 let (path, _root) = fresh();
@@ -101,7 +101,7 @@ async fn an_interrupted_conversion_continues_r34() {
                 }
                 assert_eq!(status.signal(), Some(9), "{call} {when}");
                 // While the old identity is there, the old version can start, so it must find all its files.
-                let (now, identity) = (content(&path), Path::new("identity"));
+                let (now, identity) = (node_files(&path), Path::new("identity"));
                 if now.get(identity) == old.get(identity) {
                     assert!(now == old, "{call} {when}: an old file has changed");
                 }

@@ -36,7 +36,7 @@ const JOB: &str = "QUORATE_TEST_JOB";
 
 /// Only one test runs at a time. A process that another test starts would otherwise inherit the
 /// lock of a data directory that is open here.
-static TURN: Mutex<()> = Mutex::const_new(());
+static SERIAL: Mutex<()> = Mutex::const_new(());
 
 /// The process that the tests below start and kill. It prints each entry after it was acknowledged,
 /// and does nothing in a normal test run.
@@ -57,7 +57,7 @@ async fn subprocess_main() {
     }
     let opened = DataDir::open(Path::new(&dir), None)
         .and_then(|it| Ok((it.open_store(&Auditor::default())?, it)));
-    let (mut log, _folder) = opened.unwrap_or_else(|error| {
+    let (mut log, _dir) = opened.unwrap_or_else(|error| {
         eprintln!("fsync at open: {error}");
         std::process::exit(error.exit_code().into())
     });
@@ -136,7 +136,7 @@ fn start_with_fault(dir: &Path, call: &str, fault: &str, job: &str) -> Child {
 }
 
 /// Reads acknowledgements until there are `enough`, or the child has ended.
-fn listen(child: &mut Child, enough: usize) -> Acknowledged {
+fn read_acknowledgments(child: &mut Child, enough: usize) -> Acknowledged {
     let mut heard = Acknowledged::default();
     let stdout = child.stdout.as_mut().unwrap();
     for line in BufReader::new(stdout).lines().map_while(Result::ok) {
@@ -155,7 +155,7 @@ fn listen(child: &mut Child, enough: usize) -> Acknowledged {
 
 /// Opens the data directory after its process has ended, and checks that every acknowledged entry
 /// is there.
-async fn verify(path: &Path, heard: Acknowledged) {
+async fn assert_nothing_lost(path: &Path, heard: Acknowledged) {
     let dir = DataDir::open(path, None).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
     let vote = log.read_vote().await.unwrap();
@@ -173,15 +173,15 @@ async fn verify(path: &Path, heard: Acknowledged) {
 
 #[tokio::test]
 async fn kill_9_at_any_moment_loses_nothing_acknowledged_r5() {
-    let _turn = TURN.lock().await;
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("data");
+    let _serial = SERIAL.lock().await;
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("data");
     DataDir::create(&path).unwrap();
     let (mut acknowledged, mut most_logs) = (0, 0);
     for round in 0..15 {
         let mut child = start(&path, &[], "use");
         // Each round has a different number of acknowledgements, and some end during a purge.
-        let heard = listen(&mut child, 1 + round * 37 % 211);
+        let heard = read_acknowledgments(&mut child, 1 + round * 37 % 211);
         child.kill().unwrap();
         let status = child.wait().unwrap();
         assert_eq!(status.signal(), Some(9), "{heard:?}");
@@ -189,7 +189,7 @@ async fn kill_9_at_any_moment_loses_nothing_acknowledged_r5() {
         let logs =
             names.filter(|name| name.as_ref().unwrap().path().extension() == Some("log".as_ref()));
         most_logs = most_logs.max(logs.count());
-        verify(&path, heard).await;
+        assert_nothing_lost(&path, heard).await;
         acknowledged += heard.lines;
     }
     assert!(most_logs > 1, "no kill met several write-ahead logs");
@@ -200,17 +200,17 @@ async fn kill_9_at_any_moment_loses_nothing_acknowledged_r5() {
 
 #[tokio::test]
 async fn a_second_process_is_refused_until_the_first_is_killed_r40() {
-    let _turn = TURN.lock().await;
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("data");
+    let _serial = SERIAL.lock().await;
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("data");
     DataDir::create(&path).unwrap();
     let mut child = start(&path, &[], "use");
-    let heard = listen(&mut child, 3);
+    let heard = read_acknowledgments(&mut child, 3);
     let error = DataDir::open(&path, None).unwrap_err();
     assert_eq!(error.exit_code(), 74, "{error}");
     child.kill().unwrap();
     child.wait().unwrap();
-    verify(&path, heard).await;
+    assert_nothing_lost(&path, heard).await;
 }
 
 /// Runs strace once, because a container can have it installed but forbid tracing.
@@ -225,8 +225,8 @@ fn require_strace() {
 
 #[tokio::test]
 #[ignore = "needs strace"]
-async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
-    let _turn = TURN.lock().await;
+async fn the_process_exits_without_retrying_a_failed_fsync_r6() {
+    let _serial = SERIAL.lock().await;
     require_strace();
     // The process must not try again: a second fsync would report success.
     for (call, when) in [
@@ -236,12 +236,12 @@ async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
         ("fsync", 1),
         ("fsync", 3),
     ] {
-        let keep = tempfile::tempdir().unwrap();
-        let path = keep.path().join("data");
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("data");
         DataDir::create(&path).unwrap();
         let fault = format!("error=EIO:when={when}");
         let mut child = start_with_fault(&path, call, &fault, "use");
-        let heard = listen(&mut child, 5000);
+        let heard = read_acknowledgments(&mut child, 5000);
         assert!(
             heard.lines < 5000,
             "{call} {when}: it went on after a failed fsync"
@@ -257,7 +257,7 @@ async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
             "{call} {when}: ended with 74 after {} acknowledgements",
             heard.lines
         );
-        verify(&path, heard).await;
+        assert_nothing_lost(&path, heard).await;
     }
 }
 
@@ -266,23 +266,23 @@ async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
 #[tokio::test]
 #[ignore = "needs strace"]
 async fn opening_syncs_what_it_reads_r5() {
-    let _turn = TURN.lock().await;
+    let _serial = SERIAL.lock().await;
     require_strace();
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("data");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("data");
     DataDir::create(&path).unwrap();
     let mut first = start(&path, &[], "use");
-    listen(&mut first, 20);
+    read_acknowledgments(&mut first, 20);
     first.kill().unwrap();
     first.wait().unwrap();
 
-    let trace = keep.path().join("trace");
+    let trace = temp.path().join("trace");
     let options = "-f -qq -y -s 200 -e trace=fsync,fdatasync,write,rename -o";
     let mut tracer = vec!["strace"];
     tracer.extend(options.split(' '));
     tracer.push(trace.to_str().unwrap());
     let mut second = start(&path, &tracer, "use");
-    let heard = listen(&mut second, 5);
+    let heard = read_acknowledgments(&mut second, 5);
     assert_eq!(heard.lines, 5);
     // The traced process is a grandchild. It ends when its pipe has no reader.
     drop(second.stdout.take());
@@ -310,11 +310,11 @@ async fn opening_syncs_what_it_reads_r5() {
             "{name} was not synced before the first answer:\n{before}"
         );
     }
-    renames_are_between_syncs(before);
+    assert_renames_are_synced(before);
 }
 
 /// Each rename by our code comes after an fsync of the file and before one of its directory.
-fn renames_are_between_syncs(trace: &str) {
+fn assert_renames_are_synced(trace: &str) {
     let ours = |line: &&str| line.contains("rename(") && line.contains(".new\",");
     let calls: Vec<&str> = trace.lines().collect();
     let mut seen = 0;

@@ -17,7 +17,7 @@ use crate::requests::{
     CHAIN, block, enrollment, hash, import, key, level, level_round, message, signature,
 };
 
-pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
+pub(crate) fn golden_actions() -> Vec<(&'static str, Action)> {
     let (key_hash, generation) = (hash(), 300);
     let permit = |what| PermitRequest {
         key: key_hash,
@@ -138,7 +138,7 @@ pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
 fn the_bytes_of_a_proposal_never_change_r34() {
     let golden = include_str!("golden.txt");
     let mut found = String::new();
-    for (name, action) in one_of_each() {
+    for (name, action) in golden_actions() {
         let bytes = codec::encode(&Proposal {
             at_s: 1_700_000_000,
             action: action.clone(),
@@ -172,7 +172,7 @@ fn a_proposal_of_a_later_format_is_refused_r36() {
 #[test]
 fn commands_and_outcomes_can_be_written_as_json() {
     use rules::command::{ApplyOutcome, Refusal};
-    for (_, action) in one_of_each() {
+    for (_, action) in golden_actions() {
         let text = serde_json::to_string(&action).unwrap();
         assert_eq!(
             serde_json::from_str::<Action>(&text).unwrap(),

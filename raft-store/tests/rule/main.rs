@@ -9,7 +9,6 @@
     reason = "a test fails by panicking"
 )]
 
-mod agreed;
 mod golden;
 mod outcomes;
 #[expect(
@@ -18,3 +17,4 @@ mod outcomes;
 )]
 #[path = "../../../rules/tests/rules/requests/mod.rs"]
 mod requests;
+mod state_machine;

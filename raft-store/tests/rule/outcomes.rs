@@ -25,11 +25,11 @@ use rules::member::{Fingerprint, Member};
 use rules::state::State;
 use tezos::OperationName;
 
-use crate::agreed::{install, snapshot, with};
-use crate::golden::one_of_each;
+use crate::golden::golden_actions;
 use crate::requests::bakers::{authorize, baker, request};
 use crate::requests::lost_clusters::{ID, lost_cluster};
 use crate::requests::{CHAIN, block, enrollment, hash, level, level_round, message, signature};
+use crate::state_machine::{install, machine_with, snapshot};
 
 /// Returns every kind of action, in an order in which the rules accept them all.
 fn accepted_actions() -> Vec<Action> {
@@ -106,7 +106,7 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
     let mut actions = accepted_actions();
     let accepted = actions.len();
     // Most of the golden proposals don't fit this state, so they cover refusals.
-    for (name, golden) in one_of_each() {
+    for (name, golden) in golden_actions() {
         assert!(
             actions[..accepted]
                 .iter()
@@ -155,9 +155,9 @@ fn a_snapshot_restores_the_state_and_its_hash_after_every_kind_of_command() {
     let mut actions = Vec::new();
     for action in accepted_actions() {
         actions.push(action.clone());
-        let (_, mut original) = with(actions.clone());
+        let (_, mut original) = machine_with(actions.clone());
         let (meta, bytes) = snapshot(&mut original);
-        let (_, mut restored) = with(Vec::new());
+        let (_, mut restored) = machine_with(Vec::new());
         install(&mut restored, &meta, &bytes).unwrap();
 
         assert_eq!(

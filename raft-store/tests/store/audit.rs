@@ -23,17 +23,17 @@ const CHAIN: ChainId = ChainId([1, 2, 3, 4]);
 
 /// Writes one line for each event.
 #[derive(Debug, Default)]
-struct Notes(Mutex<Vec<String>>);
+struct RecordingSink(Mutex<Vec<String>>);
 
-impl Notes {
+impl RecordingSink {
     fn take(&self) -> Vec<String> {
         std::mem::take(&mut *self.0.lock().unwrap())
     }
 }
 
-impl AuditSink for Notes {
-    fn emit(&self, node: u64, seen: AuditEvent<'_>) {
-        let line = match seen {
+impl AuditSink for RecordingSink {
+    fn emit(&self, node: u64, event: AuditEvent<'_>) {
+        let line = match event {
             AuditEvent::Boot { counter } => format!("boot {counter}"),
             AuditEvent::Vote { term, candidate } => format!("vote {term} for {candidate}"),
             AuditEvent::BecameLeader { term } => format!("leads {term}"),
@@ -67,17 +67,17 @@ impl AuditSink for Notes {
     }
 }
 
-fn watched() -> (Arc<Notes>, Auditor) {
-    let notes = Arc::new(Notes::default());
-    let auditor: Arc<dyn AuditSink> = Arc::<Notes>::clone(&notes);
-    (notes, Auditor::new(2, Some(auditor)))
+fn recording_auditor() -> (Arc<RecordingSink>, Auditor) {
+    let events = Arc::new(RecordingSink::default());
+    let auditor: Arc<dyn AuditSink> = Arc::<RecordingSink>::clone(&events);
+    (events, Auditor::new(2, Some(auditor)))
 }
 
 fn dir() -> (tempfile::TempDir, PathBuf) {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("data");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("data");
     DataDir::create(&path).unwrap();
-    (keep, path)
+    (temp, path)
 }
 
 fn open(path: &Path) -> DataDir {
@@ -126,37 +126,37 @@ fn enroll(key: &PublicKey) -> Action {
 
 #[tokio::test]
 async fn a_vote_is_reported_once_it_is_durable() {
-    let (_keep, path) = dir();
-    let (notes, auditor) = watched();
+    let (_temp, path) = dir();
+    let (events, auditor) = recording_auditor();
     let mut log = open(&path).open_store(&auditor).unwrap();
-    notes.take();
+    events.take();
     log.save_vote(&vote(3, 1)).await.unwrap();
     assert!(
-        notes.take().is_empty(),
+        events.take().is_empty(),
         "a vote for another is seen when its reply leaves"
     );
     log.save_vote(&vote(4, 2)).await.unwrap();
-    assert_eq!(notes.take(), ["2: vote 4 for 2"]);
+    assert_eq!(events.take(), ["2: vote 4 for 2"]);
     let lead = Vote::new_committed(4, 2);
     let mut saving = Box::pin(log.save_vote(&lead));
     let first = saving.as_mut().now_or_never();
-    assert_eq!(notes.take(), ["2: leads 4"], "{first:?}");
+    assert_eq!(events.take(), ["2: leads 4"], "{first:?}");
 }
 
 #[tokio::test]
 async fn durable_and_truncated_entries_are_reported_in_order() {
-    let (_keep, path) = dir();
-    let (notes, auditor) = watched();
+    let (_temp, path) = dir();
+    let (events, auditor) = recording_auditor();
     let key = SecretKey::generate(Curve::Ed25519).unwrap();
     let mut log = open(&path).open_store(&auditor).unwrap();
-    notes.take();
+    events.take();
     let asked = Action::Advance(advance(key.public_key(), 7));
     log.blocking_append([entries::entry(1, 0), entry(1, asked)])
         .await
         .unwrap();
     let level_round = level_round(7);
     assert_eq!(
-        notes.take(),
+        events.take(),
         [
             "2: durable 1/0".to_owned(),
             format!("2: durable 1/1 {level_round}")
@@ -164,14 +164,14 @@ async fn durable_and_truncated_entries_are_reported_in_order() {
         "before the append is acknowledged"
     );
     log.truncate_after(Some(id(1, 0))).await.unwrap();
-    assert_eq!(notes.take(), ["2: undone from 1"]);
+    assert_eq!(events.take(), ["2: undone from 1"]);
 }
 
 /// R3: a process may have been killed between its write and its sync. The next process finds the
 /// entries and syncs them. From then on they are durable, and the auditor sees that too.
 #[tokio::test]
-async fn a_start_reports_entries_after_the_rollback_guard() {
-    let (_keep, path) = dir();
+async fn startup_reports_entries_newer_than_the_rollback_guard() {
+    let (_temp, path) = dir();
     let nobody = Auditor::default();
     {
         let dir = open(&path);
@@ -180,11 +180,11 @@ async fn a_start_reports_entries_after_the_rollback_guard() {
         entries::append(&mut log, 1, 0, 4).await;
         log.save_committed(Some(id(1, 1))).await.unwrap();
     }
-    let (notes, auditor) = watched();
+    let (events, auditor) = recording_auditor();
     let dir = open(&path);
     let _store = dir.open_store(&auditor).unwrap();
     assert_eq!(
-        notes.take(),
+        events.take(),
         [
             format!("2: boot {}", dir.boot().counter),
             "2: undone from 4".to_owned(),
@@ -209,7 +209,7 @@ fn apply(machine: &mut StateMachine, entries: Vec<Entry>) {
 
 #[test]
 fn only_changed_watermarks_are_reported() {
-    let (notes, auditor) = watched();
+    let (events, auditor) = recording_auditor();
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let key = secret.public_key();
     let mut machine = machine(&auditor);
@@ -242,7 +242,7 @@ fn only_changed_watermarks_are_reported() {
         LevelRound::new(Level::new(9).unwrap(), Round::MAX),
     );
     assert_eq!(
-        notes.take(),
+        events.take(),
         [
             format!("2: applied 1/2 {five} granted"),
             format!("2: applied 1/5 {five} recorded"),
@@ -265,14 +265,14 @@ fn the_watermarks_of_a_snapshot_are_reported() {
     let built = async { leader.get_snapshot_builder().await.build_snapshot().await };
     let snapshot = built.now_or_never().unwrap().unwrap();
 
-    let (notes, auditor) = watched();
+    let (events, auditor) = recording_auditor();
     let mut late = machine(&auditor);
     for _twice in 0..2 {
         let installed = late.install_snapshot(&snapshot.meta, snapshot.snapshot.clone());
         installed.now_or_never().unwrap().unwrap();
     }
     assert_eq!(
-        notes.take(),
+        events.take(),
         [format!("2: applied 1/2 {} granted", level_round(5))]
     );
 }

@@ -25,7 +25,7 @@ fn size(path: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn a_million_advances_need_limited_space() {
+async fn disk_usage_stays_bounded_over_a_million_entries() {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();

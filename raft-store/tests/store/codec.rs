@@ -196,7 +196,7 @@ fn the_size_of_a_frame_is_limited() {
 }
 
 #[test]
-fn a_wrong_length_allocates_nothing() {
+fn a_huge_length_prefix_is_rejected_without_allocating() {
     // A vector of 2^60 elements, with a correct checksum.
     let body = [&[253][..], &(1u64 << 60).to_le_bytes()].concat();
     let sum = crc32c::crc32c_append(crc32c::crc32c(&[codec::FORMAT]), &body).to_le_bytes();
@@ -209,7 +209,7 @@ fn a_wrong_length_allocates_nothing() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_decoded_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         // The header is correct, so that the decoder itself is reached.
         let sum = crc32c::crc32c_append(crc32c::crc32c(&[codec::FORMAT]), &bytes).to_le_bytes();
         let frame = [&[codec::FORMAT][..], &sum, &bytes].concat();
@@ -220,7 +220,7 @@ proptest! {
     }
 
     #[test]
-    fn ids_and_votes_are_decoded(term: u64, index: u64, node: u64, committed: bool) {
+    fn log_ids_and_votes_round_trip(term: u64, index: u64, node: u64, committed: bool) {
         let at = id(term, index);
         prop_assert_eq!(codec::decode_form::<LogId>(&codec::encode_form(&at).unwrap()).unwrap(), at);
         let vote = if committed { Vote::new_committed(term, node) } else { Vote::new(term, node) };

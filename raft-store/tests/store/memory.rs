@@ -34,7 +34,7 @@ async fn a_power_cut_drops_unsynced_writes() {
 }
 
 #[tokio::test]
-async fn a_start_syncs_what_a_crash_left() {
+async fn startup_syncs_writes_left_by_a_crash() {
     let disk = MemoryDisk::new();
     let mut log = disk.open_store().unwrap();
     disk.hold_syncs(true);
@@ -69,7 +69,7 @@ async fn a_partial_power_cut_leaves_a_prefix() {
 }
 
 #[tokio::test]
-async fn an_ended_process_cannot_write() {
+async fn a_crashed_process_cannot_write() {
     let disk = MemoryDisk::new();
     let mut ghost = disk.open_store().unwrap();
     disk.crash();
@@ -97,7 +97,7 @@ async fn both_stores_refuse_to_truncate_committed_entries() {
 }
 
 #[tokio::test]
-async fn a_running_log_returns_what_is_on_its_disk() {
+async fn cached_entries_match_the_stored_entries() {
     let disk = MemoryDisk::new();
     let mut log = disk.open_store().unwrap();
     append(&mut log, 1, 0, 6).await;

@@ -16,15 +16,15 @@ use tokio::time::sleep;
 
 /// Keeps what it receives, and syncs nothing.
 #[derive(Debug, Default)]
-struct Notes {
-    wanted: AtomicUsize,
+struct RecordingDriver {
+    sync_requests: AtomicUsize,
     durable: Mutex<Vec<Synced>>,
     stopped: Mutex<Option<String>>,
 }
 
-impl Driver for Notes {
+impl Driver for RecordingDriver {
     fn sync_requested(&self) {
-        self.wanted.fetch_add(1, Ordering::Relaxed);
+        self.sync_requests.fetch_add(1, Ordering::Relaxed);
     }
 
     fn durable(&self, synced: &[Synced]) {
@@ -40,7 +40,7 @@ fn key() -> NodeKey {
     NodeKey::from_seed(&[7; 32]).unwrap()
 }
 
-fn made() -> MemoryDisk {
+fn disk_with_node() -> MemoryDisk {
     let disk = MemoryDisk::new();
     disk.create_node(key(), ClusterState::None).unwrap();
     disk
@@ -53,11 +53,11 @@ fn open(disk: &MemoryDisk) -> (DataDir, Log) {
 }
 
 #[tokio::test]
-async fn a_node_is_created_before_it_is_opened() {
+async fn a_node_must_be_created_before_it_is_opened() {
     let disk = MemoryDisk::new();
     let empty = disk.open_node([1; 16]).unwrap_err();
     assert!(matches!(empty, DataDirError::Empty { .. }), "{empty}");
-    let disk = made();
+    let disk = disk_with_node();
     let exists = disk.create_node(key(), ClusterState::None).unwrap_err();
     assert!(matches!(exists, DataDirError::Exists { .. }), "{exists}");
     disk.wipe();
@@ -67,7 +67,7 @@ async fn a_node_is_created_before_it_is_opened() {
 
 #[tokio::test]
 async fn a_disk_is_used_by_one_process() {
-    let disk = made();
+    let disk = disk_with_node();
     let (first, _log) = open(&disk);
     assert_eq!(first.boot().counter, 1);
     let locked = disk.open_node([2; 16]).unwrap_err();
@@ -88,9 +88,9 @@ async fn a_disk_is_used_by_one_process() {
 
 #[tokio::test]
 async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
-    let (disk, notes) = (made(), Arc::new(Notes::default()));
-    disk.set_driver(Arc::<Notes>::clone(&notes));
-    let (_folder, mut log) = open(&disk);
+    let (disk, driver) = (disk_with_node(), Arc::new(RecordingDriver::default()));
+    disk.set_driver(Arc::<RecordingDriver>::clone(&driver));
+    let (_dir, mut log) = open(&disk);
     let saving = tokio::spawn({
         let mut log = log.clone();
         async move { log.save_vote(&vote(1, 1)).await }
@@ -99,7 +99,7 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
     let first = start_append(&mut log, 0).await;
     let begun = disk.begin_sync();
     let mut second = start_append(&mut log, 1).await;
-    assert_eq!(notes.wanted.load(Ordering::Relaxed), 3);
+    assert_eq!(driver.sync_requests.load(Ordering::Relaxed), 3);
     assert!(disk.finish_sync(begun));
     saving.await.unwrap().unwrap();
     first.await.unwrap().unwrap();
@@ -109,7 +109,7 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
         (Some(id(1, 0)), Some(vote(1, 1)))
     );
     assert_eq!(disk.durable_log(), [id(1, 0)]);
-    assert_eq!(notes.durable.lock().unwrap().len(), 2);
+    assert_eq!(driver.durable.lock().unwrap().len(), 2);
     let late = disk.begin_sync();
     disk.crash();
     assert!(!disk.finish_sync(late), "nobody is left to ask for it");
@@ -117,25 +117,25 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
 }
 
 #[tokio::test]
-async fn a_failed_sync_ends_the_process() {
-    let (disk, notes) = (made(), Arc::new(Notes::default()));
-    disk.set_driver(Arc::<Notes>::clone(&notes));
-    let (_folder, mut log) = open(&disk);
+async fn a_failed_sync_stops_the_process() {
+    let (disk, driver) = (disk_with_node(), Arc::new(RecordingDriver::default()));
+    disk.set_driver(Arc::<RecordingDriver>::clone(&driver));
+    let (_dir, mut log) = open(&disk);
     let waiting = start_append(&mut log, 0).await;
     let begun = disk.begin_sync();
     assert!(disk.fail_sync(begun));
     waiting.await.unwrap_err();
-    let stopped = notes.stopped.lock().unwrap().clone().unwrap();
+    let stopped = driver.stopped.lock().unwrap().clone().unwrap();
     assert!(stopped.contains("os error 5"), "{stopped}");
     let error = log.save_vote(&vote(1, 1)).await.unwrap_err();
     assert_eq!(error.to_string(), stopped);
-    let (_folder, log) = open(&disk);
+    let (_dir, log) = open(&disk);
     assert_eq!(log.durable().last, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_log_older_than_its_guard_is_refused() {
-    let disk = made();
+    let disk = disk_with_node();
     let (dir, mut log) = open(&disk);
     log.save_vote(&vote(1, 1)).await.unwrap();
     let before = disk.image();
@@ -173,7 +173,7 @@ async fn power_cut_tears_only_a_guard_write_that_is_in_progress_r8() {
         (during, 4096, 2),
         (after, 20, 2),
     ] {
-        let disk = made();
+        let disk = disk_with_node();
         let (dir, _log) = open(&disk);
         sleep(delay).await;
         for address in ["paris:1", "paris:2"] {

@@ -46,16 +46,16 @@ fn hello() -> Hello {
 
 /// Checks a changed [`hello`] against the record of the original one.
 fn check(change: impl FnOnce(&mut Hello)) -> Result<(), PeerCheckError> {
-    let mut memory = PeerRecord::default();
-    memory.check(&hello()).unwrap();
+    let mut record = PeerRecord::default();
+    record.check(&hello()).unwrap();
     let mut changed = hello();
     change(&mut changed);
-    let result = memory.check(&changed);
+    let result = record.check(&changed);
     if result.is_err() {
-        memory
+        record
             .check(&changed)
             .expect_err("a suspect does not become credible by repetition");
-        memory.check(&hello()).expect("the record stays");
+        record.check(&hello()).expect("the record stays");
     }
     result
 }
@@ -86,7 +86,7 @@ fn a_peer_may_report_a_lower_committed_id_r11() {
 }
 
 #[test]
-fn a_wiped_peer_has_another_key_r10() {
+fn a_wiped_peer_is_detected_by_its_new_key_r10() {
     let result = check(|hello| hello.fingerprint = Fingerprint([9; 32]));
     assert!(
         matches!(result, Err(PeerCheckError::OtherKey { .. })),
@@ -137,15 +137,15 @@ fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
 
 #[test]
 fn a_lower_committed_id_does_not_lower_the_record() {
-    let mut memory = PeerRecord::default();
-    memory.check(&hello()).unwrap();
-    memory
+    let mut record = PeerRecord::default();
+    record.check(&hello()).unwrap();
+    record
         .check(&Hello {
             committed: None,
             ..hello()
         })
         .unwrap();
-    memory
+    record
         .check(&Hello {
             durable: Some(id(2, 99)),
             ..hello()

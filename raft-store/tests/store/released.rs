@@ -20,7 +20,7 @@ use test_kit::releases::{releases, unpack};
 const CHAIN: ChainId = ChainId(*b"test");
 
 #[test]
-fn the_data_of_every_released_version_is_whole_r34() {
+fn data_from_every_released_version_opens_intact_r34() {
     for release in releases() {
         let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         unpack(&release, root.path());

@@ -11,7 +11,7 @@ use crate::entries::{TestDir, append, entry, id, indexes, large_entry, meta, vot
 const FAMILIES: [&str; 3] = ["meta", "log", "state"];
 
 /// Returns a store with a vote, ten entries, and a snapshot of eight of them.
-async fn filled() -> TestDir {
+async fn populated_store() -> TestDir {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
@@ -21,8 +21,8 @@ async fn filled() -> TestDir {
 }
 
 /// Returns the error of `open` after the database was changed directly.
-async fn after(change: impl FnOnce(&DB)) -> String {
-    let test_dir = filled().await;
+async fn open_error_after(change: impl FnOnce(&DB)) -> String {
+    let test_dir = populated_store().await;
     let db = DB::open_cf(&Options::default(), test_dir.db(), FAMILIES).unwrap();
     change(&db);
     drop(db);
@@ -39,8 +39,8 @@ fn put(db: &DB, family: &str, key: &[u8], value: &[u8]) {
 }
 
 #[tokio::test]
-async fn a_restart_finds_everything_written() {
-    let test_dir = filled().await;
+async fn vote_log_and_snapshot_survive_a_restart() {
+    let test_dir = populated_store().await;
     let mut log = test_dir.open().unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
     assert_eq!(indexes(&mut log).await, (0..10).collect::<Vec<_>>());
@@ -69,8 +69,8 @@ async fn open_creates_no_database() {
 /// One flipped bit in CURRENT names a manifest that does not exist. That is damage, not a failing
 /// disk: a supervisor must not start the node again and again.
 #[tokio::test]
-async fn a_missing_file_of_the_database_is_damage_r8() {
-    let test_dir = filled().await;
+async fn a_missing_manifest_counts_as_corruption_r8() {
+    let test_dir = populated_store().await;
     std::fs::write(test_dir.db().join("CURRENT"), "MANIFEST-000099\n").unwrap();
     let error = test_dir.open().unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
@@ -78,8 +78,8 @@ async fn a_missing_file_of_the_database_is_damage_r8() {
 }
 
 #[tokio::test]
-async fn a_hole_in_the_log_is_refused_by_its_entry() {
-    let text = after(|db| {
+async fn a_gap_in_the_log_is_reported_with_its_index() {
+    let text = open_error_after(|db| {
         db.delete_cf(db.cf_handle("log").unwrap(), 4u64.to_be_bytes())
             .unwrap()
     });
@@ -87,17 +87,17 @@ async fn a_hole_in_the_log_is_refused_by_its_entry() {
 }
 
 #[tokio::test]
-async fn an_entry_under_another_index_is_refused_by_its_row() {
+async fn an_entry_stored_under_the_wrong_index_is_refused() {
     let moved = codec::encode_form(&entry(1, 3)).unwrap();
-    let text = after(|db| put(db, "log", &4u64.to_be_bytes(), &moved)).await;
+    let text = open_error_after(|db| put(db, "log", &4u64.to_be_bytes(), &moved)).await;
     assert!(text.contains("log entry 4: it has entry 3"), "{text}");
 }
 
 #[tokio::test]
-async fn a_changed_entry_is_refused_by_its_checksum() {
+async fn a_corrupt_entry_fails_its_checksum() {
     let mut frame = codec::encode_form(&entry(1, 4)).unwrap();
     *frame.last_mut().unwrap() ^= 1;
-    let text = after(|db| put(db, "log", &4u64.to_be_bytes(), &frame)).await;
+    let text = open_error_after(|db| put(db, "log", &4u64.to_be_bytes(), &frame)).await;
     assert!(text.contains("log entry 4: checksum mismatch"), "{text}");
 }
 
@@ -105,30 +105,30 @@ async fn a_changed_entry_is_refused_by_its_checksum() {
 async fn an_entry_of_an_unknown_format_is_refused_r36() {
     let mut frame = codec::encode_form(&entry(1, 4)).unwrap();
     frame[0] = 9;
-    let text = after(|db| put(db, "log", &4u64.to_be_bytes(), &frame)).await;
+    let text = open_error_after(|db| put(db, "log", &4u64.to_be_bytes(), &frame)).await;
     assert!(text.contains("format 9 is unknown"), "{text}");
 }
 
 #[tokio::test]
-async fn a_changed_vote_is_refused_by_its_row() {
-    let text = after(|db| put(db, "meta", b"vote", b"\x01not a vote")).await;
+async fn a_corrupt_vote_is_reported_with_its_row() {
+    let text = open_error_after(|db| put(db, "meta", b"vote", b"\x01not a vote")).await;
     assert!(text.contains("row vote of meta"), "{text}");
 }
 
 #[tokio::test]
-async fn a_vote_below_the_log_is_refused() {
+async fn a_vote_older_than_the_last_entry_is_refused() {
     let old = codec::encode_form(&vote(0, 1)).unwrap();
-    let text = after(|db| put(db, "meta", b"vote", &old)).await;
+    let text = open_error_after(|db| put(db, "meta", b"vote", &old)).await;
     assert!(text.contains("the log has entries of term"), "{text}");
 }
 
 #[tokio::test]
 async fn a_state_ahead_of_the_log_needs_a_snapshot() {
     let ahead = codec::encode_form(&id(1, 20)).unwrap();
-    let text = after(|db| put(db, "state", b"applied", &ahead)).await;
+    let text = open_error_after(|db| put(db, "state", b"applied", &ahead)).await;
     assert!(text.contains("but the log ends at"), "{text}");
 
-    let test_dir = filled().await;
+    let test_dir = populated_store().await;
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 20), b"state at 20").unwrap();
     drop(log); // killed before the log was purged
@@ -138,7 +138,7 @@ async fn a_state_ahead_of_the_log_needs_a_snapshot() {
 
 #[tokio::test]
 async fn a_purged_log_without_its_snapshot_is_refused_r8() {
-    let test_dir = filled().await;
+    let test_dir = populated_store().await;
     test_dir.open().unwrap().purge(id(1, 3)).await.unwrap();
     std::fs::remove_file(test_dir.snapshot()).unwrap();
     let error = test_dir.open().unwrap_err();
@@ -166,13 +166,13 @@ async fn entries_can_be_read_while_they_are_written() {
 #[tokio::test]
 async fn a_log_purged_beyond_the_state_is_refused() {
     let purged = codec::encode_form(&id(1, 8)).unwrap();
-    let text = after(|db| put(db, "meta", b"purged", &purged)).await;
+    let text = open_error_after(|db| put(db, "meta", b"purged", &purged)).await;
     assert!(text.contains("purged up to"), "{text}");
 }
 
 #[tokio::test]
 async fn a_committed_entry_is_never_truncated() {
-    let test_dir = filled().await;
+    let test_dir = populated_store().await;
     let mut log = test_dir.open().unwrap();
     log.save_committed(Some(id(1, 7))).await.unwrap();
     log.truncate_after(Some(id(1, 6))).await.unwrap_err();
@@ -213,7 +213,7 @@ async fn purged_entries_cannot_be_read() {
 }
 
 #[tokio::test]
-async fn a_read_for_replication_stays_below_a_message() {
+async fn a_read_for_replication_fits_in_one_frame() {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();
     let count = 100_000;
@@ -233,7 +233,7 @@ async fn a_read_for_replication_stays_below_a_message() {
 
 #[tokio::test]
 async fn a_log_reports_only_durable_committed_entries() {
-    let test_dir = filled().await;
+    let test_dir = populated_store().await;
     let mut log = test_dir.open().unwrap();
     assert_eq!(
         log.durable().committed,
@@ -252,7 +252,7 @@ async fn a_log_reports_only_durable_committed_entries() {
 
 #[tokio::test]
 async fn a_snapshot_is_never_replaced_by_an_older_one() {
-    let test_dir = filled().await;
+    let test_dir = populated_store().await;
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 8), b"newer").unwrap();
     log.publish_snapshot(&meta(1, 5), b"older, built late")
@@ -265,16 +265,18 @@ async fn a_snapshot_is_never_replaced_by_an_older_one() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_file_is_refused_by_name_r8() {
-    let test_dir = filled().await;
+async fn a_corrupt_snapshot_file_is_named_in_the_error_r8() {
+    let test_dir = populated_store().await;
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 8), b"the state").unwrap();
     drop(log);
-    let whole = std::fs::read(test_dir.snapshot()).unwrap();
-    let mut damaged: Vec<Vec<u8>> = (0..whole.len()).map(|cut| whole[..cut].to_vec()).collect();
-    damaged.push([&whole[..], b"x"].concat());
-    for at in 0..whole.len() {
-        let mut flipped = whole.clone();
+    let intact = std::fs::read(test_dir.snapshot()).unwrap();
+    let mut damaged: Vec<Vec<u8>> = (0..intact.len())
+        .map(|cut| intact[..cut].to_vec())
+        .collect();
+    damaged.push([&intact[..], b"x"].concat());
+    for at in 0..intact.len() {
+        let mut flipped = intact.clone();
         flipped[at] ^= 0x10;
         damaged.push(flipped);
     }
@@ -286,6 +288,6 @@ async fn a_damaged_snapshot_file_is_refused_by_name_r8() {
             "{text}"
         );
     }
-    std::fs::write(test_dir.snapshot(), &whole).unwrap();
+    std::fs::write(test_dir.snapshot(), &intact).unwrap();
     test_dir.open().unwrap();
 }

@@ -53,8 +53,8 @@ fn logs(dir: &Path) -> Vec<PathBuf> {
 /// Returns the data directory of a killed node with 200 synced entries and a vote. With `two_logs`
 /// some are so large that RocksDB starts a second write-ahead log half way. Otherwise the start of
 /// the log is purged after a snapshot.
-async fn image(keep: &Path, two_logs: bool) -> PathBuf {
-    let path = keep.join("node");
+async fn image(temp: &Path, two_logs: bool) -> PathBuf {
+    let path = temp.join("node");
     DataDir::create(&path).unwrap();
     let dir = DataDir::open(&path, None).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
@@ -79,7 +79,7 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
     append(&mut log, 2, ENTRIES, ENTRIES + 1).await;
     let (fingerprint, boot) = (dir.identity().fingerprint(), dir.boot().counter);
     drop(dir); // stops writing the rollback guard, so that it can be copied
-    let image = keep.join("image");
+    let image = temp.join("image");
     copy(&path, &image);
     // Damage is placed relative to a log's length, and must hit records rather than unused space.
     for log in logs(&image) {
@@ -114,7 +114,7 @@ fn wait_for_flush(dir: &Path) {
 async fn outcome(path: &Path) -> Outcome {
     let opened =
         DataDir::open(path, None).and_then(|dir| Ok((dir.open_store(&Auditor::default())?, dir)));
-    let (mut log, _folder) = match opened {
+    let (mut log, _dir) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             assert!(matches!(error.exit_code(), 65 | 66 | 74), "{error}");
@@ -160,12 +160,12 @@ fn flip(path: &Path, at: usize) {
 }
 
 fn cut(path: &Path, bytes: usize) {
-    edit(path, |whole| {
-        whole.truncate(whole.len().saturating_sub(bytes))
+    edit(path, |content| {
+        content.truncate(content.len().saturating_sub(bytes))
     });
 }
 
-fn names_a_file(text: &str, path: &Path) {
+fn assert_names_path(text: &str, path: &Path) {
     assert!(
         text.contains(path.to_str().unwrap()),
         "no file is named: {text}"
@@ -174,7 +174,7 @@ fn names_a_file(text: &str, path: &Path) {
 
 /// Damage to one write-ahead log.
 #[derive(Debug, Clone, Copy)]
-enum Harm {
+enum Damage {
     Nothing,
     Cut(usize),
     CutToQuarter,
@@ -192,7 +192,7 @@ enum Harm {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Log {
+enum WalFile {
     Older,
     Newest,
 }
@@ -205,52 +205,52 @@ enum Expect {
     Cut,
 }
 
-const MATRIX: [(Log, Harm, Expect); 19] = [
-    (Log::Newest, Harm::Nothing, Expect::Exact),
-    (Log::Newest, Harm::Cut(20), Expect::Cut),
-    (Log::Newest, Harm::Cut(1000), Expect::Cut),
-    (Log::Newest, Harm::CutToQuarter, Expect::Refused),
-    (Log::Newest, Harm::FlipBeforeEnd(3), Expect::Cut),
-    (Log::Newest, Harm::FlipEighth(7), Expect::Cut),
-    (Log::Newest, Harm::FlipEighth(1), Expect::Refused),
-    (Log::Newest, Harm::FlipAt(20), Expect::Refused),
-    (Log::Newest, Harm::HoleAtEighth(7), Expect::Cut),
-    (Log::Newest, Harm::HoleAtEighth(1), Expect::Refused),
-    (Log::Newest, Harm::HoleAtEighth(0), Expect::Refused),
-    (Log::Newest, Harm::ZeroLast(512), Expect::Cut),
-    (Log::Newest, Harm::Append(0, 4096), Expect::Exact),
-    (Log::Newest, Harm::Append(0xa5, 300), Expect::Exact),
-    (Log::Newest, Harm::Empty, Expect::Refused),
-    (Log::Newest, Harm::Delete, Expect::Refused),
-    (Log::Older, Harm::Cut(100), Expect::Refused),
-    (Log::Older, Harm::FlipMiddle, Expect::Refused),
-    (Log::Older, Harm::Delete, Expect::Refused),
+const MATRIX: [(WalFile, Damage, Expect); 19] = [
+    (WalFile::Newest, Damage::Nothing, Expect::Exact),
+    (WalFile::Newest, Damage::Cut(20), Expect::Cut),
+    (WalFile::Newest, Damage::Cut(1000), Expect::Cut),
+    (WalFile::Newest, Damage::CutToQuarter, Expect::Refused),
+    (WalFile::Newest, Damage::FlipBeforeEnd(3), Expect::Cut),
+    (WalFile::Newest, Damage::FlipEighth(7), Expect::Cut),
+    (WalFile::Newest, Damage::FlipEighth(1), Expect::Refused),
+    (WalFile::Newest, Damage::FlipAt(20), Expect::Refused),
+    (WalFile::Newest, Damage::HoleAtEighth(7), Expect::Cut),
+    (WalFile::Newest, Damage::HoleAtEighth(1), Expect::Refused),
+    (WalFile::Newest, Damage::HoleAtEighth(0), Expect::Refused),
+    (WalFile::Newest, Damage::ZeroLast(512), Expect::Cut),
+    (WalFile::Newest, Damage::Append(0, 4096), Expect::Exact),
+    (WalFile::Newest, Damage::Append(0xa5, 300), Expect::Exact),
+    (WalFile::Newest, Damage::Empty, Expect::Refused),
+    (WalFile::Newest, Damage::Delete, Expect::Refused),
+    (WalFile::Older, Damage::Cut(100), Expect::Refused),
+    (WalFile::Older, Damage::FlipMiddle, Expect::Refused),
+    (WalFile::Older, Damage::Delete, Expect::Refused),
 ];
 
-fn harm(dir: &Path, log: Log, harm: Harm) {
+fn harm(dir: &Path, log: WalFile, harm: Damage) {
     let logs = logs(dir);
     assert_eq!(logs.len(), 2, "two live logs");
     let path = match log {
-        Log::Older => &logs[0],
-        Log::Newest => &logs[1],
+        WalFile::Older => &logs[0],
+        WalFile::Newest => &logs[1],
     };
     let length = usize::try_from(fs::metadata(path).unwrap().len()).unwrap();
     match harm {
-        Harm::Nothing => {}
-        Harm::Cut(bytes) => cut(path, bytes),
-        Harm::CutToQuarter => cut(path, length * 3 / 4),
-        Harm::FlipAt(at) => flip(path, at),
-        Harm::FlipMiddle => flip(path, length / 2),
-        Harm::FlipEighth(eighths) => flip(path, length * eighths / 8),
-        Harm::HoleAtEighth(eighths) => {
+        Damage::Nothing => {}
+        Damage::Cut(bytes) => cut(path, bytes),
+        Damage::CutToQuarter => cut(path, length * 3 / 4),
+        Damage::FlipAt(at) => flip(path, at),
+        Damage::FlipMiddle => flip(path, length / 2),
+        Damage::FlipEighth(eighths) => flip(path, length * eighths / 8),
+        Damage::HoleAtEighth(eighths) => {
             let at = length * eighths / 8 / 512 * 512;
-            edit(path, |whole| whole[at..at + 512].fill(0));
+            edit(path, |content| content[at..at + 512].fill(0));
         }
-        Harm::FlipBeforeEnd(bytes) => flip(path, length - bytes),
-        Harm::ZeroLast(bytes) => edit(path, |whole| whole[length - bytes..].fill(0)),
-        Harm::Append(byte, bytes) => edit(path, |whole| whole.resize(length + bytes, byte)),
-        Harm::Empty => edit(path, Vec::clear),
-        Harm::Delete => fs::remove_file(path).unwrap(),
+        Damage::FlipBeforeEnd(bytes) => flip(path, length - bytes),
+        Damage::ZeroLast(bytes) => edit(path, |content| content[length - bytes..].fill(0)),
+        Damage::Append(byte, bytes) => edit(path, |content| content.resize(length + bytes, byte)),
+        Damage::Empty => edit(path, Vec::clear),
+        Damage::Delete => fs::remove_file(path).unwrap(),
     }
 }
 
@@ -258,8 +258,8 @@ fn harm(dir: &Path, log: Log, harm: Harm) {
 /// the guard has only the number of a synced write, as long as one record of the log is left.
 #[tokio::test]
 async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let image = image(keep.path(), true).await;
+    let temp = tempfile::tempdir().unwrap();
+    let image = image(temp.path(), true).await;
     let guard: RollbackGuard =
         codec::decode(&fs::read(image.join("rollback-guard")).unwrap()).unwrap();
     let (vote, reached) = (None, None);
@@ -272,19 +272,19 @@ async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
 
     let cases = MATRIX
         .into_iter()
-        .filter(|(_, what, _)| !matches!(what, Harm::Empty | Harm::Delete));
+        .filter(|(_, what, _)| !matches!(what, Damage::Empty | Damage::Delete));
     check_matrix(&image, cases).await;
 }
 
 #[tokio::test]
 async fn damage_gives_the_exact_state_or_a_refusal_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let image = image(keep.path(), true).await;
+    let temp = tempfile::tempdir().unwrap();
+    let image = image(temp.path(), true).await;
     check_matrix(&image, MATRIX).await;
 }
 
 /// Checks each case with and without preallocation, which makes lost writes read as zeros instead of shortening the log.
-async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (Log, Harm, Expect)>) {
+async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (WalFile, Damage, Expect)>) {
     for (number, (log, what, expect)) in cases.into_iter().enumerate() {
         for zeros in [0, 1 << 20] {
             let dir = image.with_file_name(format!("case {number} with {zeros} zeros"));
@@ -303,7 +303,7 @@ async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (Log, Harm, 
                     ENTRIES + 1 - count,
                     ENTRIES + 1,
                 ),
-                (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
+                (Expect::Refused, Outcome::Refused(text)) => assert_names_path(text, &dir),
                 other => panic!("{log:?} {what:?} with {zeros} zeros: {other:?}"),
             }
         }
@@ -313,8 +313,8 @@ async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (Log, Harm, 
 /// Flips a bit and cuts off the end at many places of every file, not only of the write-ahead log.
 #[tokio::test]
 async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let killed = image(keep.path(), false).await;
+    let temp = tempfile::tempdir().unwrap();
+    let killed = image(temp.path(), false).await;
     drop(
         DataDir::open(&killed, None)
             .unwrap()
@@ -333,7 +333,7 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
             .any(|name| name.extension().is_some_and(|end| end == "sst"))
     );
     let (mut cuts, mut exact, mut refused) = (0, 0, 0);
-    let damaged = keep.path().join("damaged");
+    let damaged = temp.path().join("damaged");
     let places = env::var(PLACES).map_or(3, |places| places.parse().unwrap());
     for name in relative {
         let length = usize::try_from(fs::metadata(killed.join(&name)).unwrap().len()).unwrap();
@@ -354,7 +354,7 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
                     }
                     Outcome::Refused(text) => {
                         refused += 1;
-                        names_a_file(&text, &damaged);
+                        assert_names_path(&text, &damaged);
                     }
                 }
                 fs::remove_dir_all(&damaged).unwrap();
@@ -367,8 +367,8 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
 
 #[tokio::test]
 async fn a_refused_database_stays_refused() {
-    let keep = tempfile::tempdir().unwrap();
-    let image = image(keep.path(), true).await;
+    let temp = tempfile::tempdir().unwrap();
+    let image = image(temp.path(), true).await;
     fs::remove_file(logs(&image).last().unwrap()).unwrap();
     for _attempt in 0..3 {
         let dir = DataDir::open(&image, None).unwrap();

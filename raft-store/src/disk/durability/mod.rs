@@ -14,7 +14,7 @@ use super::mount::{self, Mount};
 
 /// Why fsynced files may be missing or old after a power cut.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Doubt {
+pub struct DurabilityRisk {
     /// They will be. Otherwise, this process cannot know whether they are.
     pub is_certain: bool,
     /// Where they are, and what is wrong there.
@@ -64,14 +64,14 @@ const RAM_DISKS: [&str; 3] = ["ram", "zram", "nullb"];
 /// The models of SCSI disks in memory: those of `scsi_debug` and of `targetcli`.
 const RAM_DISK_MODELS: [&str; 2] = ["scsi_debug", "RAMDISK-MCP"];
 /// Block devices that another program provides, without their number.
-const PROGRAMS: [&str; 2] = ["nbd", "ublkb"];
+const USERSPACE_DEVICES: [&str; 2] = ["nbd", "ublkb"];
 /// Files that Docker and Podman create in their containers.
 const CONTAINER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 /// How many file systems and devices can be on top of each other.
 const LAYERS_MAX: usize = 16;
 
 /// Checks that fsynced files survive a power cut in a directory, or in its nearest parent that exists.
-pub fn check(path: &Path) -> Result<(), Doubt> {
+pub fn check(path: &Path) -> Result<(), DurabilityRisk> {
     // With the dot, the kernel mounts a directory that is mounted when it is used.
     let exists = |dir: &&Path| dir.join(".").try_exists().unwrap_or(true);
     let existing = path
@@ -86,12 +86,12 @@ pub fn check(path: &Path) -> Result<(), Doubt> {
         .canonicalize()
         .unwrap_or_else(|_| existing.to_owned());
     let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
-    let machine = Machine::new(&String::from_utf8_lossy(&mounts), Path::new("/sys"));
-    machine.check(&existing, LAYERS_MAX)?;
+    let host = Host::new(&String::from_utf8_lossy(&mounts), Path::new("/sys"));
+    host.check(&existing, LAYERS_MAX)?;
     let is_container = env::var_os("KUBERNETES_SERVICE_HOST").is_some()
         || CONTAINER_FILES.iter().any(|file| Path::new(file).exists());
     match is_container {
-        true => machine.check_volume(&existing),
+        true => host.check_volume(&existing),
         false => Ok(()),
     }
 }
@@ -118,12 +118,12 @@ pub fn check_mounted(path: &Path) -> io::Result<()> {
 
 /// What the kernel says about file systems and disks.
 #[derive(Debug)]
-struct Machine<'a> {
+struct Host<'a> {
     mounts: Vec<Mount>,
     sys: &'a Path,
 }
 
-impl<'a> Machine<'a> {
+impl<'a> Host<'a> {
     fn new(mountinfo: &str, sys: &'a Path) -> Self {
         let mounts = mountinfo.lines().filter_map(Mount::parse).collect();
         Self { mounts, sys }
@@ -131,20 +131,20 @@ impl<'a> Machine<'a> {
 
     /// Checks that a file in a container is on a volume. Without an overlay, the root directory of a
     /// container is a directory on the disk of the machine.
-    fn check_volume(&self, path: &Path) -> Result<(), Doubt> {
+    fn check_volume(&self, path: &Path) -> Result<(), DurabilityRisk> {
         let root = Path::new("/");
         match Mount::of(&self.mounts, path) {
-            Some(mount) if mount.point == root && mount.root != root => Err(Doubt {
+            Some(mount) if mount.point == root && mount.root != root => Err(DurabilityRisk {
                 remedy: Some("mount a volume".to_owned()),
-                ..Doubt::unknown("this is the writable layer of a container".to_owned())
+                ..DurabilityRisk::unknown("this is the writable layer of a container".to_owned())
             }),
             Some(_) | None => Ok(()),
         }
     }
 
-    fn check(&self, path: &Path, layers: usize) -> Result<(), Doubt> {
+    fn check(&self, path: &Path, layers: usize) -> Result<(), DurabilityRisk> {
         let hidden = || {
-            Doubt::unknown(format!(
+            DurabilityRisk::unknown(format!(
                 "this process cannot see the disk of {}",
                 path.display()
             ))
@@ -154,18 +154,20 @@ impl<'a> Machine<'a> {
         let kind = mount.kind.as_str();
         let place = format!("{kind} on {}", mount.point.display());
         if IN_MEMORY.contains(&kind) {
-            return Err(Doubt::certain(format!("{place} is in memory")));
+            return Err(DurabilityRisk::certain(format!("{place} is in memory")));
         }
         if ON_NETWORK.contains(&kind) {
-            return Err(Doubt::certain(format!("{place} is on another machine")));
+            return Err(DurabilityRisk::certain(format!(
+                "{place} is on another machine"
+            )));
         }
         // f2fs adds a number: `checkpoint=disable:0`.
         let name = |option: &str| option.split(':').next().unwrap_or_default().to_owned();
         let mut options = mount.options.iter();
         if let Some(option) = options.find(|option| WITHOUT_FSYNC.contains(&&*name(option))) {
-            return Err(Doubt {
+            return Err(DurabilityRisk {
                 remedy: Some(format!("mount it without `{option}`")),
-                ..Doubt::certain(format!("{place} has the option `{option}`"))
+                ..DurabilityRisk::certain(format!("{place} has the option `{option}`"))
             });
         }
         let devices = match kind {
@@ -173,14 +175,14 @@ impl<'a> Machine<'a> {
                 return Err(self.overlay(mount, &place, layers));
             }
             "ecryptfs" => return self.check(&mount.source, layers),
-            "zfs" => return check_dataset(&mount.source),
+            "zfs" => return check_zfs_dataset(&mount.source),
             "btrfs" => self.btrfs_devices(&mount.source),
             _ if !mount.device.starts_with("0:") => {
                 self.devices(|device| text(&device.join("dev")).as_ref() == Some(&mount.device))
             }
             _ => {
                 let reason = format!("{place} is a file system that Quorate does not know");
-                return Err(Doubt::unknown(reason));
+                return Err(DurabilityRisk::unknown(reason));
             }
         };
         if !devices.iter().any(|device| device.exists()) {
@@ -192,7 +194,7 @@ impl<'a> Machine<'a> {
 
     /// Explains an overlay. It is never a safe place: a container can begin again with the files of
     /// its image, and a machine with those of its disk.
-    fn overlay(&self, mount: &Mount, place: &str, layers: usize) -> Doubt {
+    fn overlay(&self, mount: &Mount, place: &str, layers: usize) -> DurabilityRisk {
         let upper = mount.directory("upperdir").unwrap_or_default();
         // Also a mount below another one, which only the kernel can still use.
         let depth = |mount: &Mount| mount.point.components().count();
@@ -214,17 +216,19 @@ impl<'a> Machine<'a> {
         let turn_off = "turn off the \"Overlay File System\" in `raspi-config`";
         let (doubt, remedy) = match certain {
             Some(below) => (
-                Doubt::certain(format!("the {place} keeps all changes in memory ({below})")),
+                DurabilityRisk::certain(format!(
+                    "the {place} keeps all changes in memory ({below})"
+                )),
                 turn_off.to_owned(),
             ),
             None => (
-                Doubt::unknown(format!(
+                DurabilityRisk::unknown(format!(
                     "the {place} may be in memory, or deleted with its container"
                 )),
                 format!("{turn_off} (on a Raspberry Pi), mount a volume (in a container)"),
             ),
         };
-        Doubt {
+        DurabilityRisk {
             has_old_files: true,
             remedy: Some(remedy),
             ..doubt
@@ -257,21 +261,23 @@ impl<'a> Machine<'a> {
     }
 
     /// Checks a block device, and all devices that it consists of.
-    fn check_device(&self, dir: &Path, layers: usize) -> Result<(), Doubt> {
+    fn check_device(&self, dir: &Path, layers: usize) -> Result<(), DurabilityRisk> {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         if let Some(whole) = dir.parent().filter(|_| dir.join("partition").exists()) {
             return self.check_device(whole, layers);
         }
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let unknown =
-            || Doubt::unknown(format!("this process cannot see where {name} stores data"));
+            || DurabilityRisk::unknown(format!("this process cannot see where {name} stores data"));
         let layers = layers.checked_sub(1).ok_or_else(unknown)?;
         let driver = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let model = text(&dir.join("device/model")).unwrap_or_default();
         if RAM_DISKS.contains(&driver) || RAM_DISK_MODELS.contains(&&*model) {
-            return Err(Doubt::certain(format!("{name} is a disk in memory")));
+            return Err(DurabilityRisk::certain(format!(
+                "{name} is a disk in memory"
+            )));
         }
-        if PROGRAMS.contains(&driver) {
+        if USERSPACE_DEVICES.contains(&driver) {
             return Err(unknown());
         }
         if let Some(file) = text(&dir.join("loop/backing_file")) {
@@ -279,18 +285,21 @@ impl<'a> Machine<'a> {
             if !Path::new(&file).try_exists().unwrap_or(true) {
                 return Err(unknown());
             }
-            return self.check(Path::new(&file), layers).map_err(|below| Doubt {
-                reason: format!("{name} is the file {file}, and {}", below.reason),
-                ..below
-            });
+            return self
+                .check(Path::new(&file), layers)
+                .map_err(|below| DurabilityRisk {
+                    reason: format!("{name} is the file {file}, and {}", below.reason),
+                    ..below
+                });
         }
-        check_cache(&dir, &name)?;
+        check_write_cache(&dir, &name)?;
         let parts = entries(&dir.join("slaves"));
         for part in &parts {
-            self.check_device(part, layers).map_err(|below| Doubt {
-                reason: format!("{name} uses another device, and {}", below.reason),
-                ..below
-            })?;
+            self.check_device(part, layers)
+                .map_err(|below| DurabilityRisk {
+                    reason: format!("{name} uses another device, and {}", below.reason),
+                    ..below
+                })?;
         }
         // LVM, LUKS and multipath write their name into the id. Without one, this can be the snapshot
         // of a live system, which forgets its changes.
@@ -303,7 +312,7 @@ impl<'a> Machine<'a> {
 
 /// Checks that the kernel flushes the write cache of a disk. An administrator can tell the kernel that
 /// there is none.
-fn check_cache(dir: &Path, name: &str) -> Result<(), Doubt> {
+fn check_write_cache(dir: &Path, name: &str) -> Result<(), DurabilityRisk> {
     let mut files = vec![dir.join("cache_type")];
     let scsi = entries(&dir.join("device/scsi_disk"));
     files.extend(scsi.iter().map(|disk| disk.join("cache_type")));
@@ -312,11 +321,11 @@ fn check_cache(dir: &Path, name: &str) -> Result<(), Doubt> {
     if used.as_deref() == Some("write through")
         && cache.is_some_and(|cache| cache.starts_with("write back"))
     {
-        return Err(Doubt {
+        return Err(DurabilityRisk {
             remedy: Some(format!(
                 "run `echo write back >/sys/block/{name}/queue/write_cache`"
             )),
-            ..Doubt::certain(format!("Linux does not flush the write cache of {name}"))
+            ..DurabilityRisk::certain(format!("Linux does not flush the write cache of {name}"))
         });
     }
     Ok(())
@@ -324,7 +333,7 @@ fn check_cache(dir: &Path, name: &str) -> Result<(), Doubt> {
 
 /// Asks ZFS whether an fsync does anything. A node under systemd cannot: then `quorate init` and
 /// `quorate config check` have asked.
-fn check_dataset(name: &Path) -> Result<(), Doubt> {
+fn check_zfs_dataset(name: &Path) -> Result<(), DurabilityRisk> {
     let mut zfs = Command::new("zfs");
     let answer = zfs
         .args(["get", "-H", "-o", "value", "sync"])
@@ -332,9 +341,9 @@ fn check_dataset(name: &Path) -> Result<(), Doubt> {
         .output();
     if answer.is_ok_and(|answer| answer.stdout.trim_ascii() == b"disabled") {
         let name = shell(name);
-        return Err(Doubt {
+        return Err(DurabilityRisk {
             remedy: Some(format!("run `zfs set sync=standard {name}`")),
-            ..Doubt::certain(format!("{name} has `sync=disabled`"))
+            ..DurabilityRisk::certain(format!("{name} has `sync=disabled`"))
         });
     }
     Ok(())
@@ -349,7 +358,7 @@ fn text(file: &Path) -> Option<String> {
     Some(fs::read_to_string(file).ok()?.trim_end().to_owned())
 }
 
-impl Doubt {
+impl DurabilityRisk {
     fn certain(reason: String) -> Self {
         Self {
             is_certain: true,

@@ -96,7 +96,7 @@ const ROOT: &str = "28 1 254:0 / / rw,relatime - ext4 /dev/vda rw,discard\n";
 
 /// More mounts of real machines, a file, and a part of the reason to refuse it. A reason in brackets is
 /// one that the operator may overrule.
-const MACHINES: [(&str, &str, &str); 45] = [
+const CASES: [(&str, &str, &str); 45] = [
     ("", "/var/lib/quorate", ""),
     // A volume of Docker, and one of Kubernetes.
     (
@@ -348,12 +348,12 @@ fn create_sys(sys: &Path) {
 }
 
 #[test]
-fn places_that_forget_files_are_refused() {
+fn storage_that_can_lose_synced_files_is_refused() {
     let sys = tempfile::tempdir().unwrap();
     create_sys(sys.path());
-    for (mounts, path, expected) in MACHINES {
-        let machine = Machine::new(&format!("{ROOT}{mounts}"), sys.path());
-        let found = machine.check(Path::new(path), LAYERS_MAX);
+    for (mounts, path, expected) in CASES {
+        let host = Host::new(&format!("{ROOT}{mounts}"), sys.path());
+        let found = host.check(Path::new(path), LAYERS_MAX);
         let overruled = expected.strip_prefix('[');
         let reason = overruled.map_or(expected, |reason| reason.trim_end_matches(']'));
         match found {
@@ -375,8 +375,8 @@ fn a_btrfs_is_found_by_its_device_in_a_container() {
     fs::remove_dir_all(sys.path().join("fs")).unwrap();
     for (source, is_found) in [("mapper/luks-1", true), ("sdz", false)] {
         let line = format!("28 1 0:27 /@ / rw - btrfs /dev/{source} rw");
-        let machine = Machine::new(&line, sys.path());
-        let found = machine.check(Path::new("/q"), LAYERS_MAX);
+        let host = Host::new(&line, sys.path());
+        let found = host.check(Path::new("/q"), LAYERS_MAX);
         assert_eq!(found.is_ok(), is_found, "{source}: {found:?}");
     }
 }
@@ -385,11 +385,11 @@ fn a_btrfs_is_found_by_its_device_in_a_container() {
 fn a_container_without_an_overlay_needs_a_volume() {
     let mounts = "28 1 8:1 /var/lib/docker/vfs/dir/1 / rw - ext4 /dev/sda1 rw\n\
                   29 28 8:1 /var/lib/docker/volumes/q/_data /q rw - ext4 /dev/sda1 rw";
-    let machine = Machine::new(mounts, Path::new("/sys"));
-    assert_eq!(machine.check_volume(Path::new("/q/data")), Ok(()));
-    let doubt = machine.check_volume(Path::new("/var/lib/quorate"));
+    let host = Host::new(mounts, Path::new("/sys"));
+    assert_eq!(host.check_volume(Path::new("/q/data")), Ok(()));
+    let doubt = host.check_volume(Path::new("/var/lib/quorate"));
     assert!(!doubt.unwrap_err().is_certain);
     // A virtual machine that was made from an image of a container.
-    let machine = Machine::new(ROOT, Path::new("/sys"));
-    assert_eq!(machine.check_volume(Path::new("/var/lib/quorate")), Ok(()));
+    let host = Host::new(ROOT, Path::new("/sys"));
+    assert_eq!(host.check_volume(Path::new("/var/lib/quorate")), Ok(()));
 }

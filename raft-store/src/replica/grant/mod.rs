@@ -164,12 +164,12 @@ pub(super) fn decide(
             release_recorded(&key, &consensus, signature, ticket).map(GrantDecision::Replay)
         }
         ApplyOutcome::Refused(refusal) => Ok(GrantDecision::Refused(refusal)),
-        other => Err(unexpected(committed.entry, &other)),
+        other => Err(unexpected_outcome(committed.entry, &other)),
     }
 }
 
 /// Decides from the committed *Permit* for `allowed`.
-pub(super) fn decide_other(
+pub(super) fn decide_permit(
     allowed: AllowedOther,
     ticket: Ticket,
     committed: Committed,
@@ -185,7 +185,7 @@ pub(super) fn decide_other(
             }))
         }
         ApplyOutcome::Refused(refusal) => Ok(PermitDecision::Refused(refusal)),
-        other => Err(unexpected(committed.entry, &other)),
+        other => Err(unexpected_outcome(committed.entry, &other)),
     }
 }
 
@@ -368,7 +368,7 @@ impl Signed {
                 release_recorded(&key, &consensus, signature, ticket).map(ReleaseDecision::Released)
             }
             ApplyOutcome::Refused(refusal) => Ok(ReleaseDecision::Refused(refusal)),
-            other => Err(unexpected(committed.entry, &other)),
+            other => Err(unexpected_outcome(committed.entry, &other)),
         }
     }
 }
@@ -404,7 +404,7 @@ fn release_recorded(
     }
 }
 
-fn unexpected(entry: EntryId, outcome: &ApplyOutcome) -> CommitError {
+fn unexpected_outcome(entry: EntryId, outcome: &ApplyOutcome) -> CommitError {
     CommitError::Stopped {
         reason: format!("entry {entry} has an unexpected outcome: {outcome:?}"),
     }
@@ -414,8 +414,8 @@ fn unexpected(entry: EntryId, outcome: &ApplyOutcome) -> CommitError {
 macro_rules! debug_as_entry {
     ($($type:ident),+) => {$(
         impl fmt::Debug for $type {
-            fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(out, "{}(entry {})", stringify!($type), self.entry())
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{}(entry {})", stringify!($type), self.entry())
             }
         }
     )+};

@@ -143,7 +143,7 @@ impl Grant {
 
 /// Does not show the message.
 impl fmt::Debug for PartGrant {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "PartGrant({})", self.key().hash())
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PartGrant({})", self.key().hash())
     }
 }

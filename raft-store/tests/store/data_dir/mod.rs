@@ -22,18 +22,18 @@ use crate::entries::{append, id, vote};
 use test_kit::copy;
 
 struct TestDir {
-    _keep: tempfile::TempDir,
+    _temp: tempfile::TempDir,
     path: PathBuf,
 }
 
 impl TestDir {
     fn empty() -> Self {
-        let keep = tempfile::tempdir().unwrap();
-        let path = keep.path().join("data");
-        Self { _keep: keep, path }
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("data");
+        Self { _temp: temp, path }
     }
 
-    fn made() -> Self {
+    fn initialized() -> Self {
         let test_dir = Self::empty();
         DataDir::create(&test_dir.path).unwrap();
         test_dir
@@ -43,8 +43,8 @@ impl TestDir {
         self.path.join(name)
     }
 
-    fn beside(&self, name: &str) -> PathBuf {
-        self._keep.path().join(name)
+    fn sibling(&self, name: &str) -> PathBuf {
+        self._temp.path().join(name)
     }
 
     fn open(&self) -> Result<DataDir, DataDirError> {
@@ -52,7 +52,7 @@ impl TestDir {
     }
 
     /// Opens the store, which must be refused because it was rolled back.
-    fn rollback(&self) -> RollbackError {
+    fn rollback_error(&self) -> RollbackError {
         match self.open().unwrap().open_store(&Auditor::default()) {
             Err(DataDirError::RolledBack { error, .. }) => error,
             Err(error) => panic!("{error}"),
@@ -62,7 +62,7 @@ impl TestDir {
 }
 
 /// Returns the data directory of a node that voted, committed ten entries and was stopped.
-async fn worked(test_dir: &TestDir, mirror: Option<&Path>, term: u64, from: u64, to: u64) {
+async fn commit_entries(test_dir: &TestDir, mirror: Option<&Path>, term: u64, from: u64, to: u64) {
     let dir = DataDir::open(&test_dir.path, mirror).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
     log.save_vote(&vote(term, 1)).await.unwrap();
@@ -70,7 +70,7 @@ async fn worked(test_dir: &TestDir, mirror: Option<&Path>, term: u64, from: u64,
     log.save_committed(Some(id(term, to - 1))).await.unwrap();
 }
 
-fn refused(result: Result<DataDir, DataDirError>, code: u8, texts: &[&str]) {
+fn assert_refused(result: Result<DataDir, DataDirError>, code: u8, texts: &[&str]) {
     let error = result.map(|dir| dir.boot()).unwrap_err();
     let text = error.to_string();
     assert_eq!(error.exit_code(), code, "{text}");
@@ -120,7 +120,7 @@ fn hello_of(dir: &DataDir) -> Hello {
 }
 
 #[test]
-fn every_start_is_counted() {
+fn every_start_increments_the_boot_counter() {
     let test_dir = TestDir::empty();
     let fingerprint = DataDir::create(&test_dir.path).unwrap();
     let first = test_dir.open().unwrap();
@@ -135,10 +135,10 @@ fn every_start_is_counted() {
 #[test]
 fn a_missing_or_empty_directory_is_refused_r9() {
     let test_dir = TestDir::empty();
-    refused(test_dir.open(), 66, &["quorate init", "data"]);
+    assert_refused(test_dir.open(), 66, &["quorate init", "data"]);
     assert!(!test_dir.path.exists());
     fs::create_dir(&test_dir.path).unwrap();
-    refused(test_dir.open(), 66, &["quorate init", "mounted"]);
+    assert_refused(test_dir.open(), 66, &["quorate init", "mounted"]);
     assert_eq!(fs::read_dir(&test_dir.path).unwrap().count(), 0);
 }
 
@@ -147,7 +147,7 @@ fn a_directory_with_other_files_is_refused_r9() {
     let test_dir = TestDir::empty();
     fs::create_dir(&test_dir.path).unwrap();
     fs::write(test_dir.file("notes.txt"), "mine").unwrap();
-    refused(test_dir.open(), 66, &["notes.txt"]);
+    assert_refused(test_dir.open(), 66, &["notes.txt"]);
     let error = DataDir::create(&test_dir.path).unwrap_err();
     assert_eq!(error.exit_code(), 66, "{error}");
     assert_eq!(fs::read_dir(&test_dir.path).unwrap().count(), 1);
@@ -155,16 +155,16 @@ fn a_directory_with_other_files_is_refused_r9() {
 
 #[test]
 fn a_directory_without_its_identity_is_refused_r9() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     fs::remove_file(test_dir.file("identity")).unwrap();
-    refused(test_dir.open(), 66, &["contains boot"]);
+    assert_refused(test_dir.open(), 66, &["contains boot"]);
     DataDir::create(&test_dir.path).unwrap_err();
     assert!(test_dir.file("db").exists());
 }
 
 #[test]
 fn a_second_init_leaves_the_first_node_alone() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let before = fs::read(test_dir.file("identity")).unwrap();
     let error = DataDir::create(&test_dir.path).unwrap_err();
     assert!(matches!(error, DataDirError::Exists { .. }), "{error}");
@@ -174,9 +174,9 @@ fn a_second_init_leaves_the_first_node_alone() {
 #[test]
 fn an_incomplete_directory_is_completed_by_init() {
     let order = ["db", "boot", "rollback-guard", "peers", "identity"];
-    for made in 0..=order.len() {
-        let test_dir = TestDir::made();
-        for name in &order[made..] {
+    for initialized in 0..=order.len() {
+        let test_dir = TestDir::initialized();
+        for name in &order[initialized..] {
             let path = test_dir.file(name);
             if path.is_dir() {
                 fs::remove_dir_all(path)
@@ -186,7 +186,7 @@ fn an_incomplete_directory_is_completed_by_init() {
             .unwrap();
         }
         fs::write(test_dir.file("creating"), "").unwrap();
-        refused(test_dir.open(), 66, &["interrupted", "quorate init"]);
+        assert_refused(test_dir.open(), 66, &["interrupted", "quorate init"]);
         DataDir::create(&test_dir.path).unwrap();
         test_dir
             .open()
@@ -198,7 +198,7 @@ fn an_incomplete_directory_is_completed_by_init() {
 
 #[test]
 fn a_wiped_node_has_another_fingerprint_r10() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let before = test_dir.open().unwrap().identity().fingerprint();
     fs::remove_dir_all(&test_dir.path).unwrap();
     assert_ne!(DataDir::create(&test_dir.path).unwrap(), before);
@@ -206,9 +206,9 @@ fn a_wiped_node_has_another_fingerprint_r10() {
 
 #[test]
 fn a_directory_is_used_by_one_process_r40() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let first = test_dir.open().unwrap();
-    refused(test_dir.open(), 74, &["another process"]);
+    assert_refused(test_dir.open(), 74, &["another process"]);
     let error = DataDir::create(&test_dir.path).unwrap_err();
     assert!(matches!(error, DataDirError::Locked { .. }), "{error}");
     drop(first);
@@ -217,7 +217,7 @@ fn a_directory_is_used_by_one_process_r40() {
 
 #[test]
 fn a_node_is_bound_to_one_cluster() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let dir = test_dir.open().unwrap();
     let own = dir.identity().fingerprint();
     assert_eq!(dir.cluster(), ClusterState::None);
@@ -247,27 +247,27 @@ fn a_node_is_bound_to_one_cluster() {
 
 #[test]
 fn a_retired_node_does_not_start() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let retire = |test_dir: &TestDir, state| test_dir.open().unwrap().retire(state).unwrap();
     retire(&test_dir, ClusterState::Removed);
-    refused(test_dir.open(), 66, &["removed from its cluster"]);
-    let test_dir = TestDir::made();
+    assert_refused(test_dir.open(), 66, &["removed from its cluster"]);
+    let test_dir = TestDir::initialized();
     retire(&test_dir, ClusterState::Outdated);
-    refused(test_dir.open(), 65, &["seen newer data", "init --again"]);
+    assert_refused(test_dir.open(), 65, &["seen newer data", "init --again"]);
 }
 
 #[test]
 fn a_missing_file_is_refused_r8() {
     for name in ["boot", "rollback-guard", "peers"] {
-        let test_dir = TestDir::made();
+        let test_dir = TestDir::initialized();
         fs::remove_file(test_dir.file(name)).unwrap();
-        refused(
+        assert_refused(
             test_dir.open(),
             65,
             &[test_dir.file(name).to_str().unwrap(), "missing"],
         );
     }
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     fs::remove_dir_all(test_dir.file("db")).unwrap();
     let dir = test_dir.open().unwrap();
     assert_eq!(
@@ -277,31 +277,33 @@ fn a_missing_file_is_refused_r8() {
 }
 
 #[test]
-fn a_damaged_file_is_refused_by_name_r8() {
-    let test_dir = TestDir::made();
+fn a_corrupt_file_is_named_in_the_error_r8() {
+    let test_dir = TestDir::initialized();
     drop(test_dir.open().unwrap());
     for name in ["identity", "boot", "rollback-guard", "peers"] {
         let path = test_dir.file(name);
-        let whole = fs::read(&path).unwrap();
-        let mut damaged: Vec<Vec<u8>> = (0..whole.len()).map(|cut| whole[..cut].to_vec()).collect();
-        for at in 0..whole.len() {
-            let mut flipped = whole.clone();
+        let intact = fs::read(&path).unwrap();
+        let mut damaged: Vec<Vec<u8>> = (0..intact.len())
+            .map(|cut| intact[..cut].to_vec())
+            .collect();
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
             flipped[at] ^= 0x01;
             damaged.push(flipped);
         }
         for bytes in damaged {
             fs::write(&path, bytes).unwrap();
-            refused(test_dir.open(), 65, &[path.to_str().unwrap()]);
+            assert_refused(test_dir.open(), 65, &[path.to_str().unwrap()]);
         }
-        fs::write(&path, &whole).unwrap();
+        fs::write(&path, &intact).unwrap();
     }
     test_dir.open().unwrap();
 }
 
 #[tokio::test]
 async fn peer_records_survive_a_restart_r11() {
-    let (test_dir, peer) = (TestDir::made(), TestDir::made());
-    copy(&peer.path, &peer.beside("old"));
+    let (test_dir, peer) = (TestDir::initialized(), TestDir::initialized());
+    copy(&peer.path, &peer.sibling("old"));
     let dir = test_dir.open().unwrap();
     let store = dir.open_store(&Auditor::default()).unwrap();
     drop(peer.open().unwrap());
@@ -311,7 +313,7 @@ async fn peer_records_survive_a_restart_r11() {
     drop((store, dir));
 
     fs::remove_dir_all(&peer.path).unwrap();
-    copy(&peer.beside("old"), &peer.path);
+    copy(&peer.sibling("old"), &peer.path);
     let dir = test_dir.open().unwrap();
     let result = dir
         .peer_records()

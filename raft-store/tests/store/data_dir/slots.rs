@@ -10,7 +10,7 @@ use super::*;
 
 const GUARD: &str = "rollback-guard";
 const SLOT_OFFSETS: [usize; 2] = [4096, 8192];
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn start(test_dir: &TestDir) -> DataDir {
     let dir = test_dir.open().unwrap();
@@ -24,7 +24,7 @@ fn address(host: &str) -> Address {
 
 fn wait_for_file(path: &Path, is_ready: impl Fn(&[u8]) -> bool) {
     let check = || fs::read(path).is_ok_and(|bytes| is_ready(&bytes));
-    wait_for_blocking("the guard to be written", PATIENCE, check).unwrap();
+    wait_for_blocking("the guard to be written", TIMEOUT, check).unwrap();
 }
 
 /// Changes peer 2's address, and waits until it's in the guard file.
@@ -36,7 +36,7 @@ fn move_peer(dir: &DataDir, host: &str) {
 }
 
 /// Returns what a crash of the running node would leave.
-fn crashed(running: &TestDir) -> TestDir {
+fn crash_image(running: &TestDir) -> TestDir {
     let image = TestDir::empty();
     copy(&running.path, &image.path);
     image
@@ -54,13 +54,13 @@ fn flip(path: &Path, offset: usize) {
 
 #[test]
 fn peer_records_are_written_in_place_and_survive_a_crash_r11() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let dir = start(&test_dir);
     let originals = [GUARD, "peers"].map(|name| fs::File::open(test_dir.file(name)).unwrap());
 
     for host in ["paris", "berlin", "tokyo"] {
         move_peer(&dir, host);
-        assert_eq!(stored_address(&crashed(&test_dir)), Some(address(host)));
+        assert_eq!(stored_address(&crash_image(&test_dir)), Some(address(host)));
     }
     for file in originals {
         assert_eq!(file.metadata().unwrap().nlink(), 1, "{file:?} was replaced");
@@ -69,25 +69,25 @@ fn peer_records_are_written_in_place_and_survive_a_crash_r11() {
 
 #[test]
 fn one_damaged_slot_is_tolerated_and_two_are_refused_r8() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let dir = start(&test_dir);
     move_peer(&dir, "paris");
     move_peer(&dir, "berlin");
 
     let [older, newer] = SLOT_OFFSETS;
     for (damaged, other, expected) in [(older, newer, "berlin"), (newer, older, "paris")] {
-        let image = crashed(&test_dir);
+        let image = crash_image(&test_dir);
         flip(&image.file(GUARD), damaged + 5);
         assert_eq!(stored_address(&image), Some(address(expected)));
 
         flip(&image.file(GUARD), other + 30);
-        refused(image.open(), 65, &[GUARD, "both of its slots"]);
+        assert_refused(image.open(), 65, &[GUARD, "both of its slots"]);
     }
 }
 
 #[test]
 fn slots_grow_with_the_peer_records() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let dir = start(&test_dir);
     for peer in 3..400 {
         dir.peer_records()
@@ -96,32 +96,38 @@ fn slots_grow_with_the_peer_records() {
 
     for host in ["paris", "berlin", "tokyo"] {
         move_peer(&dir, host);
-        assert_eq!(stored_address(&crashed(&test_dir)), Some(address(host)));
+        assert_eq!(stored_address(&crash_image(&test_dir)), Some(address(host)));
     }
 }
 
 #[test]
 fn running_node_replaces_a_deleted_or_restored_guard_r11() {
-    let test_dir = TestDir::made();
+    let test_dir = TestDir::initialized();
     let backup = fs::read(test_dir.file(GUARD)).unwrap();
     let dir = start(&test_dir);
 
     fs::write(test_dir.file(GUARD), backup).unwrap();
     move_peer(&dir, "paris");
-    assert_eq!(stored_address(&crashed(&test_dir)), Some(address("paris")));
+    assert_eq!(
+        stored_address(&crash_image(&test_dir)),
+        Some(address("paris"))
+    );
 
     fs::remove_file(test_dir.file(GUARD)).unwrap();
     move_peer(&dir, "berlin");
-    assert_eq!(stored_address(&crashed(&test_dir)), Some(address("berlin")));
+    assert_eq!(
+        stored_address(&crash_image(&test_dir)),
+        Some(address("berlin"))
+    );
 }
 
 #[tokio::test]
 async fn mirror_detects_a_directory_restored_after_a_crash_r11() {
-    let test_dir = TestDir::made();
-    let mirror = test_dir.beside("mirror");
+    let test_dir = TestDir::initialized();
+    let mirror = test_dir.sibling("mirror");
     let dir = DataDir::open(&test_dir.path, Some(&mirror)).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
-    let restored = crashed(&test_dir);
+    let restored = crash_image(&test_dir);
 
     let before = fs::read(&mirror).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
@@ -136,8 +142,8 @@ async fn mirror_detects_a_directory_restored_after_a_crash_r11() {
 
 #[tokio::test]
 async fn format_1_is_readable_only_after_a_clean_shutdown_and_is_then_current_r34() {
-    let test_dir = TestDir::made();
-    let mirror = test_dir.beside("mirror");
+    let test_dir = TestDir::initialized();
+    let mirror = test_dir.sibling("mirror");
     let files = [test_dir.file(GUARD), mirror.clone()];
     let read_as_0_7_0 = |path: &Path| codec::decode::<RollbackGuard>(&fs::read(path).unwrap());
 

@@ -69,7 +69,7 @@ pub(crate) fn meta(term: u64, index: u64) -> SnapshotMeta {
 
 /// A temporary directory with an empty database.
 pub(crate) struct TestDir {
-    _keep: tempfile::TempDir,
+    _temp: tempfile::TempDir,
     root: PathBuf,
 }
 
@@ -78,7 +78,7 @@ impl TestDir {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_owned();
         rocks::create(&root.join("db")).unwrap();
-        Self { _keep: dir, root }
+        Self { _temp: dir, root }
     }
 
     pub(crate) fn db(&self) -> PathBuf {

@@ -28,20 +28,20 @@ const GUARDED: u64 = 60;
 type Store = (DataDir, Log);
 
 /// A node that was killed, and the position in its log where the guard ends.
-struct Killed {
-    _keep: tempfile::TempDir,
+struct KilledNode {
+    _temp: tempfile::TempDir,
     path: PathBuf,
     guarded: usize,
     /// The number of the last write that the guard covers.
     synced: u64,
 }
 
-impl Killed {
+impl KilledNode {
     /// Writes and syncs `entries` entries and commits none. The guard covers only the first
     /// [`GUARDED`], because it is written a last time when the data directory is dropped.
-    async fn after(entries: u64) -> Self {
-        let keep = tempfile::tempdir().unwrap();
-        let whole = keep.path().join("whole");
+    async fn with_entries(entries: u64) -> Self {
+        let temp = tempfile::tempdir().unwrap();
+        let whole = temp.path().join("whole");
         DataDir::create(&whole).unwrap();
         // This creates tables, so that the log is not the first one.
         let (dir, mut log) = open(&whole).unwrap();
@@ -55,10 +55,10 @@ impl Killed {
         let synced = log.durable().written.unwrap();
         let guarded = wal::records(&newest_log(&whole)).len();
         append(&mut log, 1, GUARDED, entries).await;
-        let path = keep.path().join("node");
+        let path = temp.path().join("node");
         copy(&whole, &path);
         Self {
-            _keep: keep,
+            _temp: temp,
             path,
             guarded,
             synced,
@@ -70,7 +70,7 @@ impl Killed {
     }
 
     /// Clears a sector that never reached the disk, although later ones did.
-    fn hole(&self, at: usize) {
+    fn zero_sector(&self, at: usize) {
         let log = newest_log(&self.path);
         let mut bytes = fs::read(&log).unwrap();
         assert!(at + SECTOR < self.length(), "something is behind the hole");
@@ -112,7 +112,7 @@ fn newest_log(path: &Path) -> PathBuf {
 }
 
 /// Checks that opening fails twice with exit code 65 and the name of the log, and changes no byte.
-fn refused_twice(killed: &Killed, texts: &[&str]) {
+fn assert_refused_and_unchanged(killed: &KilledNode, texts: &[&str]) {
     let before = killed.bytes();
     let name = newest_log(&killed.path);
     let name = name.to_str().unwrap();
@@ -137,18 +137,18 @@ fn refused_twice(killed: &Killed, texts: &[&str]) {
 
 #[tokio::test]
 async fn a_hole_after_the_guard_is_cut_off_r8() {
-    let killed = Killed::after(120).await;
+    let killed = KilledNode::with_entries(120).await;
     let (guarded, length) = (killed.guarded, killed.length());
     assert!(length > guarded + 4 * SECTOR, "{guarded} of {length}");
     for at in (guarded..length - SECTOR).step_by(101) {
-        let other = Killed {
-            path: killed._keep.path().join(format!("hole at {at}")),
-            _keep: tempfile::tempdir().unwrap(),
+        let other = KilledNode {
+            path: killed._temp.path().join(format!("hole at {at}")),
+            _temp: tempfile::tempdir().unwrap(),
             guarded,
             synced: killed.synced,
         };
         copy(&killed.path, &other.path);
-        other.hole(at);
+        other.zero_sector(at);
         let (dir, mut log) = open(&other.path).unwrap();
         let torn = log.torn().unwrap().clone();
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
@@ -171,7 +171,7 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         // The node continues from there, and finds no damage later.
         append(&mut log, 1, count, count + 30).await;
         drop((dir, log));
-        let (_folder, mut log) = open(&other.path).unwrap();
+        let (_dir, mut log) = open(&other.path).unwrap();
         assert_eq!(log.torn(), None);
         assert_eq!(indexes(&mut log).await, (0..count + 30).collect::<Vec<_>>());
     }
@@ -179,49 +179,49 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
 
 #[tokio::test]
 async fn a_hole_before_the_guard_is_refused_r8() {
-    let killed = Killed::after(120).await;
-    let sound = fs::read(newest_log(&killed.path)).unwrap();
+    let killed = KilledNode::with_entries(120).await;
+    let intact = fs::read(newest_log(&killed.path)).unwrap();
     for at in [0, 1, 700, killed.guarded - SECTOR, killed.guarded - 1] {
-        killed.hole(at);
+        killed.zero_sector(at);
         let texts = ["unreadable from byte", "the guard has"];
         let texts = if at < 19 {
             &["unreadable from its first record"][..]
         } else {
             &texts
         };
-        refused_twice(&killed, texts);
-        fs::write(newest_log(&killed.path), &sound).unwrap();
+        assert_refused_and_unchanged(&killed, texts);
+        fs::write(newest_log(&killed.path), &intact).unwrap();
     }
     // No entry was committed, so only the number of the last synced write shows the loss.
-    let (_folder, mut log) = open(&killed.path).unwrap();
+    let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(log.durable().committed, None);
     assert_eq!(indexes(&mut log).await.len(), 120);
 }
 
 #[tokio::test]
 async fn a_log_cut_before_the_guard_is_refused_r8() {
-    let killed = Killed::after(GUARDED + 1).await;
+    let killed = KilledNode::with_entries(GUARDED + 1).await;
     let log = newest_log(&killed.path);
     let bytes = fs::read(&log).unwrap();
     fs::write(&log, &bytes[..killed.guarded - 1]).unwrap();
-    refused_twice(&killed, &["unreadable from byte", "the guard has number"]);
+    assert_refused_and_unchanged(&killed, &["unreadable from byte", "the guard has number"]);
 }
 
 #[tokio::test]
-async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
+async fn the_wal_is_never_truncated_after_a_clean_shutdown_r8() {
     for held in [false, true] {
-        let keep = tempfile::tempdir().unwrap();
-        let path = keep.path().join("node");
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("node");
         DataDir::create(&path).unwrap();
         let (dir, mut log) = open(&path).unwrap();
         log.save_vote(&vote(1, 1)).await.unwrap();
         append(&mut log, 1, 0, 20).await;
         append_large(&mut log, 4 * SECTOR).await;
         dir.close();
-        let killed = Killed {
+        let killed = KilledNode {
             guarded: wal::records(&newest_log(&path)).len(),
-            path: keep.path().join("killed"),
-            _keep: keep,
+            path: temp.path().join("killed"),
+            _temp: temp,
             synced: 0,
         };
         if held {
@@ -231,14 +231,14 @@ async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
             drop((dir, log));
             copy(&path, &killed.path);
         }
-        let sound = fs::read(newest_log(&killed.path)).unwrap();
+        let intact = fs::read(newest_log(&killed.path)).unwrap();
         for at in (0..killed.guarded).step_by(killed.guarded / 7) {
-            let mut flipped = sound.clone();
+            let mut flipped = intact.clone();
             flipped[at] ^= 0x10;
             fs::write(newest_log(&killed.path), flipped).unwrap();
-            refused_twice(&killed, &["unreadable from"]);
+            assert_refused_and_unchanged(&killed, &["unreadable from"]);
         }
-        fs::write(newest_log(&killed.path), sound).unwrap();
+        fs::write(newest_log(&killed.path), intact).unwrap();
         assert_eq!(open(&killed.path).unwrap().1.torn(), None);
     }
 }
@@ -246,9 +246,9 @@ async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
 /// RocksDB takes an empty header for the end of a block, and continues in the next one. The node must notice
 /// the writes that are missing in between.
 #[tokio::test]
-async fn an_empty_end_of_a_block_is_not_skipped_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
+async fn zeros_at_the_end_of_a_block_are_not_skipped_r8() {
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("node");
     DataDir::create(&path).unwrap();
     let (dir, mut log) = open(&path).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
@@ -264,9 +264,9 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     write(BLOCK - from).await;
     write(100).await;
     log.save_vote(&vote(2, 1)).await.unwrap();
-    let killed = Killed {
-        path: keep.path().join("killed"),
-        _keep: keep,
+    let killed = KilledNode {
+        path: temp.path().join("killed"),
+        _temp: temp,
         guarded,
         synced: 0,
     };
@@ -275,7 +275,7 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     let mut bytes = fs::read(&emptied).unwrap();
     bytes[guarded..BLOCK].fill(0);
     fs::write(&emptied, bytes).unwrap();
-    let (_folder, mut log) = open(&killed.path).unwrap();
+    let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await, [0, 1]);
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
     assert!(log.torn().is_some());
@@ -283,8 +283,8 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
 
 #[tokio::test]
 async fn other_damage_beside_a_torn_log_is_refused_r8() {
-    let killed = Killed::after(120).await;
-    killed.hole(killed.guarded + 100);
+    let killed = KilledNode::with_entries(120).await;
+    killed.zero_sector(killed.guarded + 100);
     let names = fs::read_dir(killed.path.join("db")).unwrap();
     let names = names.map(|entry| entry.unwrap().path());
     let wanted: Vec<PathBuf> = names
@@ -295,9 +295,9 @@ async fn other_damage_beside_a_torn_log_is_refused_r8() {
         .collect();
     assert!(wanted.len() >= 3, "{wanted:?}");
     for path in wanted {
-        let sound = fs::read(&path).unwrap();
-        let mut flipped = sound.clone();
-        flipped[sound.len() / 3] ^= 0x10;
+        let intact = fs::read(&path).unwrap();
+        let mut flipped = intact.clone();
+        flipped[intact.len() / 3] ^= 0x10;
         fs::write(&path, flipped).unwrap();
         let before = killed.bytes();
         for _attempt in 0..2 {
@@ -311,14 +311,14 @@ async fn other_damage_beside_a_torn_log_is_refused_r8() {
                 "a refused data directory was changed"
             );
         }
-        fs::write(&path, sound).unwrap();
+        fs::write(&path, intact).unwrap();
     }
     assert!(open(&killed.path).unwrap().1.torn().is_some());
 }
 
 #[tokio::test]
-async fn without_a_number_in_the_guard_nothing_is_cut_r8() {
-    let killed = Killed::after(120).await;
+async fn the_wal_is_not_truncated_if_the_guard_has_no_sequence_number_r8() {
+    let killed = KilledNode::with_entries(120).await;
     let guard = RollbackGuard {
         fingerprint: DataDir::open(&killed.path, None).unwrap().fingerprint(),
         boot: 1,
@@ -328,14 +328,14 @@ async fn without_a_number_in_the_guard_nothing_is_cut_r8() {
         synced: None,
     };
     guard.write(&killed.path.join("rollback-guard")).unwrap();
-    let sound = fs::read(newest_log(&killed.path)).unwrap();
-    killed.hole(killed.guarded + 100);
+    let intact = fs::read(newest_log(&killed.path)).unwrap();
+    killed.zero_sector(killed.guarded + 100);
     let before = killed.bytes();
     let error = open(&killed.path).map(drop).unwrap_err();
     assert_eq!(error.exit_code(), 65, "{error}");
     let log = newest_log(&killed.path);
     assert_eq!(killed.bytes().get(&log), before.get(&log));
-    fs::write(&log, sound).unwrap();
-    let (_folder, mut log) = open(&killed.path).unwrap();
+    fs::write(&log, intact).unwrap();
+    let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await.len(), 120);
 }

@@ -22,8 +22,8 @@ async fn append_small(log: &mut Log, count: u64) {
 
 #[tokio::test]
 async fn appends_do_not_grow_the_file_even_after_it_fills_up_or_rotates() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("node");
     DataDir::create(&path).unwrap();
     let (_dir, mut log) = open(&path).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
@@ -43,7 +43,7 @@ async fn appends_do_not_grow_the_file_even_after_it_fills_up_or_rotates() {
 
 #[tokio::test]
 async fn unused_space_after_a_crash_is_not_a_torn_log_r8() {
-    let killed = Killed::after(120).await;
+    let killed = KilledNode::with_entries(120).await;
     assert!(
         file_length(&newest_log(&killed.path)) > killed.length(),
         "the log isn't preallocated"
@@ -56,19 +56,19 @@ async fn unused_space_after_a_crash_is_not_a_torn_log_r8() {
 
 #[tokio::test]
 async fn zeros_in_place_of_guarded_records_are_refused_r8() {
-    let killed = Killed::after(120).await;
+    let killed = KilledNode::with_entries(120).await;
     // The first record is 19 bytes long, so zeros from there on look exactly like unused space.
     for offset in [killed.guarded - 10, 19, 0] {
         zero_from(&newest_log(&killed.path), offset);
-        refused_twice(&killed, &["unreadable from"]);
+        assert_refused_and_unchanged(&killed, &["unreadable from"]);
     }
 }
 
 /// With an empty newest log and an old guard, only the length in RocksDB's manifest reveals this loss.
 #[tokio::test]
 async fn zeros_in_place_of_an_older_logs_synced_records_are_refused_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("node");
     DataDir::create(&path).unwrap();
     let (dir, mut log) = open(&path).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();

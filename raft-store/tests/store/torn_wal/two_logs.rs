@@ -6,14 +6,14 @@ use super::*;
 /// and shorten the older one to its synced length or anywhere after it.
 #[tokio::test]
 async fn a_hole_between_two_logs_is_refused_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("node");
     DataDir::create(&path).unwrap();
     let (dir, mut log) = open(&path).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, 10).await;
     drop(dir); // stops writing the rollback guard
-    let killed = keep.path().join("killed");
+    let killed = temp.path().join("killed");
     copy(&path, &killed);
     let older = newest_log(&path);
     let mut ends = Vec::new();
@@ -24,9 +24,9 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     let in_killed = |log: &Path| killed.join("db").join(log.file_name().unwrap());
     let newer = newest_log(&path);
     fs::copy(&newer, in_killed(&newer)).unwrap();
-    let killed = Killed {
+    let killed = KilledNode {
         path: killed.clone(),
-        _keep: keep,
+        _temp: temp,
         guarded: 0,
         synced: 0,
     };
@@ -40,14 +40,14 @@ async fn a_hole_between_two_logs_is_refused_r8() {
             "{}: writes are missing after byte {end}",
             in_killed(&older).display()
         );
-        refused_twice(&killed, &[&missing]);
+        assert_refused_and_unchanged(&killed, &[&missing]);
 
         // In a preallocated log, the same loss leaves zeros.
         fs::write(in_killed(&older), [&written[..end], &[0; BLOCK]].concat()).unwrap();
-        refused_twice(&killed, &[&missing]);
+        assert_refused_and_unchanged(&killed, &[&missing]);
     }
     fs::write(in_killed(&older), written).unwrap();
-    let (_folder, mut log) = open(&killed.path).unwrap();
+    let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await.len(), entries);
 }
 
@@ -55,8 +55,8 @@ async fn a_hole_between_two_logs_is_refused_r8() {
 /// have no missing part.
 #[tokio::test]
 async fn a_node_that_closed_with_two_logs_starts_again_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("node");
     DataDir::create(&path).unwrap();
     for term in 1..5 {
         let (dir, mut log) = open(&path).unwrap();

@@ -105,7 +105,7 @@ fn write(
         let opened = new.open_database(&guard);
         let log = opened.map_err(|error| error.with_path(new.path(), path))?;
         check_guard(&log, &guard)?;
-        state_machine::earlier::convert(&log, u16::from(!is_oldest))?;
+        state_machine::legacy::convert(&log, u16::from(!is_oldest))?;
     }
     for entry in fs::read_dir(&database).map_err(|error| disk::at(&database, error))? {
         disk::sync_file(&entry?.path())?;

@@ -9,7 +9,7 @@ use super::*;
 type Row = (Vec<u8>, Vec<u8>);
 
 /// Opens a database that an earlier version has left with these rows. Returns the state at the second start.
-fn open_earlier(rows: Vec<Row>) -> Result<State, String> {
+fn open_legacy(rows: Vec<Row>) -> Result<State, String> {
     let dir = tempfile::tempdir().unwrap();
     let (path, snapshot) = (dir.path().join("db"), dir.path().join("snapshot"));
     rocks::create(&path).unwrap();
@@ -24,8 +24,8 @@ fn open_earlier(rows: Vec<Row>) -> Result<State, String> {
         b"vote",
         codec::encode_form(&Vote::new(1, 1)).unwrap(),
     );
-    put("meta", b"purged", codec::encode_form(&at(2)).unwrap());
-    put("state", b"applied", codec::encode_form(&at(2)).unwrap());
+    put("meta", b"purged", codec::encode_form(&log_id(2)).unwrap());
+    put("state", b"applied", codec::encode_form(&log_id(2)).unwrap());
     for (name, value) in rows {
         put("state", &[b"row/", name.as_slice()].concat(), value);
     }
@@ -48,13 +48,13 @@ fn a_missing_or_damaged_row_is_refused_r8() {
         enroll(enrollment()),
         Action::Advance(block(level_round(5, 0), message(1))),
     ];
-    let (_, mut machine) = with(actions);
+    let (_, mut machine) = machine_with(actions);
     let rows = rows(&mut machine);
     let [cluster, hash, key, watermark] = rows.as_slice() else {
         panic!("{rows:?}")
     };
     assert_eq!(
-        open_earlier(rows.clone()).unwrap(),
+        open_legacy(rows.clone()).unwrap(),
         *machine.reader().state()
     );
     let flipped = |(name, value): &Row| {
@@ -115,7 +115,7 @@ fn a_missing_or_damaged_row_is_refused_r8() {
             "is unknown",
         ),
     ] {
-        let error = open_earlier(rows).expect_err(case);
+        let error = open_legacy(rows).expect_err(case);
         assert!(error.contains(text), "{case}: {error}");
     }
 }
@@ -127,7 +127,7 @@ fn the_bytes_of_a_row_never_change_r34() {
         advance: block(level_round(5, 0), message(1)),
         signature: signature(5),
     });
-    let (_, mut machine) = with(vec![
+    let (_, mut machine) = machine_with(vec![
         enroll(Enrollment {
             imports: vec![import(2, Some(1))],
             ..enrollment()
@@ -142,7 +142,7 @@ fn the_bytes_of_a_row_never_change_r34() {
     let nodes = std::collections::BTreeMap::from([(1, node)]);
     let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
     let first_node = Entry {
-        log_id: at(4),
+        log_id: log_id(4),
         payload: EntryPayload::Membership(membership),
     };
     apply(&mut machine, &[first_node]).unwrap();

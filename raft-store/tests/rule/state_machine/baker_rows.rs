@@ -4,7 +4,7 @@ use super::*;
 use crate::requests::bakers::{authorize, request};
 
 #[test]
-fn a_snapshot_keeps_the_bakers_in_the_same_bytes_r34() {
+fn a_snapshot_preserves_baker_records_and_their_encoding_r34() {
     let machine = |steps: &[&str]| {
         let commands = [
             OperatorCommand::Format { format: 3 },
@@ -15,7 +15,7 @@ fn a_snapshot_keeps_the_bakers_in_the_same_bytes_r34() {
                 edit: Box::new(authorize("AB")),
             },
         ];
-        with(
+        machine_with(
             commands
                 .map(Action::Command)
                 .into_iter()
@@ -26,7 +26,7 @@ fn a_snapshot_keeps_the_bakers_in_the_same_bytes_r34() {
     };
     let mut both = machine(&["A att 1.0 X", "B att 1.0 X", "B pre 1.1 Y"]);
     let (meta, bytes) = snapshot(&mut both);
-    let mut new = with(Vec::new()).1;
+    let mut new = machine_with(Vec::new()).1;
     install(&mut new, &meta, &bytes).unwrap();
     assert_eq!(*new.reader().state(), *both.reader().state());
     assert_eq!(

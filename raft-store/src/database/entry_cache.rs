@@ -12,13 +12,13 @@ const BYTES_MAX: usize = 1 << 20;
 ///
 /// **Invariant:** an entry stays here until the database has it, and is removed before it is truncated.
 #[derive(Debug, Default)]
-pub(super) struct Tail {
+pub(super) struct EntryCache {
     /// The entries with their sizes.
     entries: VecDeque<(Entry, usize)>,
     bytes: usize,
 }
 
-impl Tail {
+impl EntryCache {
     /// Adds an entry.
     pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
         let before = entry.log_id.index.checked_sub(1);
@@ -31,7 +31,7 @@ impl Tail {
     }
 
     /// Forgets old entries, but none after the index `durable`.
-    pub(super) fn make_room(&mut self, durable: Option<u64>) {
+    pub(super) fn evict(&mut self, durable: Option<u64>) {
         let is_durable = |(entry, _): &mut (Entry, usize)| Some(entry.log_id.index) <= durable;
         while self.bytes > BYTES_MAX
             && let Some((_, bytes)) = self.entries.pop_front_if(is_durable)
@@ -81,15 +81,15 @@ mod tests {
     use crate::types::{EntryPayload, LogId};
 
     #[test]
-    fn an_entry_stays_until_it_is_durable() {
-        let mut tail = Tail::default();
+    fn an_entry_is_not_evicted_until_it_is_durable() {
+        let mut entry_cache = EntryCache::default();
         for index in 0..5 {
             let (log_id, payload) = (LogId::new_term_index(1, index), EntryPayload::Blank);
-            tail.push(Entry { log_id, payload }, BYTES_MAX);
+            entry_cache.push(Entry { log_id, payload }, BYTES_MAX);
         }
         for (durable, left) in [(None, 5), (Some(1), 3), (Some(4), 1)] {
-            tail.make_room(durable);
-            assert_eq!(tail.read(0, &(..), usize::MAX).len(), left);
+            entry_cache.evict(durable);
+            assert_eq!(entry_cache.read(0, &(..), usize::MAX).len(), left);
         }
     }
 }

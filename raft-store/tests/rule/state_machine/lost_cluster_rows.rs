@@ -6,22 +6,22 @@ use crate::requests::{OTHER_CHAIN, level, listed};
 
 /// R34: the row of a lost cluster keeps its bytes, and a snapshot has it.
 #[test]
-fn a_snapshot_keeps_what_is_known_of_a_lost_cluster() {
+fn a_snapshot_preserves_lost_cluster_records() {
     let actions = |lost| {
         let format = Action::Command(OperatorCommand::Format { format: 2 });
         vec![format, Action::Command(remember(lost))]
     };
-    let (_, mut machine) = with(actions(lost_cluster()));
+    let (_, mut machine) = machine_with(actions(lost_cluster()));
     let (meta, bytes) = snapshot(&mut machine);
     let rows = rows(&mut machine);
     let name = [b"l".as_slice(), &ID].concat();
     let (_, row) = rows.into_iter().find(|(key, _)| *key == name).unwrap();
     assert_eq!(hex::encode(row), ROW);
 
-    let (_, mut ahead) = with(actions(knows(1, true, 6)));
+    let (_, mut ahead) = machine_with(actions(knows(1, true, 6)));
     let refused = install(&mut ahead, &meta, &bytes).unwrap_err().to_string();
     assert!(refused.contains("has forgotten"), "{refused}");
-    let (_, mut behind) = with(vec![]);
+    let (_, mut behind) = machine_with(vec![]);
     install(&mut behind, &meta, &bytes).unwrap();
     let state = behind.reader().state().clone();
     assert_eq!(state.lost_clusters[&ID], lost_cluster());
@@ -41,7 +41,7 @@ fn the_state_hash_matches_a_snapshot_after_closing_levels_on_two_chains() {
     let mut enrollment = enrollment();
     enrollment.policy.chains = listed(&[(CHAIN, 1), (OTHER_CHAIN, 1)]);
     let signed = vec![(hash(), CHAIN, level(9)), (hash(), OTHER_CHAIN, level(9))];
-    let (_, mut original) = with(vec![
+    let (_, mut original) = machine_with(vec![
         Action::Command(OperatorCommand::Format { format: 2 }),
         enroll(enrollment),
         Action::Command(OperatorCommand::LostCluster {
@@ -52,7 +52,7 @@ fn the_state_hash_matches_a_snapshot_after_closing_levels_on_two_chains() {
     ]);
 
     let (meta, bytes) = snapshot(&mut original);
-    let (_, mut restored) = with(Vec::new());
+    let (_, mut restored) = machine_with(Vec::new());
     install(&mut restored, &meta, &bytes).unwrap();
     assert_eq!(*restored.reader().state(), *original.reader().state());
     assert_eq!(

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_damaged_snapshot_is_refused_r8() {
-    let (_, mut machine) = with(vec![enroll(Enrollment {
+    let (_, mut machine) = machine_with(vec![enroll(Enrollment {
         imports: vec![import(7, None)],
         ..enrollment()
     })]);
@@ -24,7 +24,7 @@ fn a_damaged_snapshot_is_refused_r8() {
         );
     }
     let announced = SnapshotMeta {
-        last_log_id: Some(at(2)),
+        last_log_id: Some(log_id(2)),
         ..meta
     };
     let error = install(&mut fresh(), &announced, &bytes)
@@ -79,7 +79,8 @@ fn a_snapshot_that_lowers_a_watermark_is_refused_r2() {
         ),
     ];
     for (name, ours, theirs, text) in cases {
-        let began = |actions: Vec<Action>| with([vec![enroll(enrollment())], actions].concat());
+        let began =
+            |actions: Vec<Action>| machine_with([vec![enroll(enrollment())], actions].concat());
         let (_, mut sender) = began(theirs);
         let (meta, bytes) = snapshot(&mut sender);
         let (disk, mut receiver) = began(ours);
@@ -100,9 +101,9 @@ fn a_snapshot_that_lowers_a_watermark_is_refused_r2() {
 
 #[test]
 fn a_snapshot_without_a_key_or_generation_is_refused_r2() {
-    let (_, mut empty) = with(vec![]);
+    let (_, mut empty) = machine_with(vec![]);
     let (meta, bytes) = snapshot(&mut empty);
-    let (_, mut receiver) = with(vec![enroll(enrollment())]);
+    let (_, mut receiver) = machine_with(vec![enroll(enrollment())]);
     let error = install(&mut receiver, &meta, &bytes)
         .unwrap_err()
         .to_string();
@@ -111,8 +112,8 @@ fn a_snapshot_without_a_key_or_generation_is_refused_r2() {
         key: hash(),
         generation: 1,
     });
-    let (_, mut receiver) = with(vec![enroll(enrollment()), disable]);
-    let (_, mut sender) = with(vec![enroll(enrollment())]);
+    let (_, mut receiver) = machine_with(vec![enroll(enrollment()), disable]);
+    let (_, mut sender) = machine_with(vec![enroll(enrollment())]);
     let (meta, bytes) = snapshot(&mut sender);
     let error = install(&mut receiver, &meta, &bytes)
         .unwrap_err()

@@ -27,7 +27,7 @@ mod snapshots;
 mod stored_rows;
 
 /// Returns a log id of term 1.
-fn at(index: u64) -> LogId {
+fn log_id(index: u64) -> LogId {
     LogId::new_term_index(1, index)
 }
 
@@ -37,7 +37,7 @@ fn entry(index: u64, action: Action) -> Entry {
         action,
     });
     Entry {
-        log_id: at(index),
+        log_id: log_id(index),
         payload,
     }
 }
@@ -53,7 +53,7 @@ fn apply(machine: &mut StateMachine, entries: &[Entry]) -> io::Result<()> {
 }
 
 /// Returns a state machine on a new disk that has applied `actions` from index 1 on.
-pub(crate) fn with(actions: Vec<Action>) -> (MemoryDisk, StateMachine) {
+pub(crate) fn machine_with(actions: Vec<Action>) -> (MemoryDisk, StateMachine) {
     let disk = MemoryDisk::new();
     let mut machine = StateMachine::open(disk.open_store().unwrap()).unwrap();
     let entries: Vec<_> = (1..)
@@ -102,19 +102,19 @@ fn applied(machine: &StateMachine) -> u64 {
 
 /// What happens to a replica between two batches of entries.
 #[derive(Clone, Copy, Debug)]
-enum Turn {
+enum Disruption {
     None,
     Killed,
     PowerCut,
     Snapshot,
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
+fn disruption() -> impl Strategy<Value = Disruption> {
     prop_oneof![
-        3 => Just(Turn::None),
-        1 => Just(Turn::Killed),
-        1 => Just(Turn::PowerCut),
-        1 => Just(Turn::Snapshot),
+        3 => Just(Disruption::None),
+        1 => Just(Disruption::Killed),
+        1 => Just(Disruption::PowerCut),
+        1 => Just(Disruption::Snapshot),
     ]
 }
 
@@ -125,43 +125,43 @@ proptest! {
     /// lost connections and snapshots.
     #[test]
     fn every_replica_has_the_state_that_follows_from_the_log(
-        steps in prop::collection::vec((step(), turn()), 1..60),
+        steps in prop::collection::vec((step(), disruption()), 1..60),
     ) {
-        let first = Entry { log_id: at(0), payload: EntryPayload::Blank };
+        let first = Entry { log_id: log_id(0), payload: EntryPayload::Blank };
         let format = Action::Command(OperatorCommand::Format { format: FORMAT });
         let mut log = vec![first, entry(1, enroll(enrollment())), entry(2, format)];
-        let mut shadow = State::default();
-        rules::apply(&mut shadow, proposal(&log[1]));
-        rules::apply(&mut shadow, proposal(&log[2]));
+        let mut model = State::default();
+        rules::apply(&mut model, proposal(&log[1]));
+        rules::apply(&mut model, proposal(&log[2]));
         let disk = MemoryDisk::new();
         let mut stored = disk.open_store().unwrap();
         let mut replica = StateMachine::open(stored.clone()).unwrap();
         let mut late = StateMachine::open(MemoryDisk::new().open_store().unwrap()).unwrap();
-        for (step, turn) in steps {
-            let generation = shadow.keys.get(&hash()).map_or(0, |key| key.generation);
-            if let Some(action) = act_of(&step, generation, &log[1..]) {
+        for (step, disruption) in steps {
+            let generation = model.keys.get(&hash()).map_or(0, |key| key.generation);
+            if let Some(action) = action_for(&step, generation, &log[1..]) {
                 log.push(entry(u64::try_from(log.len()).unwrap(), action));
-                rules::apply(&mut shadow, proposal(log.last().unwrap()));
+                rules::apply(&mut model, proposal(log.last().unwrap()));
             }
             let committed = stored.durable().committed;
             let next = |last: Option<LogId>| usize::try_from(last.next_index()).unwrap();
             let new = log[next(stored.durable().last)..].to_vec();
             stored.append(new, IOFlushed::noop()).now_or_never().unwrap().unwrap();
-            match turn {
-                Turn::None => {}
-                Turn::Killed | Turn::PowerCut => {
-                    match turn {
-                        Turn::PowerCut => disk.power_cut(0),
-                        Turn::None | Turn::Killed | Turn::Snapshot => disk.crash(),
+            match disruption {
+                Disruption::None => {}
+                Disruption::Killed | Disruption::PowerCut => {
+                    match disruption {
+                        Disruption::PowerCut => disk.power_cut(0),
+                        Disruption::None | Disruption::Killed | Disruption::Snapshot => disk.crash(),
                     }
                     stored = disk.open_store().unwrap();
                     replica = StateMachine::open(stored.clone()).unwrap();
                     assert_eq!(replica.reader().state().applied(), committed);
-                    assert_eq!(replica.reader().with_whole_log(&stored).unwrap().0, shadow);
+                    assert_eq!(replica.reader().with_whole_log(&stored).unwrap().0, model);
                     let levels = replica.reader().state().granted_levels(hash(), CHAIN, Kind::Block);
                     assert_eq!(levels, [], "they would count as signed today");
                 }
-                Turn::Snapshot => {
+                Disruption::Snapshot => {
                     let (meta, bytes) = snapshot(&mut replica);
                     install(&mut late, &meta, &bytes).unwrap();
                     assert_eq!(*late.reader().state(), *replica.reader().state());
@@ -171,7 +171,7 @@ proptest! {
             stored.save_committed(last).now_or_never().unwrap().unwrap();
             let done = next(replica.reader().state().applied());
             apply(&mut replica, &log[done..]).unwrap();
-            assert_eq!(*replica.reader().state(), shadow);
+            assert_eq!(*replica.reader().state(), model);
         }
     }
 }
@@ -183,7 +183,7 @@ fn proposal(entry: &Entry) -> &Proposal {
     }
 }
 
-fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
+fn action_for(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
     match step {
         Step::Ask(action) => Some(action.clone()),
         Step::Finish { skip, noise } => {
@@ -194,7 +194,7 @@ fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
             let advance = advances
                 .len()
                 .checked_sub(1 + skip)
-                .map(|at| advances[at].clone())?;
+                .map(|log_id| advances[log_id].clone())?;
             let signature = signature(*noise);
             Some(Action::Record(rules::command::Record {
                 advance,
@@ -210,7 +210,7 @@ fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
 
 #[test]
 fn an_entry_of_a_later_format_stops_the_node_r36() {
-    let (_, mut machine) = with(vec![enroll(enrollment())]);
+    let (_, mut machine) = machine_with(vec![enroll(enrollment())]);
     let format = FORMAT + 1;
     let later = entry(2, Action::Command(OperatorCommand::Format { format }));
     let after = entry(3, Action::Advance(block(level_round(5, 0), message(1))));
