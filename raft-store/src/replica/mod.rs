@@ -1,8 +1,11 @@
-//! Turns the entries that this node commits into permission to sign.
+//! The signer's only interface to the replicated state.
 //!
-//! **Invariant:** permission comes only from the result of this node's own committed entry, not
-//! from leadership, a lease, a metric or a clock. An unknown result is a failure, never a refusal,
-//! and frees no level and round (R5, R15).
+//! To sign a consensus message, call [`Replica::advance`] to raise the high watermark and obtain a
+//! [`Grant`], sign the message in the grant, and pass the result to [`Replica::release`].
+//!
+//! **Invariant:** permission to sign comes only from the outcome of an entry that this node
+//! proposed, never from leadership, a lease, a metric or a clock. An unknown outcome is a failure
+//! rather than a refusal, and never frees a level and round for another message (R5, R15).
 
 mod grant;
 #[cfg(feature = "mutants")]
@@ -12,7 +15,7 @@ mod propose;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use grant::{
     BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision,
@@ -23,6 +26,7 @@ pub use propose::{CommitError, Committed};
 use rules::command::{
     AUTO_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal,
 };
+use rules::mutant::{self, Mutant};
 use rules::policy::{AllowedConsensus, AllowedOther};
 use rules::state::SignatureMode;
 use tokio::time::Instant;
@@ -30,7 +34,7 @@ use tokio::time::Instant;
 use crate::audit::Auditor;
 use crate::state_machine::{Raft, StateReader, StateRef};
 
-/// This node's replica of the Raft state. It commits entries and issues grants. Cheap to clone.
+/// A handle for committing entries through this node and obtaining grants. Cheap to clone.
 #[derive(Clone)]
 pub struct Replica {
     raft: Raft,
@@ -39,10 +43,11 @@ pub struct Replica {
     clock: Clock,
 }
 
-/// A clock that returns the time since 1970. It limits how fast levels rise, and allows nothing.
+/// Returns the time since the Unix epoch. The signing rules use it to limit how fast levels can
+/// rise, so a wrong clock can cause a refusal, but never double signing.
 pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Returns the clock of this machine.
+/// Returns a [`Clock`] that reads the system time.
 #[must_use]
 #[expect(
     clippy::disallowed_methods,
@@ -50,14 +55,15 @@ pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 )]
 pub fn system_clock() -> Clock {
     Arc::new(|| {
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        since.unwrap_or_default()
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
     })
 }
 
 impl Replica {
-    /// Creates a replica. `reader` reads the state machine of `raft`, and `auditor` gets an event
-    /// for every signature.
+    /// `reader` must belong to the state machine of `raft`. Every signature is reported to
+    /// `auditor`.
     pub fn new(raft: Raft, reader: StateReader, auditor: Auditor, clock: Clock) -> Self {
         Self {
             raft,
@@ -67,15 +73,14 @@ impl Replica {
         }
     }
 
-    /// Returns the auditor.
     pub fn auditor(&self) -> &Auditor {
         &self.outstanding.auditor
     }
 
-    /// Requests a grant for a consensus message. Waits until a majority has stored the entry.
+    /// Proposes to raise the high watermark to a consensus message, and waits for the decision.
     ///
     /// # Errors
-    /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
+    /// Fails if the entry isn't known to be committed, in which case nothing may be signed.
     pub async fn advance(
         &self,
         allowed: AllowedConsensus,
@@ -85,42 +90,39 @@ impl Replica {
             .await
     }
 
-    /// Like [`Self::advance`], but proposes a mode for an automatic key. The grant may have the other
-    /// mode, because an earlier entry for the same message takes precedence.
+    /// Like [`Self::advance`], but also proposes a signature mode for a key in `auto` mode. The
+    /// grant can have a different mode, because an earlier entry for the same message takes
+    /// precedence.
     ///
     /// # Errors
-    /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
+    /// Fails if the entry isn't known to be committed, in which case nothing may be signed.
     pub async fn advance_proposing(
         &self,
         allowed: AllowedConsensus,
         mode: SignatureMode,
         deadline: Instant,
     ) -> Result<GrantDecision, CommitError> {
-        // A node that can't read an entry shuts down, so the format must be agreed before it is used.
+        // A node that can't read an entry shuts down, so the format must be agreed before it is
+        // used.
         let skips_record =
             mode == SignatureMode::Deterministic && self.state().format >= AUTO_FORMAT;
-        let decides_locally = rules::mutant::active(rules::mutant::Mutant::KeystoreDecidesMode);
+        let mutant_overrides_mode = mutant::active(Mutant::KeystoreDecidesMode);
+        let is_deterministic = skips_record && !mutant_overrides_mode;
+
         let ticket = self.ticket();
-        let action = || {
-            let advance = Advance::new(allowed.key(), allowed.consensus());
-            match allowed
-                .baker()
-                .filter(|_| self.state().tells_bakers_apart(&advance.key))
-            {
-                baker if skips_record && !decides_locally => {
-                    Action::AdvanceDeterministic { baker, advance }
-                }
-                Some(baker) => Action::AdvanceFor { baker, advance },
-                None => Action::Advance(advance),
-            }
-        };
-        let mut committed = self.commit(action(), deadline).await?;
-        // The second authorized key, or the format for it, was committed just before this entry.
+        let action = self.advance_action(&allowed, is_deterministic);
+        let mut committed = self.commit(action, deadline).await?;
+
+        // An entry just ahead of ours can add a second authorized key or activate the format for
+        // redundant bakers. Ours is then refused for not identifying its baker, so rebuild it from
+        // the state that we have applied by now.
         if committed.outcome == ApplyOutcome::Refused(Refusal::NotAuthenticated) {
-            committed = Box::pin(self.commit(action(), deadline)).await?;
+            let action = self.advance_action(&allowed, is_deterministic);
+            committed = Box::pin(self.commit(action, deadline)).await?;
         }
+
         if skips_record
-            && decides_locally
+            && mutant_overrides_mode
             && let ApplyOutcome::Granted { signatures, .. } = &mut committed.outcome
         {
             *signatures = mode;
@@ -128,7 +130,24 @@ impl Replica {
         grant::decide(allowed, ticket, committed)
     }
 
-    /// Requests a permit for another message. Waits until a majority has stored the entry.
+    /// Builds the entry for a consensus message. It identifies the baker only if the applied state
+    /// tracks this key's bakers separately.
+    fn advance_action(&self, allowed: &AllowedConsensus, is_deterministic: bool) -> Action {
+        let advance = Advance::new(allowed.key(), allowed.consensus());
+        let baker = allowed
+            .baker()
+            .filter(|_| self.state().tells_bakers_apart(&advance.key));
+
+        if is_deterministic {
+            return Action::AdvanceDeterministic { baker, advance };
+        }
+        match baker {
+            Some(baker) => Action::AdvanceFor { baker, advance },
+            None => Action::Advance(advance),
+        }
+    }
+
+    /// Requests a permit for a message that has no high watermark, and waits for the decision.
     ///
     /// An operation or a proof of possession compiles:
     /// ```
@@ -146,48 +165,49 @@ impl Replica {
     /// ```
     ///
     /// # Errors
-    /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
+    /// Fails if the entry isn't known to be committed, in which case nothing may be signed.
     pub async fn permit(
         &self,
         allowed: AllowedOther,
         deadline: Instant,
     ) -> Result<PermitDecision, CommitError> {
         let ticket = self.ticket();
-        let (key, subject) = (allowed.key().hash(), allowed.subject());
+        let subject = allowed.subject();
         let request = PermitRequest {
-            key,
+            key: allowed.key().hash(),
             digest: subject.digest(),
             subject: subject.permitted(),
         };
+
         let committed = self.commit(Action::Permit(request), deadline).await?;
         grant::decide_permit(allowed, ticket, committed)
     }
 
-    /// Releases a signature. If the key has [recorded](SignatureMode::Recorded)
-    /// signatures, this first commits it, and returns the one that was recorded first.
+    /// Makes a signature available for the reply.
+    ///
+    /// Unless the grant is [deterministic](SignatureMode::Deterministic), this first commits the
+    /// signature, and returns whichever signature was recorded first for the message.
     ///
     /// # Errors
-    /// Returns an error if the entry is not known to be committed. Nothing may be released then.
+    /// Fails if the entry isn't known to be committed, in which case the signature is discarded.
     pub async fn release(
         &self,
         signed: Signed,
         deadline: Instant,
     ) -> Result<ReleaseDecision, CommitError> {
-        match signed.to_record() {
-            None => Ok(ReleaseDecision::Released(signed.released())),
-            Some(record) => {
-                let committed = self.commit(Action::Record(record), deadline).await?;
-                signed.decide(committed)
-            }
-        }
+        let Some(record) = signed.to_record() else {
+            return Ok(ReleaseDecision::Released(signed.release_unrecorded()));
+        };
+
+        let committed = self.commit(Action::Record(record), deadline).await?;
+        signed.decide(committed)
     }
 
     /// Commits an operator's command. Earlier requests can still be signed until every node has
     /// applied the entry and has nothing [outstanding](Self::outstanding) from before it.
     ///
     /// # Errors
-    /// Returns an error if the entry is not known to be committed. It is safe to repeat the
-    /// command.
+    /// Fails if the entry isn't known to be committed. It is safe to retry the command.
     pub async fn propose(
         &self,
         command: OperatorCommand,
@@ -196,26 +216,26 @@ impl Replica {
         self.commit(Action::Command(command), deadline).await
     }
 
-    /// Returns the id of this node.
     pub fn node_id(&self) -> u64 {
         *self.raft.node_id()
     }
 
-    /// Returns the applied state of this node.
+    /// Locks this node's applied state for reading. It can lag behind the cluster's state.
     pub fn state(&self) -> StateRef<'_> {
         self.reader.state()
     }
 
-    /// Returns the lowest log index that a grant, permit or signature on this node can have, also
-    /// for requests that are not committed yet.
+    /// Returns a lower bound on the log index of every request that this node could still sign or
+    /// release, including uncommitted ones. Returns `None` if no request is in progress.
     pub fn outstanding(&self) -> Option<u64> {
         self.outstanding.lowest()
     }
 
-    /// Takes a ticket before the entry is proposed, so that every grant is counted.
+    /// Registers a request as outstanding. Call this before proposing its entry, or there would be
+    /// a moment at which the entry is committed but the request isn't counted.
     fn ticket(&self) -> Ticket {
         let applied = self.state().applied().map_or(0, |id| id.index);
-        Outstanding::take(&self.outstanding, applied.saturating_add(1))
+        self.outstanding.register(applied.saturating_add(1))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Mutants that reply before an entry is committed, or without one.
+//! Deliberate bugs that bypass the commit, used to prove that the fault tests detect them. See
+//! [`rules::mutant`].
 
 use openraft::async_runtime::WatchReceiver as _;
 use rules::command::{Action, ApplyOutcome, OperatorCommand, Proposal};
@@ -11,7 +12,7 @@ use crate::runtime;
 use crate::types::EntryId;
 
 impl Replica {
-    /// Returns the wrong result of the active mutant, if it has one for `action`.
+    /// Returns the active mutant's result for `action`, or `None` to commit the action normally.
     pub(super) async fn commit_with_mutant(
         &self,
         action: &Action,
@@ -49,12 +50,11 @@ impl Replica {
     }
 
     fn is_leader(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
         metrics.current_leader == Some(metrics.id)
     }
 
-    /// Applies `action` to a copy of the present state.
     fn apply_to_copy(&self, action: &Action) -> ApplyOutcome {
         let mut state = (*self.state()).clone();
         let proposal = Proposal {
@@ -64,7 +64,7 @@ impl Replica {
         rules::apply(&mut state, &proposal)
     }
 
-    /// Proposes `action` and does not wait for it.
+    /// Proposes `action`, and pretends that it has already been committed with `outcome`.
     fn commit_in_background(
         &self,
         action: &Action,
@@ -76,7 +76,9 @@ impl Replica {
             term: metrics.current_term,
             index: metrics.last_log_index.unwrap_or(0).saturating_add(1),
         };
-        let (replica, action) = (self.clone(), action.clone());
+
+        let replica = self.clone();
+        let action = action.clone();
         drop(runtime::spawn(async move {
             drop(replica.commit_action(action, deadline).await);
         }));

@@ -1,5 +1,8 @@
-//! Counts the grants that this node has not finished, so that an operator knows when no earlier
-//! request can still be signed.
+//! Tracks the signing requests that are in progress on this node.
+//!
+//! A command such as disabling a key doesn't revoke grants from earlier entries. Each node
+//! therefore reports the lowest log index that it could still sign for, so that the command can
+//! wait until those requests have finished.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +12,18 @@ use parking_lot::Mutex;
 use crate::audit::Auditor;
 use crate::types::EntryId;
 
-/// The requests in progress on one node.
 #[derive(Debug)]
 pub(super) struct Outstanding {
-    /// The lowest log index that each ticket can have, by the number of the ticket.
+    /// Maps each ticket's ID to a lower bound on the index of its log entry.
     tickets: Mutex<BTreeMap<u64, u64>>,
     pub(super) auditor: Auditor,
 }
 
-/// One request in progress. It counts until it is dropped.
+/// Keeps a request registered as outstanding until the ticket is dropped.
 #[derive(Debug)]
 pub(super) struct Ticket {
     id: u64,
+    /// A placeholder with term 0 until the entry is committed.
     entry: EntryId,
     outstanding: Arc<Outstanding>,
 }
@@ -33,17 +36,20 @@ impl Outstanding {
         })
     }
 
-    /// Takes a ticket for an entry that will have an index of at least `index`.
-    pub(super) fn take(this: &Arc<Self>, index: u64) -> Ticket {
-        let mut tickets = this.tickets.lock();
-        let last = tickets.keys().next_back();
-        let id = last.map_or(0, |last| last.wrapping_add(1));
+    /// Registers a request whose entry will have an index of at least `index`.
+    pub(super) fn register(self: &Arc<Self>, index: u64) -> Ticket {
+        let mut tickets = self.tickets.lock();
+        let id = match tickets.last_key_value() {
+            Some((last_id, _)) => last_id.wrapping_add(1),
+            None => 0,
+        };
         tickets.insert(id, index);
         drop(tickets);
+
         Ticket {
             id,
             entry: EntryId { term: 0, index },
-            outstanding: Arc::clone(this),
+            outstanding: Arc::clone(self),
         }
     }
 
@@ -53,15 +59,15 @@ impl Outstanding {
 }
 
 impl Ticket {
-    /// Sets the committed entry.
+    /// Replaces the lower bound with the entry that was actually committed.
     pub(super) fn committed(mut self, entry: EntryId) -> Self {
         self.entry = entry;
-        let tickets = &self.outstanding.tickets;
-        tickets.lock().insert(self.id, entry.index);
+        self.outstanding.tickets.lock().insert(self.id, entry.index);
         self
     }
 
-    /// Sets the later entry that recorded the signature. The grant still counts from its own entry.
+    /// Points the ticket at the entry that recorded the signature. The request stays outstanding
+    /// at the lower index of the entry that granted it.
     pub(super) fn recorded(mut self, entry: EntryId) -> Self {
         self.entry = entry;
         self

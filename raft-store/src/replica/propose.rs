@@ -1,4 +1,4 @@
-//! Commits entries through this node within a deadline.
+//! Runs Raft writes and read barriers with a deadline, and translates openraft's errors.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Replica;
 use crate::types::{EntryId, Types};
 
-/// How long a leader without a majority waits before it tries again. Each try wakes consensus, so
-/// waiting for a change of consensus instead would spin.
+/// How long a leader without a quorum waits between attempts. Waiting for openraft's state to
+/// change instead would spin, because each attempt wakes openraft up.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 fn not_leader_message(leader: Option<u64>) -> String {
@@ -25,7 +25,8 @@ fn not_leader_message(leader: Option<u64>) -> String {
     }
 }
 
-/// A failure to decide. The entry may be committed or not, now or later, unless the text says more.
+/// A failure to reach a decision. Except after `NotLeader`, the entry may have been committed or
+/// may still be committed later, so callers must not treat this as a refusal.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum CommitError {
     /// This node is not the leader, and proposed nothing.
@@ -40,13 +41,11 @@ pub enum CommitError {
         /// The new leader, if this node knows it.
         leader: Option<u64>,
     },
-    /// The deadline has passed.
     #[error("timed out waiting for a majority, so it is unknown whether the entry is committed")]
     TimedOut,
-    /// Consensus on this node has stopped.
+    /// Raft has shut down on this node, or produced a result that should be impossible.
     #[error("this node has stopped: {reason}")]
     Stopped {
-        /// The reason.
         #[serde(deserialize_with = "read_line")]
         reason: String,
     },
@@ -55,9 +54,7 @@ pub enum CommitError {
 /// A committed entry and its outcome.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Committed {
-    /// The entry.
     pub entry: EntryId,
-    /// The result of applying it.
     pub outcome: ApplyOutcome,
 }
 
@@ -84,7 +81,8 @@ impl Replica {
             at_s: (self.clock)().as_secs(),
             action,
         };
-        let committed = async {
+
+        let write = async {
             loop {
                 match self.raft.client_write(proposal.clone()).await {
                     Ok(response) => {
@@ -93,7 +91,8 @@ impl Replica {
                             outcome: response.data,
                         });
                     }
-                    // No majority has confirmed this leader yet, and nothing was appended.
+                    // No quorum has acknowledged this leader recently. Nothing was appended, so a
+                    // retry can't duplicate the entry.
                     Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
                         if is_unconfirmed(&forward) =>
                     {
@@ -103,7 +102,8 @@ impl Replica {
                 }
             }
         };
-        timeout_at(deadline, committed)
+
+        timeout_at(deadline, write)
             .await
             .unwrap_or(Err(CommitError::TimedOut))
     }
@@ -112,16 +112,20 @@ impl Replica {
     /// Returns whether it has done so by `deadline`.
     pub async fn applied(&self, index: u64, deadline: Instant) -> bool {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let applied = self.raft.wait(Some(remaining));
-        let applied = applied.applied_index_at_least(Some(index), "committed elsewhere");
-        applied.await.is_ok()
+        self.raft
+            .wait(Some(remaining))
+            .applied_index_at_least(Some(index), "committed elsewhere")
+            .await
+            .is_ok()
     }
 
-    /// Confirms this node's state: waits until a majority has confirmed that it leads, and it has
-    /// applied everything that was committed before the call. A refusal that rests on this node's
-    /// state must be checked again after that (P4). A grant never needs it.
+    /// Acts as a read barrier: waits until a quorum has confirmed this node's leadership, and the
+    /// node has applied everything that was committed before the call.
+    ///
+    /// A refusal based on the local state must be checked again after this barrier, because that
+    /// state could have been stale. A grant needs no barrier, since it comes from a commit.
     pub async fn confirm(&self, deadline: Instant) -> Result<(), CommitError> {
-        let confirmed = async {
+        let barrier = async {
             loop {
                 match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
                     Ok(_read_index) => return Ok(()),
@@ -132,7 +136,7 @@ impl Replica {
                             leader: forward.leader_id,
                         });
                     }
-                    // The next try may find a majority.
+                    // A quorum could still become reachable before the deadline.
                     Err(RaftError::APIError(
                         LinearizableReadError::ForwardToLeader(_)
                         | LinearizableReadError::QuorumNotEnough(_),
@@ -141,12 +145,14 @@ impl Replica {
                 }
             }
         };
-        timeout_at(deadline, confirmed)
+
+        timeout_at(deadline, barrier)
             .await
             .unwrap_or(Err(CommitError::TimedOut))
     }
 }
 
+/// Returns whether this node is the leader, but no quorum has acknowledged it recently.
 fn is_unconfirmed(forward: &ForwardToLeader<Types>) -> bool {
     forward.reason == ForwardReason::LeaseExpired
 }
@@ -162,7 +168,7 @@ impl From<RaftError<Types, ClientWriteError<Types>>> for CommitError {
                     leader: forward.leader_id,
                 }
             }
-            // Only changes of the membership and writes with a precondition get these.
+            // We propose neither membership changes nor conditional writes here.
             RaftError::APIError(
                 error @ (ClientWriteError::ChangeMembershipError(_)
                 | ClientWriteError::PreconditionFailed(_)),

@@ -1,5 +1,11 @@
-//! Grants and permits. Only this file creates them, each in one place, and only from an entry that
-//! this node has committed.
+//! Permission to sign, represented as values that can't be forged or copied.
+//!
+//! A consensus message passes through three types, each of which consumes the previous one:
+//! [`Grant`] (may be signed), [`Signed`] (has a valid signature) and [`Released`] (may leave the
+//! node). A message without a high watermark goes directly from [`Permit`] to [`Released`].
+//!
+//! **Invariant:** only this file constructs a `Grant` or a `Permit`, each in one place, and only
+//! from the outcome of a committed entry that this node proposed.
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "an unexpected outcome permits and releases nothing"
@@ -14,6 +20,9 @@ use rules::command::{Advance, ApplyOutcome, Record, Refusal};
 use rules::mutant::{self, Mutant};
 use rules::policy::{AllowedConsensus, AllowedOther, Subject};
 use rules::state::SignatureMode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use static_assertions::assert_not_impl_any;
 use tezos::message::ConsensusMessage;
 use tezos::{PublicKey, PublicKeyHash, Signature};
 
@@ -22,38 +31,34 @@ use super::propose::{CommitError, Committed};
 use crate::audit::AuditEvent;
 use crate::types::EntryId;
 
-/// The decision about a consensus message.
+/// The cluster's decision on a request to sign a consensus message.
 #[derive(Debug)]
 pub enum GrantDecision {
-    /// It may be signed once.
     Grant(Grant),
-    /// It was signed before, with this signature.
+    /// The same message was signed before, so its recorded signature is returned instead.
     Replay(Released),
-    /// It may not be signed.
     Refused(Refusal),
 }
 
-/// The decision about another message.
+/// The cluster's decision on a request to sign an operation or a proof of possession.
 #[derive(Debug)]
 pub enum PermitDecision {
-    /// It may be signed once.
     Permit(Permit),
-    /// It may not be signed.
     Refused(Refusal),
 }
 
-/// The decision about a signature.
+/// The cluster's decision on whether a signature may leave the node.
 #[derive(Debug)]
 pub enum ReleaseDecision {
-    /// This signature may leave the node. It may be that of another node, if that was recorded
-    /// first.
+    /// The signature to return, which is another node's if that one was recorded first.
     Released(Released),
-    /// Nothing may leave the node.
     Refused(Refusal),
 }
 
-/// Permission to sign one consensus message once. It owns the message, and the signer takes it from
-/// here. So code that signs another message does not compile.
+/// Permission to sign one consensus message once.
+///
+/// The grant owns the message, and keystores take the bytes to sign from the grant, so a caller
+/// can't obtain permission for one message and use it for another.
 ///
 /// Signing consumes the grant, even if it fails. Signing once compiles:
 /// ```
@@ -80,7 +85,7 @@ pub enum ReleaseDecision {
 pub struct Grant {
     key: PublicKey,
     consensus: ConsensusMessage,
-    signatures: SignatureMode,
+    signature_mode: SignatureMode,
     ticket: Ticket,
 }
 
@@ -107,8 +112,8 @@ pub struct Permit {
     ticket: Ticket,
 }
 
-/// A consensus message with its verified signature, which is not released yet. Only
-/// [`Replica::release`](super::Replica::release) returns the signature.
+/// A consensus message with a valid signature that must not leave the node yet. The only way to
+/// read the signature is through [`Replica::release`](super::Replica::release).
 ///
 /// Reading the entry compiles:
 /// ```
@@ -123,27 +128,29 @@ pub struct Signed {
     signature: Signature,
 }
 
-/// A signature that may leave this node. Keep it until it has left: it counts as outstanding.
+/// A signature that may leave this node.
+///
+/// Keep this value until the reply has been sent. The request counts as
+/// [outstanding](super::Replica::outstanding) only until it is dropped.
 pub struct Released {
     signature: Signature,
     ticket: Ticket,
 }
 
-// None of them can be copied, stored, sent or created from nothing.
-static_assertions::assert_not_impl_any!(Grant: Clone, Default, serde::Serialize, serde::de::DeserializeOwned);
-static_assertions::assert_not_impl_any!(Permit: Clone, Default, serde::Serialize, serde::de::DeserializeOwned);
-static_assertions::assert_not_impl_any!(Signed: Clone, Default, serde::Serialize, serde::de::DeserializeOwned);
-static_assertions::assert_not_impl_any!(Released: Clone, Default, serde::Serialize, serde::de::DeserializeOwned);
+// Any of these traits would allow a permission to be duplicated or created without a commit.
+assert_not_impl_any!(Grant: Clone, Default, Serialize, DeserializeOwned);
+assert_not_impl_any!(Permit: Clone, Default, Serialize, DeserializeOwned);
+assert_not_impl_any!(Signed: Clone, Default, Serialize, DeserializeOwned);
+assert_not_impl_any!(Released: Clone, Default, Serialize, DeserializeOwned);
 
-/// The signature does not verify with the enrolled key. The grant is consumed.
+/// A keystore returned a signature that isn't valid for the enrolled key.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the signature does not verify with {key}")]
 pub struct SignatureError {
-    /// The enrolled key.
     pub key: PublicKeyHash,
 }
 
-/// Decides from the committed *Advance* for `allowed`.
+/// Interprets the outcome of the `Advance` entry that was proposed for `allowed`.
 pub(super) fn decide(
     allowed: AllowedConsensus,
     ticket: Ticket,
@@ -151,12 +158,14 @@ pub(super) fn decide(
 ) -> Result<GrantDecision, CommitError> {
     let (key, consensus) = allowed.into_parts();
     let ticket = ticket.committed(committed.entry);
+
+    // Comparing digests ensures that the outcome for one message can never authorize another.
     match committed.outcome {
         ApplyOutcome::Granted { digest, signatures } if digest == consensus.digest() => {
             Ok(GrantDecision::Grant(Grant {
                 key,
                 consensus,
-                signatures,
+                signature_mode: signatures,
                 ticket,
             }))
         }
@@ -168,7 +177,7 @@ pub(super) fn decide(
     }
 }
 
-/// Decides from the committed *Permit* for `allowed`.
+/// Interprets the outcome of the `Permit` entry that was proposed for `allowed`.
 pub(super) fn decide_permit(
     allowed: AllowedOther,
     ticket: Ticket,
@@ -176,6 +185,7 @@ pub(super) fn decide_permit(
 ) -> Result<PermitDecision, CommitError> {
     let (key, subject) = allowed.into_parts();
     let ticket = ticket.committed(committed.entry);
+
     match committed.outcome {
         ApplyOutcome::Permitted { digest } if digest == subject.digest() => {
             Ok(PermitDecision::Permit(Permit {
@@ -190,13 +200,15 @@ pub(super) fn decide_permit(
 }
 
 impl Grant {
-    /// Attaches `signature`, with a low s, if it verifies with the enrolled key.
+    /// Normalizes `signature` to its low-S form, verifies it and attaches it to the message.
     ///
     /// # Errors
-    /// Returns an error if it does not verify. The same request gets another grant.
+    /// Fails if the signature isn't valid for the enrolled key. This consumes the grant, but a
+    /// retry of the same request can obtain a new one.
     pub fn into_signed(self, signature: Signature) -> Result<Signed, SignatureError> {
         let signature = signature.normalized();
         self.audit(&signature);
+
         match self.key.verify(self.message(), &signature) {
             Ok(_verified) => Ok(Signed {
                 grant: self,
@@ -244,7 +256,8 @@ impl Grant {
         });
     }
 
-    /// Returns the bytes to sign. BLS signs them, the other curves sign their BLAKE2b-256 hash.
+    /// Returns the bytes to sign. BLS signs them directly, whereas the other curves sign their
+    /// BLAKE2b-256 hash.
     pub fn message(&self) -> &[u8] {
         self.consensus.bytes()
     }
@@ -254,28 +267,27 @@ impl Grant {
         &self.consensus
     }
 
-    /// Returns the key that is to sign.
     pub const fn key(&self) -> &PublicKey {
         &self.key
     }
 
-    /// Returns when the signature may be released.
+    /// Returns the mode that determines whether the signature must be recorded before its release.
     pub const fn signature_mode(&self) -> SignatureMode {
-        self.signatures
+        self.signature_mode
     }
 
-    /// Returns the entry that granted this.
+    /// Returns the log entry that authorized this grant.
     pub const fn entry(&self) -> EntryId {
         self.ticket.entry()
     }
 }
 
 impl Permit {
-    /// Releases `signature`, if it verifies with the enrolled key. A proof of possession has its
-    /// own signature scheme.
+    /// Normalizes `signature` to its low-S form, verifies it and releases it.
     ///
     /// # Errors
-    /// Returns an error if it does not verify. The same request gets another permit.
+    /// Fails if the signature isn't valid for the enrolled key. This consumes the permit, but a
+    /// retry of the same request can obtain a new one.
     pub fn into_released(self, signature: Signature) -> Result<Released, SignatureError> {
         let signature = signature.normalized();
         if let Subject::Operation(_) = self.subject {
@@ -285,9 +297,11 @@ impl Permit {
                 signature: &signature,
             });
         }
-        let verified = match self.is_possession() {
-            true => self.key.verify_possession(self.message(), &signature),
-            false => self.key.verify(self.message(), &signature),
+
+        let verified = if self.is_possession() {
+            self.key.verify_possession(self.message(), &signature)
+        } else {
+            self.key.verify(self.message(), &signature)
         };
         match verified {
             Ok(_verified) => Ok(Released {
@@ -311,21 +325,22 @@ impl Permit {
         matches!(self.subject, Subject::Possession(_))
     }
 
-    /// Returns the entry that permitted this.
+    /// Returns the log entry that authorized this permit.
     pub const fn entry(&self) -> EntryId {
         self.ticket.entry()
     }
 }
 
 impl Signed {
-    /// Returns the entry that granted this.
+    /// Returns the log entry that authorized this signature.
     pub const fn entry(&self) -> EntryId {
         self.grant.entry()
     }
 
-    /// Returns the entry to commit before the release, if the key has recorded signatures.
+    /// Returns the entry that must be committed before the signature is released, or `None` if
+    /// every node would produce the same signature anyway.
     pub(super) fn to_record(&self) -> Option<Record> {
-        match self.grant.signatures {
+        match self.grant.signature_mode {
             SignatureMode::Deterministic => None,
             SignatureMode::Recorded if mutant::active(Mutant::RecordSkipped) => None,
             SignatureMode::Recorded | SignatureMode::Auto => Some(Record {
@@ -335,32 +350,29 @@ impl Signed {
         }
     }
 
-    /// Releases the signature of a key for which every node produces the same one.
-    pub(super) fn released(self) -> Released {
+    /// Releases a signature for which [`Self::to_record`] returned `None`.
+    pub(super) fn release_unrecorded(self) -> Released {
         Released {
             signature: self.signature,
             ticket: self.grant.ticket,
         }
     }
 
-    /// Decides from the committed *Record* of this. It releases the signature that was recorded
-    /// first, and drops this one if that is another.
+    /// Interprets the outcome of this signature's `Record` entry. If a different signature was
+    /// recorded first, that one is released and ours is discarded.
     pub(super) fn decide(self, committed: Committed) -> Result<ReleaseDecision, CommitError> {
-        let Self {
-            grant,
-            signature: own,
-        } = self;
         let Grant {
             key,
             consensus,
             ticket,
             ..
-        } = grant;
+        } = self.grant;
         let ticket = ticket.recorded(committed.entry);
+
         match committed.outcome {
-            // It was verified before it was recorded.
+            // Our own signature has already been checked, so there's no need to verify it again.
             ApplyOutcome::Recorded { digest, signature }
-                if digest == consensus.digest() && signature == own =>
+                if digest == consensus.digest() && signature == self.signature =>
             {
                 Ok(ReleaseDecision::Released(Released { signature, ticket }))
             }
@@ -379,14 +391,14 @@ impl Released {
         &self.signature
     }
 
-    /// Returns the entry that allows the release.
+    /// Returns the log entry that authorized the release.
     pub const fn entry(&self) -> EntryId {
         self.ticket.entry()
     }
 }
 
-/// Releases a recorded signature. It was verified before it was recorded, so one that does not
-/// verify now is damaged.
+/// Releases a signature from the replicated state. Only valid signatures are recorded, so a
+/// verification failure means that the state is corrupt.
 fn release_recorded(
     key: &PublicKey,
     consensus: &ConsensusMessage,
@@ -410,7 +422,7 @@ fn unexpected_outcome(entry: EntryId, outcome: &ApplyOutcome) -> CommitError {
     }
 }
 
-/// Shows neither the message nor the signature.
+/// Implements `Debug` without revealing the message or an unreleased signature.
 macro_rules! debug_as_entry {
     ($($type:ident),+) => {$(
         impl fmt::Debug for $type {

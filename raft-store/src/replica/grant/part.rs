@@ -1,7 +1,7 @@
-//! Decides whether this node makes its part of a signature, with its share of a key.
+//! Permission to produce a partial signature with this node's share of a threshold key.
 //!
-//! **Invariant:** nothing here trusts the node that asks. A hacked leader writes the replicated state, so the keys of
-//! the baker come from this node's own configuration.
+//! **Invariant:** nothing here trusts the requesting node. A compromised leader controls the
+//! replicated state, so the baker's authorized keys come from this node's own configuration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +9,9 @@ use std::fmt;
 use rules::command::{Advance, Refusal};
 use rules::mutant::{self, Mutant};
 use rules::policy;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use static_assertions::assert_not_impl_any;
 use tezos::authentication::authentication_message;
 use tezos::message::SignableMessage;
 use tezos::{PublicKey, Sharing, Signature};
@@ -18,14 +21,14 @@ use crate::audit::AuditEvent;
 use crate::replica::Replica;
 use crate::replica::outstanding::Ticket;
 
-/// A message that the baker has asked for. Only [`Replica::check_baker`] creates one.
+/// A request that is proven to come from the baker. Only [`Replica::check_baker`] creates one.
 #[derive(Debug)]
 pub struct BakerRequest {
     key: PublicKey,
     message: SignableMessage,
 }
 
-/// Permission to sign one message with a share. It owns the message, and only [`Replica::grant_part`] creates one.
+/// Permission to sign one message with a key share. Only [`Replica::grant_part`] creates one.
 ///
 /// Reading the message compiles:
 /// ```
@@ -43,8 +46,8 @@ pub struct PartGrant {
     _ticket: Ticket,
 }
 
-static_assertions::assert_not_impl_any!(PartGrant: Clone, Default, serde::Serialize, serde::de::DeserializeOwned);
-static_assertions::assert_not_impl_any!(BakerRequest: Clone, Default, serde::Serialize, serde::de::DeserializeOwned);
+assert_not_impl_any!(PartGrant: Clone, Default, Serialize, DeserializeOwned);
+assert_not_impl_any!(BakerRequest: Clone, Default, Serialize, DeserializeOwned);
 
 impl Replica {
     /// Checks that one of `bakers` has signed the request for exactly this key and these bytes.
@@ -55,32 +58,40 @@ impl Replica {
         bytes: &[u8],
         authentication: Option<&str>,
     ) -> Result<BakerRequest, Refusal> {
-        let signed = authentication_message(&key.hash(), bytes);
-        let text = authentication.unwrap_or_default();
-        let is_of_baker = match mutant::active(Mutant::BakersFromState) {
-            false => policy::signer_of(bakers, &signed, text).is_some(),
-            true => self.state().keys.get(&key.hash()).is_some_and(|key| {
-                policy::signer_of(&key.policy.authorized_keys, &signed, text).is_some()
-            }),
+        let payload = authentication_message(&key.hash(), bytes);
+        let signature = authentication.unwrap_or_default();
+        let is_from_baker = if mutant::active(Mutant::BakersFromState) {
+            self.state().keys.get(&key.hash()).is_some_and(|key| {
+                policy::signer_of(&key.policy.authorized_keys, &payload, signature).is_some()
+            })
+        } else {
+            policy::signer_of(bakers, &payload, signature).is_some()
         };
-        if !is_of_baker && !mutant::active(Mutant::BakerNotChecked) {
+        if !is_from_baker && !mutant::active(Mutant::BakerNotChecked) {
             return Err(match authentication {
                 None => Refusal::NotAuthenticated,
                 Some(_) => Refusal::NotFromBaker,
             });
         }
-        let message = SignableMessage::decode(key.curve(), bytes.to_vec());
-        let message = message.map_err(|error| Refusal::Malformed {
-            reason: error.to_string(),
+
+        let message = SignableMessage::decode(key.curve(), bytes.to_vec()).map_err(|error| {
+            Refusal::Malformed {
+                reason: error.to_string(),
+            }
         })?;
-        let key = key.clone();
-        Ok(BakerRequest { key, message })
+        Ok(BakerRequest {
+            key: key.clone(),
+            message,
+        })
     }
 
-    /// Allows a part, if the message is a consensus message and the last one that this node's own state has granted.
+    /// Authorizes a partial signature for node `asked_by`, provided that the request is for the
+    /// most recently granted consensus message according to this node's own applied state.
     pub fn grant_part(&self, request: BakerRequest, asked_by: u64) -> Result<PartGrant, Refusal> {
-        // First, so that an operator who disables the key waits for this part.
+        // Take the ticket before reading the state. If the key is being disabled concurrently,
+        // either the check below sees that, or the operator's command waits for this ticket.
         let ticket = self.ticket();
+
         match &request.message {
             SignableMessage::Operation(_) if mutant::active(Mutant::OperationWithShare) => {}
             SignableMessage::Operation(_) => return Err(Refusal::SharedKey),
@@ -93,6 +104,7 @@ impl Replica {
                 }
             }
         }
+
         self.auditor().emit(|| AuditEvent::Part {
             key: request.key.hash(),
             bytes: request.message.bytes(),
@@ -104,7 +116,7 @@ impl Replica {
         })
     }
 
-    /// Checks that the message of a grant is still the last one that this node's state has granted.
+    /// Checks that `grant` is still for the most recently granted message in the applied state.
     pub fn check_granted(&self, grant: &Grant) -> Result<(), Refusal> {
         rules::check_granted(&self.state(), &Advance::new(&grant.key, &grant.consensus))
     }
@@ -116,23 +128,29 @@ impl PartGrant {
         self.request.message.bytes()
     }
 
-    /// Returns the key that is split.
+    /// Returns the public key of the threshold key, rather than that of this node's share.
     pub const fn key(&self) -> &PublicKey {
         &self.request.key
     }
 }
 
 impl Grant {
-    /// Adds up the parts of a signature, and attaches the sum if it verifies with the enrolled key.
+    /// Combines partial signatures, and attaches the result if it is valid for the enrolled key.
+    ///
+    /// # Errors
+    /// Gives the grant back on failure, so that the caller can try other partial signatures.
     pub fn combine(
         self,
         sharing: &Sharing,
         parts: &BTreeMap<u64, Signature>,
     ) -> Result<Signed, Box<Self>> {
-        let sum = sharing.combine(parts);
-        let Some(signature) = sum.filter(|sum| self.key.verify(self.message(), sum).is_ok()) else {
+        let Some(signature) = sharing.combine(parts) else {
             return Err(Box::new(self));
         };
+        if self.key.verify(self.message(), &signature).is_err() {
+            return Err(Box::new(self));
+        }
+
         self.audit(&signature);
         Ok(Signed {
             grant: self,
@@ -141,7 +159,6 @@ impl Grant {
     }
 }
 
-/// Does not show the message.
 impl fmt::Debug for PartGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PartGrant({})", self.key().hash())
