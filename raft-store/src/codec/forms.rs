@@ -1,4 +1,6 @@
-//! The serialized forms of openraft's stored types. A tuple has the same bytes as a struct.
+//! Stable serialized representations, or *forms*, of the openraft types that are stored on disk.
+//!
+//! Most forms are tuples, which bincode encodes exactly like a struct with the same fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,35 +14,31 @@ use serde::{Deserialize, Serialize};
 use super::CodecError;
 use crate::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
+// These fail to compile if openraft's `serde` feature is ever enabled.
 static_assertions::assert_not_impl_any!(Vote: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(LogId: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(Entry: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(StoredMembership: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(openraft::BasicNode: Serialize, DeserializeOwned);
 
-/// A type of openraft that has its own serialized form here.
+/// Converts an openraft type to and from a representation whose layout we control.
 pub trait SerdeForm: Sized {
-    /// The serialized form.
     type Form: Serialize + DeserializeOwned;
 
-    /// Returns the form of this value.
     fn to_form(&self) -> Self::Form;
 
-    /// Returns the value of a form.
     fn from_form(form: Self::Form) -> Result<Self, CodecError>;
 }
 
-/// The form of a type.
+/// The serialized representation of `T`.
 pub type Form<T> = <T as SerdeForm>::Form;
 
-/// The form of an entry's content.
+/// The form of an [`EntryPayload`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PayloadForm {
-    /// The first entry of a leader.
+    /// An empty entry, such as the one that a new leader appends.
     Blank,
-    /// An entry of ours.
     Normal(Proposal),
-    /// A change of the membership.
     Membership(Form<Membership>),
 }
 
@@ -68,62 +66,116 @@ impl<T: SerdeForm> SerdeForm for Vec<T> {
     }
 }
 
-/// Implements [`SerdeForm`] from two lists of patterns: value => form; form => value.
-macro_rules! form {
-    ($type:ty, $form:ty, $($value:pat => $to:expr),+; $($pattern:pat => $from:expr),+ $(,)?) => {
-        impl SerdeForm for $type {
-            type Form = $form;
-            fn to_form(&self) -> $form {
-                match self { $($value => $to),+ }
-            }
-            fn from_form(form: $form) -> Result<Self, CodecError> {
-                Ok(match form { $($pattern => $from),+ })
-            }
-        }
-    };
+impl SerdeForm for Vote {
+    type Form = (u64, u64, bool);
+
+    fn to_form(&self) -> Self::Form {
+        let LeaderId { term, voted_for } = self.leader_id;
+        (term, voted_for, self.committed)
+    }
+
+    fn from_form((term, voted_for, committed): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            leader_id: LeaderId { term, voted_for },
+            committed,
+        })
+    }
 }
 
-pub(super) use form;
+impl SerdeForm for LogId {
+    // A term has at most one leader, so the leader's node ID isn't needed.
+    type Form = (u64, u64);
 
-form!(Vote, (u64, u64, bool),
-    vote => (vote.leader_id.term, vote.leader_id.voted_for, vote.committed);
-    (term, voted_for, committed) => Self { leader_id: LeaderId { term, voted_for }, committed });
+    fn to_form(&self) -> Self::Form {
+        (self.leader_id.term, self.index)
+    }
 
-// A term has one leader, so the id needs no node.
-form!(LogId, (u64, u64),
-    id => (id.leader_id.term, id.index);
-    (term, index) => Self { leader_id: CommittedLeaderId { term }, index });
+    fn from_form((term, index): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            leader_id: CommittedLeaderId { term },
+            index,
+        })
+    }
+}
 
-form!(Membership, (Vec<BTreeSet<u64>>, BTreeMap<u64, Member>),
-    membership => (
-        membership.get_joint_config().clone(),
-        membership.nodes().map(|(&id, member)| (id, member.clone())).collect(),
-    );
-    (voters, nodes) => Self::new(voters, nodes)
-        .map_err(|error| CodecError::Membership(error.to_string()))?);
+impl SerdeForm for Membership {
+    type Form = (Vec<BTreeSet<u64>>, BTreeMap<u64, Member>);
 
-form!(StoredMembership, (Option<Form<LogId>>, Form<Membership>),
-    stored => (stored.log_id().to_form(), stored.membership().to_form());
-    (id, membership) => Self::new(SerdeForm::from_form(id)?, SerdeForm::from_form(membership)?));
+    fn to_form(&self) -> Self::Form {
+        let voters = self.get_joint_config().clone();
+        let nodes = self
+            .nodes()
+            .map(|(&id, member)| (id, member.clone()))
+            .collect();
+        (voters, nodes)
+    }
 
-form!(EntryPayload<Proposal, u64, Member>, PayloadForm,
-    Self::Blank => PayloadForm::Blank,
-    Self::Normal(proposal) => PayloadForm::Normal(proposal.clone()),
-    Self::Membership(membership) => PayloadForm::Membership(membership.to_form());
-    PayloadForm::Blank => Self::Blank,
-    PayloadForm::Normal(proposal) => Self::Normal(proposal),
-    PayloadForm::Membership(form) => Self::Membership(SerdeForm::from_form(form)?));
+    fn from_form((voters, nodes): Self::Form) -> Result<Self, CodecError> {
+        Self::new(voters, nodes).map_err(|error| CodecError::Membership(error.to_string()))
+    }
+}
 
-form!(Entry, (Form<LogId>, PayloadForm),
-entry => (entry.log_id.to_form(), entry.payload.to_form());
-(id, payload) => Self {
-    log_id: SerdeForm::from_form(id)?,
-    payload: SerdeForm::from_form(payload)?,
-});
+impl SerdeForm for StoredMembership {
+    type Form = (Option<Form<LogId>>, Form<Membership>);
 
-form!(SnapshotMeta, (Option<Form<LogId>>, Form<StoredMembership>),
-meta => (meta.last_log_id.to_form(), meta.last_membership.to_form());
-(last, membership) => Self {
-    last_log_id: SerdeForm::from_form(last)?,
-    last_membership: SerdeForm::from_form(membership)?,
-});
+    fn to_form(&self) -> Self::Form {
+        (self.log_id().to_form(), self.membership().to_form())
+    }
+
+    fn from_form((log_id, membership): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self::new(
+            SerdeForm::from_form(log_id)?,
+            SerdeForm::from_form(membership)?,
+        ))
+    }
+}
+
+impl SerdeForm for EntryPayload<Proposal, u64, Member> {
+    type Form = PayloadForm;
+
+    fn to_form(&self) -> Self::Form {
+        match self {
+            Self::Blank => PayloadForm::Blank,
+            Self::Normal(proposal) => PayloadForm::Normal(proposal.clone()),
+            Self::Membership(membership) => PayloadForm::Membership(membership.to_form()),
+        }
+    }
+
+    fn from_form(form: Self::Form) -> Result<Self, CodecError> {
+        Ok(match form {
+            PayloadForm::Blank => Self::Blank,
+            PayloadForm::Normal(proposal) => Self::Normal(proposal),
+            PayloadForm::Membership(form) => Self::Membership(SerdeForm::from_form(form)?),
+        })
+    }
+}
+
+impl SerdeForm for Entry {
+    type Form = (Form<LogId>, PayloadForm);
+
+    fn to_form(&self) -> Self::Form {
+        (self.log_id.to_form(), self.payload.to_form())
+    }
+
+    fn from_form((id, payload): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            log_id: SerdeForm::from_form(id)?,
+            payload: SerdeForm::from_form(payload)?,
+        })
+    }
+}
+
+impl SerdeForm for SnapshotMeta {
+    type Form = (Option<Form<LogId>>, Form<StoredMembership>);
+
+    fn to_form(&self) -> Self::Form {
+        (self.last_log_id.to_form(), self.last_membership.to_form())
+    }
+
+    fn from_form((last, membership): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            last_log_id: SerdeForm::from_form(last)?,
+            last_membership: SerdeForm::from_form(membership)?,
+        })
+    }
+}

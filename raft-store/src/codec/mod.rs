@@ -1,13 +1,17 @@
 //! Encodes and decodes everything that is stored or sent between nodes.
 //!
-//! Frame: `FORMAT (1) | CRC32C (4, little-endian) of FORMAT and body | body`. The body is bincode 2
-//! in its standard configuration.
+//! Each value becomes a *frame*, whose body is bincode 2 in its standard configuration:
 //!
-//! bincode goes by position. To change a struct or insert a variant, raise [`FORMAT`]; only a
-//! variant at the end keeps old bytes readable. `tests/store/codec.rs` checks the bytes.
+//! ```text
+//! FORMAT (1) | CRC32C of FORMAT and the body (4, little-endian) | body
+//! ```
 //!
-//! **Invariant:** no type of openraft is ever serialized, because an alpha version may reorder its
-//! fields. [`forms`] has our own form of each.
+//! bincode identifies fields and variants by position. Appending an enum variant keeps old data
+//! readable, but changing a struct or inserting a variant requires a new [`FORMAT`].
+//! `tests/store/codec.rs` compares the encodings with golden bytes.
+//!
+//! **Invariant:** openraft's types are never serialized directly, because an alpha release could
+//! reorder their fields. [`forms`] and [`rpc`] define our own representation of each.
 
 pub mod forms;
 pub mod rpc;
@@ -38,19 +42,17 @@ pub enum CodecError {
     /// The frame is shorter than its header.
     #[error("the frame has only {0} bytes")]
     Short(usize),
-    /// Another version wrote the frame.
+    /// The frame is either from a newer version, or its first byte is corrupt.
     #[error("format {0} is unknown, and this version reads format {FORMAT}")]
     Format(u8),
-    /// The bytes have changed.
     #[error("checksum mismatch")]
     Checksum,
     /// The body is not a value of the expected type.
     #[error("invalid body: {0}")]
     Body(String),
-    /// There are bytes after the value.
     #[error("there are {0} bytes after the value")]
     Trailing(usize),
-    /// openraft refuses the membership.
+    /// The decoded membership fails openraft's validation.
     #[error("invalid membership: {0}")]
     Membership(String),
 }
@@ -66,6 +68,7 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut frame = vec![0; HEADER_LEN];
     bincode::serde::encode_into_std_write(value, &mut frame, config())
         .map_err(|error| CodecError::Body(error.to_string()))?;
+
     let size = frame.len();
     let (header, body) = frame
         .split_at_mut_checked(HEADER_LEN)
@@ -73,19 +76,21 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     if size > MAX_FRAME {
         return Err(CodecError::TooLarge(size));
     }
-    let [one, two, three, four] = checksum(body);
-    header.copy_from_slice(&[FORMAT, one, two, three, four]);
+
+    let [crc0, crc1, crc2, crc3] = checksum(body);
+    header.copy_from_slice(&[FORMAT, crc0, crc1, crc2, crc3]);
     Ok(frame)
 }
 
-/// Decodes a frame.
+/// Verifies and decodes a frame, which must contain exactly one value.
 pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, CodecError> {
     let body = verify(frame)?;
     let (value, used) = bincode::serde::decode_from_slice(body, config())
         .map_err(|error| CodecError::Body(error.to_string()))?;
+
     match body.len().saturating_sub(used) {
         0 => Ok(value),
-        rest => Err(CodecError::Trailing(rest)),
+        trailing => Err(CodecError::Trailing(trailing)),
     }
 }
 
@@ -94,6 +99,7 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
     if frame.len() > MAX_FRAME {
         return Err(CodecError::TooLarge(frame.len()));
     }
+
     let (header, body) = frame
         .split_at_checked(HEADER_LEN)
         .ok_or(CodecError::Short(frame.len()))?;
@@ -105,22 +111,21 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
     }
 }
 
-/// Encodes a type of openraft as a frame.
+/// Encodes an openraft type as a frame.
 pub fn encode_form<T: SerdeForm>(value: &T) -> Result<Vec<u8>, CodecError> {
     encode(&value.to_form())
 }
 
-/// Decodes a type of openraft from a frame.
+/// Decodes an openraft type from a frame.
 pub fn decode_form<T: SerdeForm>(frame: &[u8]) -> Result<T, CodecError> {
     T::from_form(decode(frame)?)
 }
 
-/// Serializes a field of an openraft type in its form, with `#[serde(with = "as_form")]`.
+/// Lets a serialized struct contain an openraft type, using `#[serde(with = "as_form")]`.
 pub mod as_form {
     use super::{Deserialize, SerdeForm, Serialize};
     use serde::{Deserializer, Serializer, de::Error as _};
 
-    /// Serializes the form of a value.
     pub fn serialize<T: SerdeForm, S: Serializer>(
         value: &T,
         serializer: S,
@@ -128,13 +133,14 @@ pub mod as_form {
         value.to_form().serialize(serializer)
     }
 
-    /// Deserializes a value from its form.
-    pub fn deserialize<'de, T: SerdeForm, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
-        T::from_form(T::Form::deserialize(from)?).map_err(D::Error::custom)
+    pub fn deserialize<'de, T: SerdeForm, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
+        T::from_form(T::Form::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }
 
-/// Returns the CRC32C checksum of several pieces in order.
+/// Returns the CRC32C of the concatenation of `pieces`.
 pub(crate) fn checksum_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     pieces.into_iter().fold(0, crc32c::crc32c_append)
 }

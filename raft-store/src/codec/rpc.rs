@@ -1,4 +1,4 @@
-//! The Raft messages between nodes, and their serialized forms.
+//! The Raft messages that nodes exchange, and their [serialized forms](super::forms).
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
@@ -7,10 +7,8 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 
-use super::{
-    CodecError,
-    forms::{Form, SerdeForm, form},
-};
+use super::CodecError;
+use super::forms::{Form, SerdeForm};
 use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote};
 
 static_assertions::assert_not_impl_any!(AppendEntriesRequest<Types>: Serialize, DeserializeOwned);
@@ -19,28 +17,24 @@ static_assertions::assert_not_impl_any!(VoteRequest<Types>: Serialize, Deseriali
 /// A Raft message to another node.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// Entries, or a heartbeat.
+    /// Replicates entries, or serves as a heartbeat if there are none.
     Append(AppendEntriesRequest<Types>),
-    /// A request for a vote.
     Vote(VoteRequest<Types>),
-    /// A question whether the node would get a vote. The receiver stores nothing.
+    /// Asks whether the sender would win the receiver's vote. The receiver stores nothing.
     PreVote(VoteRequest<Types>),
-    /// A whole snapshot.
+    /// Transfers an entire snapshot in one message.
     Snapshot {
-        /// The leader's vote.
         vote: Vote,
-        /// The metadata.
         meta: SnapshotMeta,
-        /// The bytes of the state machine.
         data: Vec<u8>,
     },
-    /// A request to become the leader.
+    /// Announces that the leader is handing over to another node.
     TransferLeader(TransferLeaderRequest<Types>),
 }
 
 impl Request {
-    /// Returns the node that the message claims to come from. The receiver must compare it with the
-    /// key of the connection.
+    /// Returns the node that the message claims to come from. The receiver must check this against
+    /// the key that authenticated the connection.
     pub fn sender(&self) -> u64 {
         let vote = match self {
             Self::Append(request) => &request.vote,
@@ -55,13 +49,10 @@ impl Request {
 /// The response to a [`Request`].
 #[derive(Debug, Clone)]
 pub enum Response {
-    /// To `Append`.
     Append(AppendEntriesResponse<Types>),
-    /// To `Vote` and `PreVote`.
+    /// Answers both `Vote` and `PreVote`.
     Vote(VoteResponse<Types>),
-    /// To `Snapshot`.
     Snapshot(SnapshotResponse<Types>),
-    /// To `TransferLeader`.
     TransferLeader(TransferLeaderResponse<Types>),
 }
 
@@ -101,97 +92,201 @@ pub enum ResponseForm {
     TransferLeader(TransferResponseForm),
 }
 
-form!(AppendEntriesRequest<Types>,
-    (Form<Vote>, Option<Form<LogId>>, Vec<Form<Entry>>, Option<Form<LogId>>),
-r => (
-    r.vote.to_form(),
-    r.prev_log_id.to_form(),
-    r.entries.to_form(),
-    r.leader_commit.to_form(),
-);
-(vote, prev, entries, commit) => Self {
-    vote: SerdeForm::from_form(vote)?,
-    prev_log_id: SerdeForm::from_form(prev)?,
-    entries: SerdeForm::from_form(entries)?,
-    leader_commit: SerdeForm::from_form(commit)?,
-});
+impl SerdeForm for AppendEntriesRequest<Types> {
+    type Form = (
+        Form<Vote>,
+        Option<Form<LogId>>,
+        Vec<Form<Entry>>,
+        Option<Form<LogId>>,
+    );
 
-form!(AppendEntriesResponse<Types>, AppendResponseForm,
-    Self::Success => AppendResponseForm::Success,
-    Self::PartialSuccess(id) => AppendResponseForm::PartialSuccess(id.to_form()),
-    Self::Conflict => AppendResponseForm::Conflict,
-    Self::HigherVote(vote) => AppendResponseForm::HigherVote(vote.to_form());
-    AppendResponseForm::Success => Self::Success,
-    AppendResponseForm::PartialSuccess(id) => Self::PartialSuccess(SerdeForm::from_form(id)?),
-    AppendResponseForm::Conflict => Self::Conflict,
-    AppendResponseForm::HigherVote(vote) => Self::HigherVote(SerdeForm::from_form(vote)?));
+    fn to_form(&self) -> Self::Form {
+        (
+            self.vote.to_form(),
+            self.prev_log_id.to_form(),
+            self.entries.to_form(),
+            self.leader_commit.to_form(),
+        )
+    }
 
-form!(VoteRequest<Types>, (Form<Vote>, Option<Form<LogId>>, bool),
-r => (r.vote.to_form(), r.last_log_id.to_form(), r.leadership_transfer);
-(vote, last, leadership_transfer) => Self {
-    vote: SerdeForm::from_form(vote)?,
-    last_log_id: SerdeForm::from_form(last)?,
-    leadership_transfer,
-});
+    fn from_form((vote, prev, entries, commit): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            vote: SerdeForm::from_form(vote)?,
+            prev_log_id: SerdeForm::from_form(prev)?,
+            entries: SerdeForm::from_form(entries)?,
+            leader_commit: SerdeForm::from_form(commit)?,
+        })
+    }
+}
 
-form!(VoteResponse<Types>, (Form<Vote>, bool, Option<Form<LogId>>),
-r => (r.vote.to_form(), r.vote_granted, r.last_log_id.to_form());
-(vote, vote_granted, last) => Self {
-    vote: SerdeForm::from_form(vote)?,
-    vote_granted,
-    last_log_id: SerdeForm::from_form(last)?,
-});
+impl SerdeForm for AppendEntriesResponse<Types> {
+    type Form = AppendResponseForm;
 
-form!(TransferLeaderRequest<Types>, (Form<Vote>, u64, Option<Form<LogId>>),
-    r => (r.from_leader().to_form(), *r.to_node_id(), r.last_log_id().map(SerdeForm::to_form));
-    (from, to, last) => Self::new(SerdeForm::from_form(from)?, to, SerdeForm::from_form(last)?));
+    fn to_form(&self) -> Self::Form {
+        match self {
+            Self::Success => AppendResponseForm::Success,
+            Self::PartialSuccess(id) => AppendResponseForm::PartialSuccess(id.to_form()),
+            Self::Conflict => AppendResponseForm::Conflict,
+            Self::HigherVote(vote) => AppendResponseForm::HigherVote(vote.to_form()),
+        }
+    }
 
-form!(TransferLeaderResponse<Types>, TransferResponseForm,
-Ok(()) => TransferResponseForm::Ok,
-Err(TransferLeaderError::VoteChanged { expected, actual }) => {
-    TransferResponseForm::VoteChanged(expected.to_form(), actual.to_form())
-},
-Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
-    TransferResponseForm::LogNotFlushed(expected.to_form(), actual.to_form())
-};
-TransferResponseForm::Ok => Ok(()),
-TransferResponseForm::VoteChanged(expected, actual) => Err(TransferLeaderError::VoteChanged {
-    expected: SerdeForm::from_form(expected)?,
-    actual: SerdeForm::from_form(actual)?,
-}),
-TransferResponseForm::LogNotFlushed(expected, actual) => {
-    Err(TransferLeaderError::LogNotFlushed {
-        expected: SerdeForm::from_form(expected)?,
-        actual: SerdeForm::from_form(actual)?,
-    })
-});
+    fn from_form(form: Self::Form) -> Result<Self, CodecError> {
+        Ok(match form {
+            AppendResponseForm::Success => Self::Success,
+            AppendResponseForm::PartialSuccess(id) => {
+                Self::PartialSuccess(SerdeForm::from_form(id)?)
+            }
+            AppendResponseForm::Conflict => Self::Conflict,
+            AppendResponseForm::HigherVote(vote) => Self::HigherVote(SerdeForm::from_form(vote)?),
+        })
+    }
+}
 
-form!(Request, RequestForm,
-    Self::Append(r) => RequestForm::Append(r.to_form()),
-    Self::Vote(r) => RequestForm::Vote(r.to_form()),
-    Self::PreVote(r) => RequestForm::PreVote(r.to_form()),
-    Self::Snapshot { vote, meta, data } => {
-        RequestForm::Snapshot(vote.to_form(), meta.to_form(), data.clone().into())
-    },
-    Self::TransferLeader(r) => RequestForm::TransferLeader(r.to_form());
-    RequestForm::Append(form) => Self::Append(SerdeForm::from_form(form)?),
-    RequestForm::Vote(form) => Self::Vote(SerdeForm::from_form(form)?),
-    RequestForm::PreVote(form) => Self::PreVote(SerdeForm::from_form(form)?),
-    RequestForm::Snapshot(vote, meta, data) => Self::Snapshot {
-        vote: SerdeForm::from_form(vote)?,
-        meta: SerdeForm::from_form(meta)?,
-        data: data.into_vec(),
-    },
-    RequestForm::TransferLeader(form) => Self::TransferLeader(SerdeForm::from_form(form)?));
+impl SerdeForm for VoteRequest<Types> {
+    type Form = (Form<Vote>, Option<Form<LogId>>, bool);
 
-form!(Response, ResponseForm,
-    Self::Append(r) => ResponseForm::Append(r.to_form()),
-    Self::Vote(r) => ResponseForm::Vote(r.to_form()),
-    Self::Snapshot(r) => ResponseForm::Snapshot(r.vote.to_form()),
-    Self::TransferLeader(r) => ResponseForm::TransferLeader(r.to_form());
-    ResponseForm::Append(form) => Self::Append(SerdeForm::from_form(form)?),
-    ResponseForm::Vote(form) => Self::Vote(SerdeForm::from_form(form)?),
-    ResponseForm::Snapshot(vote) => {
-        Self::Snapshot(SnapshotResponse::new(SerdeForm::from_form(vote)?))
-    },
-    ResponseForm::TransferLeader(form) => Self::TransferLeader(SerdeForm::from_form(form)?));
+    fn to_form(&self) -> Self::Form {
+        (
+            self.vote.to_form(),
+            self.last_log_id.to_form(),
+            self.leadership_transfer,
+        )
+    }
+
+    fn from_form((vote, last, leadership_transfer): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            vote: SerdeForm::from_form(vote)?,
+            last_log_id: SerdeForm::from_form(last)?,
+            leadership_transfer,
+        })
+    }
+}
+
+impl SerdeForm for VoteResponse<Types> {
+    type Form = (Form<Vote>, bool, Option<Form<LogId>>);
+
+    fn to_form(&self) -> Self::Form {
+        (
+            self.vote.to_form(),
+            self.vote_granted,
+            self.last_log_id.to_form(),
+        )
+    }
+
+    fn from_form((vote, vote_granted, last): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self {
+            vote: SerdeForm::from_form(vote)?,
+            vote_granted,
+            last_log_id: SerdeForm::from_form(last)?,
+        })
+    }
+}
+
+impl SerdeForm for TransferLeaderRequest<Types> {
+    type Form = (Form<Vote>, u64, Option<Form<LogId>>);
+
+    fn to_form(&self) -> Self::Form {
+        (
+            self.from_leader().to_form(),
+            *self.to_node_id(),
+            self.last_log_id().map(SerdeForm::to_form),
+        )
+    }
+
+    fn from_form((from, to, last): Self::Form) -> Result<Self, CodecError> {
+        Ok(Self::new(
+            SerdeForm::from_form(from)?,
+            to,
+            SerdeForm::from_form(last)?,
+        ))
+    }
+}
+
+impl SerdeForm for TransferLeaderResponse<Types> {
+    type Form = TransferResponseForm;
+
+    fn to_form(&self) -> Self::Form {
+        match self {
+            Ok(()) => TransferResponseForm::Ok,
+            Err(TransferLeaderError::VoteChanged { expected, actual }) => {
+                TransferResponseForm::VoteChanged(expected.to_form(), actual.to_form())
+            }
+            Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
+                TransferResponseForm::LogNotFlushed(expected.to_form(), actual.to_form())
+            }
+        }
+    }
+
+    fn from_form(form: Self::Form) -> Result<Self, CodecError> {
+        Ok(match form {
+            TransferResponseForm::Ok => Ok(()),
+            TransferResponseForm::VoteChanged(expected, actual) => {
+                Err(TransferLeaderError::VoteChanged {
+                    expected: SerdeForm::from_form(expected)?,
+                    actual: SerdeForm::from_form(actual)?,
+                })
+            }
+            TransferResponseForm::LogNotFlushed(expected, actual) => {
+                Err(TransferLeaderError::LogNotFlushed {
+                    expected: SerdeForm::from_form(expected)?,
+                    actual: SerdeForm::from_form(actual)?,
+                })
+            }
+        })
+    }
+}
+
+impl SerdeForm for Request {
+    type Form = RequestForm;
+
+    fn to_form(&self) -> Self::Form {
+        match self {
+            Self::Append(request) => RequestForm::Append(request.to_form()),
+            Self::Vote(request) => RequestForm::Vote(request.to_form()),
+            Self::PreVote(request) => RequestForm::PreVote(request.to_form()),
+            Self::Snapshot { vote, meta, data } => {
+                RequestForm::Snapshot(vote.to_form(), meta.to_form(), data.clone().into())
+            }
+            Self::TransferLeader(request) => RequestForm::TransferLeader(request.to_form()),
+        }
+    }
+
+    fn from_form(form: Self::Form) -> Result<Self, CodecError> {
+        Ok(match form {
+            RequestForm::Append(form) => Self::Append(SerdeForm::from_form(form)?),
+            RequestForm::Vote(form) => Self::Vote(SerdeForm::from_form(form)?),
+            RequestForm::PreVote(form) => Self::PreVote(SerdeForm::from_form(form)?),
+            RequestForm::Snapshot(vote, meta, data) => Self::Snapshot {
+                vote: SerdeForm::from_form(vote)?,
+                meta: SerdeForm::from_form(meta)?,
+                data: data.into_vec(),
+            },
+            RequestForm::TransferLeader(form) => Self::TransferLeader(SerdeForm::from_form(form)?),
+        })
+    }
+}
+
+impl SerdeForm for Response {
+    type Form = ResponseForm;
+
+    fn to_form(&self) -> Self::Form {
+        match self {
+            Self::Append(response) => ResponseForm::Append(response.to_form()),
+            Self::Vote(response) => ResponseForm::Vote(response.to_form()),
+            Self::Snapshot(response) => ResponseForm::Snapshot(response.vote.to_form()),
+            Self::TransferLeader(response) => ResponseForm::TransferLeader(response.to_form()),
+        }
+    }
+
+    fn from_form(form: Self::Form) -> Result<Self, CodecError> {
+        Ok(match form {
+            ResponseForm::Append(form) => Self::Append(SerdeForm::from_form(form)?),
+            ResponseForm::Vote(form) => Self::Vote(SerdeForm::from_form(form)?),
+            ResponseForm::Snapshot(vote) => {
+                Self::Snapshot(SnapshotResponse::new(SerdeForm::from_form(vote)?))
+            }
+            ResponseForm::TransferLeader(form) => Self::TransferLeader(SerdeForm::from_form(form)?),
+        })
+    }
+}
