@@ -1,4 +1,6 @@
-//! Creates, replaces and fsyncs files.
+//! Crash-safe file operations, with errors that name the path and suggest a fix.
+//!
+//! None of these functions returns after a failed fsync: see [`exit_on_io_error`].
 
 pub mod durability;
 mod mount;
@@ -16,57 +18,59 @@ use tezos::printed::shell;
 /// The exit code of a process whose disk failed (`EX_IOERR`).
 pub const EXIT_IO: u8 = 74;
 
-/// Ends the process with [`EXIT_IO`].
+/// Reports a failed disk operation and exits with [`EXIT_IO`].
 ///
-/// **Invariant:** after a failed fsync or write, nothing is retried or acknowledged. The kernel
-/// drops the unwritten pages and reports success the next time, so only a new process can know what
-/// is on the disk.
+/// **Invariant:** nothing is retried or acknowledged after a failed write or fsync. The kernel can
+/// discard the unwritten pages and report success for the next fsync, so this process can no longer
+/// know what is on the disk.
 #[expect(
     clippy::exit,
     reason = "no acknowledgement may leave after a failed fsync"
 )]
-pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) -> ! {
+pub fn exit_on_io_error(operation: &str, path: &Path, error: &dyn std::error::Error) -> ! {
     let path = path.display();
-    // Not through `tracing`, which may write after this process has ended.
+    // Bypass `tracing`, whose background thread might not write the line before we exit.
     writeln!(
         io::stderr(),
-        "quorate: {what} failed at {path}: {error}; stopping with exit code {EXIT_IO}"
+        "quorate: {operation} failed at {path}: {error}; stopping with exit code {EXIT_IO}"
     )
     .ok();
     std::process::exit(EXIT_IO.into())
 }
 
-/// Replaces a file in one step: write `<name>.new`, fsync, rename, fsync the directory. After a
-/// crash at any point, the old or the new content is complete. The mode is 0600. A failed fsync
-/// ends the process.
+/// Durably replaces a file with the concatenation of `pieces`, and gives it mode 0600. A crash at
+/// any point leaves either the old or the new contents.
 pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
     let staged = staged(path);
-    // What has this name already may be a link, or have another owner or mode.
-    let create = || {
-        OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&staged)
-    };
-    let mut file = create()
-        .or_else(|error| match error.kind() == io::ErrorKind::AlreadyExists {
-            true => fs::remove_file(&staged).and_then(|()| create()),
-            false => Err(error),
-        })
-        .map_err(|error| at(&staged, error))?;
+    let mut file = create_private(&staged).map_err(|error| at(&staged, error))?;
     for piece in pieces {
         file.write_all(piece).map_err(|error| at(&staged, error))?;
     }
+
     sync(&file, &staged);
     rename(&staged, path)
 }
 
-/// Overwrites part of a file in place and syncs it. A power cut can leave anything in that range. A
-/// failed fsync ends the process.
+/// Creates a file that only this user can access. An existing file is removed rather than reused,
+/// because it could be a link or have a different owner or mode.
+fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600);
+
+    match options.open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            fs::remove_file(path)?;
+            options.open(path)
+        }
+        result => result,
+    }
+}
+
+/// Overwrites part of a file in place and syncs it. A power cut can leave anything in that range.
 ///
 /// Returns `false` without writing unless the file can be opened and contains exactly `expected`.
-/// The file could have been deleted or restored from a copy, in which case the caller must replace it.
+/// The file could have been deleted or restored from a copy, in which case the caller must replace
+/// it.
 pub(crate) fn overwrite(
     path: &Path,
     expected: &[u8],
@@ -92,30 +96,28 @@ pub(crate) fn overwrite(
     Ok(true)
 }
 
-/// Renames a file or directory on the same disk, and fsyncs both directories. A failed fsync ends the
-/// process.
+/// Durably renames a file or directory within one file system.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     #[expect(
         clippy::disallowed_methods,
-        reason = "this is the function it points to"
+        reason = "this is the durable wrapper around `fs::rename`"
     )]
     fs::rename(from, to).map_err(|error| at(to, error))?;
+
     sync_dir(parent(to))?;
-    match parent(from) == parent(to) {
-        true => Ok(()),
-        false => sync_dir(parent(from)),
+    if parent(from) != parent(to) {
+        sync_dir(parent(from))?;
     }
+    Ok(())
 }
 
-/// Returns whether there is a file or directory.
-///
-/// # Errors
-/// Returns an error if that cannot be found out. It must not mean that there is none.
+/// Returns whether `path` exists. Unlike [`Path::exists`], this doesn't mistake an error for
+/// absence.
 pub fn exists(path: &Path) -> io::Result<bool> {
     fs::exists(path).map_err(|error| at(path, error))
 }
 
-/// Removes a file, or a directory with everything in it, if there is one.
+/// Removes a file or a directory tree, and succeeds if it doesn't exist.
 pub fn remove(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
@@ -128,7 +130,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Copies the files of a directory, without a sync.
+/// Copies the files in `from` to the new directory `to`, without syncing them.
 pub fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to).map_err(|error| at(to, error))?;
     for entry in fs::read_dir(from).map_err(|error| at(from, error))? {
@@ -139,13 +141,13 @@ pub fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the first of the paths `<start>1`, `<start>2` and so on that does not exist.
+/// Returns the first of `<prefix>1`, `<prefix>2` and so on that doesn't exist.
 #[must_use]
-pub fn free_path(start: &Path) -> PathBuf {
+pub fn free_path(prefix: &Path) -> PathBuf {
     let mut number = 0_u64;
     loop {
         number = number.saturating_add(1);
-        let mut path = start.as_os_str().to_owned();
+        let mut path = prefix.as_os_str().to_owned();
         path.push(number.to_string());
         let path = PathBuf::from(path);
         if path.symlink_metadata().is_err() {
@@ -154,14 +156,14 @@ pub fn free_path(start: &Path) -> PathBuf {
     }
 }
 
-/// Fsyncs an existing file and its directory. What was read from it may have been only in the page
-/// cache of a killed process. A failed fsync ends the process.
+/// Fsyncs an existing file and its directory. Call this before relying on a file that a killed
+/// process could have left only in the page cache.
 pub fn sync_file(path: &Path) -> io::Result<()> {
     sync(&File::open(path).map_err(|error| at(path, error))?, path);
     sync_dir(parent(path))
 }
 
-/// Cuts a file to its first `length` bytes and fsyncs it. A failed fsync ends the process.
+/// Durably truncates a file to `length` bytes.
 pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
     let file = OpenOptions::new()
         .write(true)
@@ -172,15 +174,13 @@ pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Fsyncs a directory, so that the names in it survive a power cut. A failed fsync ends the
-/// process.
+/// Fsyncs a directory, so that its entries survive a power cut.
 pub fn sync_dir(path: &Path) -> io::Result<()> {
     sync(&File::open(path).map_err(|error| at(path, error))?, path);
     Ok(())
 }
 
-/// Creates a directory (mode 0700) with all missing parents, and fsyncs every directory up to the
-/// root. RocksDB does not fsync the parent of its own directory.
+/// Durably creates a directory and any missing parents, with mode 0700.
 pub fn create_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
@@ -190,27 +190,29 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
     sync_ancestors(path)
 }
 
-/// Fsyncs a directory and all its parents on the same device that this user may open.
+/// Fsyncs a directory and its ancestors, up to the mount point or the first one that this user
+/// can't open. RocksDB, for example, syncs its own directory but not the entry in the parent.
 pub fn sync_ancestors(path: &Path) -> io::Result<()> {
-    let whole = path.canonicalize().map_err(|error| at(path, error))?;
-    let device = fs::metadata(&whole)
-        .map_err(|error| at(&whole, error))?
+    let absolute = path.canonicalize().map_err(|error| at(path, error))?;
+    let device = fs::metadata(&absolute)
+        .map_err(|error| at(&absolute, error))?
         .dev();
-    for dir in whole.ancestors() {
-        let same = fs::metadata(dir).is_ok_and(|metadata| metadata.dev() == device);
+
+    for dir in absolute.ancestors() {
+        if !fs::metadata(dir).is_ok_and(|metadata| metadata.dev() == device) {
+            break;
+        }
         match File::open(dir) {
-            Ok(file) if same => sync(&file, dir),
-            Err(error) if same && error.kind() != io::ErrorKind::PermissionDenied => {
-                return Err(at(dir, error));
-            }
-            Ok(_) | Err(_) => break,
+            Ok(file) => sync(&file, dir),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
+            Err(error) => return Err(at(dir, error)),
         }
     }
     Ok(())
 }
 
-/// Returns the temporary name that [`write_atomically`] uses. A file with this name is left after a
-/// crash, and never read.
+/// Returns the temporary path that [`write_atomically`] uses. A crash can leave a file there, but
+/// it is never read.
 #[must_use]
 pub fn staged(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
@@ -218,7 +220,7 @@ pub fn staged(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Adds the path to an error of the file system, which has none, and what to do.
+/// Adds the path and a suggested fix to a file system error, preserving its kind.
 #[must_use]
 pub fn at(path: &Path, error: io::Error) -> io::Error {
     let text = format!(
@@ -229,34 +231,32 @@ pub fn at(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Returns what to do after an error in a directory.
+/// Suggests a fix for an error with a file in `dir`.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most kinds of error have no specific fix"
+)]
 fn advice(dir: &Path, kind: io::ErrorKind) -> String {
-    let is_own = || fs::metadata(dir).is_ok_and(|dir| dir.uid() == geteuid().as_raw());
-    let dir = shell(dir);
-    if kind == io::ErrorKind::PermissionDenied && is_own() {
-        return format!("another user has created it: run `sudo chown -R --reference={dir} {dir}`");
-    }
-    if kind == io::ErrorKind::ReadOnlyFilesystem {
-        return format!(
-            "mount this disk writable. If it is, systemd protects it from this node: run `systemctl edit \
-             quorate`, and add the lines `[Service]` and `ReadWritePaths=-{dir}`"
-        );
-    }
-    let known = [
-        (io::ErrorKind::NotFound, "check that its disk is mounted"),
-        (io::ErrorKind::StorageFull, "make room on this disk"),
-        (
-            io::ErrorKind::QuotaExceeded,
-            "make room, or raise the quota",
+    match kind {
+        io::ErrorKind::PermissionDenied if is_owned_by_current_user(dir) => {
+            let dir = shell(dir);
+            format!("another user has created it: run `sudo chown -R --reference={dir} {dir}`")
+        }
+        io::ErrorKind::PermissionDenied => "run this as the user who owns it".to_owned(),
+        io::ErrorKind::ReadOnlyFilesystem => format!(
+            "mount this disk writable. If it is, systemd protects it from this node: run \
+             `systemctl edit quorate`, and add the lines `[Service]` and `ReadWritePaths=-{}`",
+            shell(dir)
         ),
-        (
-            io::ErrorKind::PermissionDenied,
-            "run this as the user who owns it",
-        ),
-    ];
-    let found = known.into_iter().find(|(known, _)| *known == kind);
-    let advice = found.map_or("check this disk with `dmesg`", |(_, advice)| advice);
-    advice.to_owned()
+        io::ErrorKind::NotFound => "check that its disk is mounted".to_owned(),
+        io::ErrorKind::StorageFull => "make room on this disk".to_owned(),
+        io::ErrorKind::QuotaExceeded => "make room, or raise the quota".to_owned(),
+        _ => "check this disk with `dmesg`".to_owned(),
+    }
+}
+
+fn is_owned_by_current_user(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw())
 }
 
 fn sync(file: &File, path: &Path) {

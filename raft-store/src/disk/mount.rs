@@ -1,4 +1,4 @@
-//! Reads the table of mounts.
+//! Parses the kernel's mount table and `/etc/fstab`, to find out which volume a path is on.
 
 use std::{
     ffi::OsString,
@@ -13,27 +13,35 @@ pub(super) struct Mount {
     parent: u64,
     /// `major:minor`. The major number is 0 if the file system has no block device.
     pub(super) device: String,
-    /// The directory of the file system that is mounted.
+    /// The directory within the file system that appears at the mount point.
     pub(super) root: PathBuf,
     pub(super) point: PathBuf,
-    /// The name of the file system, such as `ext4`.
+    /// The file system type, such as `ext4`.
     pub(super) kind: String,
-    /// The device, or what the file system has instead.
+    /// The device, or an equivalent such as a ZFS dataset.
     pub(super) source: PathBuf,
     /// The options of the mount and of the file system.
     pub(super) options: Vec<String>,
 }
 
 impl Mount {
-    /// Parses a line such as `36 25 8:1 /dir /mnt rw,noatime shared:1 - ext4 /dev/sda1 rw,nobarrier`.
+    /// Parses a line such as `36 25 8:1 /dir /mnt rw,noatime shared:1 - ext4 /dev/sda1 rw`.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let (mount, filesystem) = line.split_once(" - ")?;
-        let mut mount = mount.split(' ');
-        let (id, parent, device) = (mount.next()?, mount.next()?, mount.next()?);
-        let (root, point, options) = (mount.next()?, mount.next()?, mount.next()?);
-        let mut filesystem = filesystem.split(' ');
-        let (kind, source) = (filesystem.next()?, filesystem.next()?);
-        let all = options.split(',').chain(filesystem.next()?.split(','));
+
+        let mut fields = mount.split(' ');
+        let id = fields.next()?;
+        let parent = fields.next()?;
+        let device = fields.next()?;
+        let root = fields.next()?;
+        let point = fields.next()?;
+        let mount_options = fields.next()?.split(',');
+
+        let mut fields = filesystem.split(' ');
+        let kind = fields.next()?;
+        let source = fields.next()?;
+        let filesystem_options = fields.next()?.split(',');
+
         Some(Self {
             id: id.parse().ok()?,
             parent: parent.parse().ok()?,
@@ -42,37 +50,49 @@ impl Mount {
             point: unescape(point),
             kind: kind.to_owned(),
             source: unescape(source),
-            options: all.map(str::to_owned).collect(),
+            options: mount_options
+                .chain(filesystem_options)
+                .map(str::to_owned)
+                .collect(),
         })
     }
 
-    /// Returns the mount that has a file. Like the kernel, it goes from the root to the file, so that
-    /// a mount below another one is not found.
-    pub(super) fn of<'a>(mounts: &'a [Self], path: &Path) -> Option<&'a Self> {
-        let is_root = |mount: &&Self| !mounts.iter().any(|above| mount.is_child_of(above));
-        let mut found = mounts
+    /// Returns the mount that contains `path`. Like the kernel, this walks down from the root, so
+    /// it skips mounts that a later mount has shadowed.
+    pub(super) fn containing<'a>(mounts: &'a [Self], path: &Path) -> Option<&'a Self> {
+        let mut current = mounts
             .iter()
-            .filter(is_root)
+            .filter(|mount| !mounts.iter().any(|parent| mount.is_child_of(parent)))
             .find(|root| path.starts_with(&root.point))?;
+
         loop {
-            let inner = mounts
+            let child = mounts
                 .iter()
-                .filter(|inner| inner.is_child_of(found) && path.starts_with(&inner.point));
-            match inner.min_by_key(|inner| inner.point.components().count()) {
-                Some(inner) => found = inner,
-                None => return Some(found),
+                .filter(|mount| mount.is_child_of(current) && path.starts_with(&mount.point))
+                .min_by_key(|mount| mount.depth());
+            match child {
+                Some(child) => current = child,
+                None => return Some(current),
             }
         }
     }
 
-    /// Returns whether this only makes a directory writable for a service: it shows the same files as
-    /// the mount above it. systemd does that for each of `ReadWritePaths=`.
+    pub(super) fn depth(&self) -> usize {
+        self.point.components().count()
+    }
+
+    pub(super) fn has_block_device(&self) -> bool {
+        !self.device.starts_with("0:")
+    }
+
+    /// Returns whether this is a bind mount of a directory onto itself. systemd creates one for
+    /// each of a service's `ReadWritePaths=`, and it must not be mistaken for a mounted volume.
     fn is_self_bind_mount(&self, mounts: &[Self]) -> bool {
-        let mut above = mounts.iter().filter(|above| self.is_child_of(above));
-        above.any(|above| {
-            let inner = self.point.strip_prefix(&above.point);
-            above.device == self.device
-                && inner.is_ok_and(|inner| above.root.join(inner) == self.root)
+        mounts.iter().any(|parent| {
+            let relative = self.point.strip_prefix(&parent.point);
+            self.is_child_of(parent)
+                && parent.device == self.device
+                && relative.is_ok_and(|relative| parent.root.join(relative) == self.root)
         })
     }
 
@@ -80,31 +100,35 @@ impl Mount {
         self.parent == other.id && self.id != other.id
     }
 
-    /// Returns the directory in an option such as `upperdir=/dir`.
-    pub(super) fn directory(&self, option: &str) -> Option<PathBuf> {
-        let mut values = self.options.iter().filter_map(|text| {
-            let value = text.strip_prefix(option)?;
-            value.strip_prefix('=')
-        });
-        values.next().map(unescape)
+    /// Returns the value of an option such as `upperdir=/dir`.
+    pub(super) fn path_option(&self, name: &str) -> Option<PathBuf> {
+        self.options
+            .iter()
+            .find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
+            .map(unescape)
     }
 }
 
-/// Returns the volume that `/etc/fstab` has for a file, if it is not mounted. Below it, there may be
-/// old files from the time before it was added.
-pub(super) fn missing(fstab: &str, mounts: &[Mount], path: &Path) -> Option<PathBuf> {
-    let points = fstab.lines().filter_map(|line| {
-        let mut fields = line.split_whitespace();
-        let is_comment = fields.next()?.starts_with('#');
-        let point = unescape(fields.next()?);
-        let is_above = path.starts_with(&point) && point.is_absolute();
-        (is_above && !is_comment).then_some(point)
-    });
-    let is_mounted = |point: &PathBuf| {
-        let mut at_point = mounts.iter().filter(|mount| mount.point == *point);
-        at_point.any(|mount| !mount.is_self_bind_mount(mounts))
-    };
-    points.into_iter().find(|point| !is_mounted(point))
+/// Returns the first mount point at or above `path` that is listed in `fstab` but isn't mounted.
+pub(super) fn find_unmounted(fstab: &str, mounts: &[Mount], path: &Path) -> Option<PathBuf> {
+    fstab
+        .lines()
+        .filter_map(fstab_mount_point)
+        .filter(|point| point.is_absolute() && path.starts_with(point))
+        .find(|point| !is_mounted(mounts, point))
+}
+
+fn fstab_mount_point(line: &str) -> Option<PathBuf> {
+    if line.trim_start().starts_with('#') {
+        return None;
+    }
+    line.split_whitespace().nth(1).map(unescape)
+}
+
+fn is_mounted(mounts: &[Mount], point: &Path) -> bool {
+    mounts
+        .iter()
+        .any(|mount| mount.point == point && !mount.is_self_bind_mount(mounts))
 }
 
 /// Decodes a path. The kernel writes special characters as `\` and three octal digits.
@@ -112,16 +136,14 @@ fn unescape(text: &str) -> PathBuf {
     let mut parts = text.split('\\');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        let code = part
-            .get(..3)
-            .and_then(|code| u8::from_str_radix(code, 8).ok());
-        bytes.extend(code);
-        let rest = if code.is_some() {
-            part.get(3..)
+        if let Some((digits, rest)) = part.split_at_checked(3)
+            && let Ok(byte) = u8::from_str_radix(digits, 8)
+        {
+            bytes.push(byte);
+            bytes.extend_from_slice(rest.as_bytes());
         } else {
-            Some(part)
-        };
-        bytes.extend_from_slice(rest.unwrap_or_default().as_bytes());
+            bytes.extend_from_slice(part.as_bytes());
+        }
     }
     PathBuf::from(OsString::from_vec(bytes))
 }
@@ -140,18 +162,21 @@ mod tests {
             LABEL=data /var/lib/quorate/ ext4 nofail 0 2";
         let mounts = ["28 1 254:0 / / rw - ext4 /dev/vda rw"];
         let mut mounts: Vec<Mount> = mounts.into_iter().filter_map(Mount::parse).collect();
-        let missing = |mounts: &[Mount], path| missing(fstab, mounts, Path::new(path));
-        let late = Some(PathBuf::from("/var/lib/quorate"));
-        assert_eq!(missing(&mounts, "/var/lib/quorate"), late);
-        assert_eq!(missing(&mounts, "/var/lib/quorate/guard"), late);
+        let missing = |mounts: &[Mount], path| find_unmounted(fstab, mounts, Path::new(path));
+
+        let data_volume = Some(PathBuf::from("/var/lib/quorate"));
+        assert_eq!(missing(&mounts, "/var/lib/quorate"), data_volume);
+        assert_eq!(missing(&mounts, "/var/lib/quorate/guard"), data_volume);
         let spaces = Some(PathBuf::from("/mnt/my disk"));
         assert_eq!(missing(&mounts, "/mnt/my disk/data"), spaces);
         for path in ["/srv/data", "/var/lib", "/var/lib/quorate2", "/none"] {
             assert_eq!(missing(&mounts, path), None, "{path}");
         }
+
         let service = "29 28 254:0 /var/lib/quorate /var/lib/quorate rw - ext4 /dev/vda rw";
         mounts.extend(Mount::parse(service));
-        assert_eq!(missing(&mounts, "/var/lib/quorate"), late);
+        assert_eq!(missing(&mounts, "/var/lib/quorate"), data_volume);
+
         let mounted = "30 28 8:1 / /var/lib/quorate rw - ext4 /dev/sda1 rw";
         mounts.extend(Mount::parse(mounted));
         assert_eq!(missing(&mounts, "/var/lib/quorate"), None);
@@ -168,13 +193,14 @@ mod tests {
             "44 28 8:3 / /mnt rw - ext4 /dev/sda3 rw",
         ];
         let mounts: Vec<Mount> = mounts.into_iter().filter_map(Mount::parse).collect();
+
         for (path, id) in [
             ("/data/x", 42),
             ("/data set/x", 41),
             ("/database", 28),
             ("/mnt/inner/x", 44),
         ] {
-            let found = Mount::of(&mounts, Path::new(path)).unwrap();
+            let found = Mount::containing(&mounts, Path::new(path)).unwrap();
             assert_eq!(found.id, id, "{path}");
         }
     }

@@ -1,33 +1,62 @@
-//! Decides whether fsynced files survive a power cut where they are.
+//! Checks whether a directory is on storage where fsynced files survive a power cut.
 //!
-//! A file system that forgets them does not always lose them. An overlay that keeps its changes in
-//! memory brings back the files of an earlier day at each boot, with old high watermarks.
+//! Losing the files isn't the worst outcome. An overlay that keeps its changes in memory reverts to
+//! older files at every boot, which rolls the high watermarks back and can lead to double signing.
+//!
+//! The check follows the storage stack down from the mount to the physical disks, using
+//! `/proc/self/mountinfo` and `/sys`.
 
 use std::{
     env, fs, io,
     path::{Path, PathBuf},
     process::Command,
 };
+
 use tezos::printed::shell;
 
 use super::mount::{self, Mount};
 
-/// Why fsynced files may be missing or old after a power cut.
+/// A reason why fsynced files could be lost or rolled back by a power cut.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DurabilityRisk {
-    /// They will be. Otherwise, this process cannot know whether they are.
+    /// Whether the storage is known to be unsafe, as opposed to impossible to verify.
     pub is_certain: bool,
-    /// Where they are, and what is wrong there.
+    /// Which layer of the storage is at fault, and why.
     pub reason: String,
-    /// Whether older files are below, which appear again.
+    /// Whether older versions of the files could reappear from a lower layer.
     pub has_old_files: bool,
-    /// What an operator can change there.
+    /// How the operator can make this storage safe, if that is possible.
     pub remedy: Option<String>,
+}
+
+impl DurabilityRisk {
+    fn certain(reason: String) -> Self {
+        Self {
+            is_certain: true,
+            reason,
+            has_old_files: false,
+            remedy: None,
+        }
+    }
+
+    fn unknown(reason: String) -> Self {
+        Self {
+            is_certain: false,
+            ..Self::certain(reason)
+        }
+    }
+
+    fn with_remedy(self, remedy: String) -> Self {
+        Self {
+            remedy: Some(remedy),
+            ..self
+        }
+    }
 }
 
 /// File systems in memory.
 const IN_MEMORY: [&str; 4] = ["tmpfs", "ramfs", "rootfs", "devtmpfs"];
-/// File systems on other machines, which decide what an fsync does.
+/// Network file systems, where the server decides what an fsync does.
 const ON_NETWORK: [&str; 18] = [
     "9p",
     "afs",
@@ -48,7 +77,7 @@ const ON_NETWORK: [&str; 18] = [
     "smb3",
     "smbfs",
 ];
-/// Options with which an fsync returns before the data is on the disk.
+/// Mount options that let an fsync return before the data has reached the disk.
 const WITHOUT_FSYNC: [&str; 8] = [
     "barrier=0",
     "barrier=none",
@@ -59,67 +88,61 @@ const WITHOUT_FSYNC: [&str; 8] = [
     "nointegrity",
     "volatile",
 ];
-/// Block devices in memory, without their number.
+/// The name prefixes of block devices in memory.
 const RAM_DISKS: [&str; 3] = ["ram", "zram", "nullb"];
 /// The models of SCSI disks in memory: those of `scsi_debug` and of `targetcli`.
 const RAM_DISK_MODELS: [&str; 2] = ["scsi_debug", "RAMDISK-MCP"];
-/// Block devices that another program provides, without their number.
+/// The name prefixes of block devices that are served by a user-space program.
 const USERSPACE_DEVICES: [&str; 2] = ["nbd", "ublkb"];
 /// Files that Docker and Podman create in their containers.
 const CONTAINER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
-/// How many file systems and devices can be on top of each other.
+/// Limits the recursion through stacked file systems and devices.
 const LAYERS_MAX: usize = 16;
 
-/// Checks that fsynced files survive a power cut in a directory, or in its nearest parent that exists.
+/// Checks the storage of a directory, or of its nearest existing ancestor.
 pub fn check(path: &Path) -> Result<(), DurabilityRisk> {
-    // With the dot, the kernel mounts a directory that is mounted when it is used.
-    let exists = |dir: &&Path| dir.join(".").try_exists().unwrap_or(true);
-    let existing = path
-        .ancestors()
-        .find(exists)
-        .unwrap_or_else(|| Path::new("."));
-    let existing = match existing.as_os_str().is_empty() {
-        true => Path::new("."),
-        false => existing,
-    };
-    let existing = existing
-        .canonicalize()
-        .unwrap_or_else(|_| existing.to_owned());
-    let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
-    let host = Host::new(&String::from_utf8_lossy(&mounts), Path::new("/sys"));
-    host.check(&existing, LAYERS_MAX)?;
+    let dir = nearest_existing(path);
+    let host = Host::new(&read_table("/proc/self/mountinfo"), Path::new("/sys"));
+    host.check(&dir, LAYERS_MAX)?;
+
     let is_container = env::var_os("KUBERNETES_SERVICE_HOST").is_some()
         || CONTAINER_FILES.iter().any(|file| Path::new(file).exists());
-    match is_container {
-        true => host.check_volume(&existing),
-        false => Ok(()),
+    if is_container {
+        host.check_volume(&dir)?;
     }
+    Ok(())
 }
 
-/// Checks that the volume which `/etc/fstab` has for a file is mounted. Otherwise, a node could start
-/// with an old copy of its data.
+/// Checks that every volume that `/etc/fstab` lists above `path` is mounted. Otherwise, a node
+/// could start from an old copy of its data that is normally hidden beneath the mount point.
 pub fn check_mounted(path: &Path) -> io::Result<()> {
-    let read = |file| fs::read(file).unwrap_or_default();
-    let (fstab, mounts) = (read("/etc/fstab"), read("/proc/self/mountinfo"));
-    let (fstab, mounts) = (
-        String::from_utf8_lossy(&fstab),
-        String::from_utf8_lossy(&mounts),
-    );
-    let mounts: Vec<_> = mounts.lines().filter_map(Mount::parse).collect();
-    match mount::missing(&fstab, &mounts, path) {
-        None => Ok(()),
-        Some(point) => {
-            let point = shell(point);
-            let what = format!("{point}: the volume in /etc/fstab is missing; run `mount {point}`");
-            Err(io::Error::new(io::ErrorKind::NotFound, what))
-        }
-    }
+    let fstab = read_table("/etc/fstab");
+    let mountinfo = read_table("/proc/self/mountinfo");
+    let mounts: Vec<_> = mountinfo.lines().filter_map(Mount::parse).collect();
+
+    let Some(point) = mount::find_unmounted(&fstab, &mounts, path) else {
+        return Ok(());
+    };
+    let point = shell(point);
+    let message = format!("{point}: the volume in /etc/fstab is missing; run `mount {point}`");
+    Err(io::Error::new(io::ErrorKind::NotFound, message))
 }
 
-/// What the kernel says about file systems and disks.
+fn nearest_existing(path: &Path) -> PathBuf {
+    // Looking up `dir/.` rather than `dir` triggers any automount on it.
+    let dir = path
+        .ancestors()
+        .find(|dir| dir.join(".").try_exists().unwrap_or(true))
+        .filter(|dir| !dir.as_os_str().is_empty())
+        .unwrap_or_else(|| Path::new("."));
+    dir.canonicalize().unwrap_or_else(|_| dir.to_owned())
+}
+
+/// The kernel's description of this host's mounts and block devices.
 #[derive(Debug)]
 struct Host<'a> {
     mounts: Vec<Mount>,
+    /// The root of sysfs, which tests replace.
     sys: &'a Path,
 }
 
@@ -129,19 +152,21 @@ impl<'a> Host<'a> {
         Self { mounts, sys }
     }
 
-    /// Checks that a file in a container is on a volume. Without an overlay, the root directory of a
-    /// container is a directory on the disk of the machine.
+    /// Checks that a path in a container is on a volume. This catches the storage drivers that use
+    /// a plain directory of the host, rather than an overlay, as the container's root.
     fn check_volume(&self, path: &Path) -> Result<(), DurabilityRisk> {
         let root = Path::new("/");
-        match Mount::of(&self.mounts, path) {
-            Some(mount) if mount.point == root && mount.root != root => Err(DurabilityRisk {
-                remedy: Some("mount a volume".to_owned()),
-                ..DurabilityRisk::unknown("this is the writable layer of a container".to_owned())
-            }),
-            Some(_) | None => Ok(()),
+        if let Some(mount) = Mount::containing(&self.mounts, path)
+            && mount.point == root
+            && mount.root != root
+        {
+            let reason = "this is the writable layer of a container".to_owned();
+            return Err(DurabilityRisk::unknown(reason).with_remedy("mount a volume".to_owned()));
         }
+        Ok(())
     }
 
+    /// Checks the file system that contains `path`, descending through at most `layers` layers.
     fn check(&self, path: &Path, layers: usize) -> Result<(), DurabilityRisk> {
         let hidden = || {
             DurabilityRisk::unknown(format!(
@@ -150,7 +175,8 @@ impl<'a> Host<'a> {
             ))
         };
         let layers = layers.checked_sub(1).ok_or_else(hidden)?;
-        let mount = Mount::of(&self.mounts, path).ok_or_else(hidden)?;
+        let mount = Mount::containing(&self.mounts, path).ok_or_else(hidden)?;
+
         let kind = mount.kind.as_str();
         let place = format!("{kind} on {}", mount.point.display());
         if IN_MEMORY.contains(&kind) {
@@ -161,25 +187,26 @@ impl<'a> Host<'a> {
                 "{place} is on another machine"
             )));
         }
-        // f2fs adds a number: `checkpoint=disable:0`.
-        let name = |option: &str| option.split(':').next().unwrap_or_default().to_owned();
-        let mut options = mount.options.iter();
-        if let Some(option) = options.find(|option| WITHOUT_FSYNC.contains(&&*name(option))) {
-            return Err(DurabilityRisk {
-                remedy: Some(format!("mount it without `{option}`")),
-                ..DurabilityRisk::certain(format!("{place} has the option `{option}`"))
-            });
+
+        for option in &mount.options {
+            // f2fs appends a number, as in `checkpoint=disable:0`.
+            let name = option.split(':').next().unwrap_or_default();
+            if WITHOUT_FSYNC.contains(&name) {
+                let risk = DurabilityRisk::certain(format!("{place} has the option `{option}`"));
+                return Err(risk.with_remedy(format!("mount it without `{option}`")));
+            }
         }
+
         let devices = match kind {
             "overlay" | "overlayfs" | "aufs" | "fuse.fuse-overlayfs" => {
-                return Err(self.overlay(mount, &place, layers));
+                return Err(self.overlay_risk(mount, &place, layers));
             }
             "ecryptfs" => return self.check(&mount.source, layers),
             "zfs" => return check_zfs_dataset(&mount.source),
             "btrfs" => self.btrfs_devices(&mount.source),
-            _ if !mount.device.starts_with("0:") => {
-                self.devices(|device| text(&device.join("dev")).as_ref() == Some(&mount.device))
-            }
+            _ if mount.has_block_device() => self.devices(|device| {
+                read_attribute(&device.join("dev")).as_ref() == Some(&mount.device)
+            }),
             _ => {
                 let reason = format!("{place} is a file system that Quorate does not know");
                 return Err(DurabilityRisk::unknown(reason));
@@ -188,90 +215,103 @@ impl<'a> Host<'a> {
         if !devices.iter().any(|device| device.exists()) {
             return Err(hidden());
         }
-        let mut devices = devices.iter();
-        devices.try_for_each(|device| self.check_device(device, layers))
+
+        for device in &devices {
+            self.check_device(device, layers)?;
+        }
+        Ok(())
     }
 
-    /// Explains an overlay. It is never a safe place: a container can begin again with the files of
-    /// its image, and a machine with those of its disk.
-    fn overlay(&self, mount: &Mount, place: &str, layers: usize) -> DurabilityRisk {
-        let upper = mount.directory("upperdir").unwrap_or_default();
-        // Also a mount below another one, which only the kernel can still use.
-        let depth = |mount: &Mount| mount.point.components().count();
-        let covering = || {
-            let mounts = self.mounts.iter();
-            mounts.filter(|mount| upper.starts_with(&mount.point))
-        };
-        let deepest = covering().map(depth).max();
-        let in_memory = covering()
-            .filter(|mount| Some(depth(mount)) == deepest)
-            .find(|mount| IN_MEMORY.contains(&mount.kind.as_str()));
-        let certain = match in_memory {
-            Some(below) => Some(format!("{} on {}", below.kind, below.point.display())),
-            None => match self.check(&upper, layers) {
-                Err(below) if below.is_certain => Some(below.reason),
-                Ok(()) | Err(_) => None,
-            },
-        };
+    /// Describes the risk of an overlay. No overlay is safe, because discarding its upper layer
+    /// brings back the files of the container image or the read-only disk beneath it.
+    fn overlay_risk(&self, mount: &Mount, place: &str, layers: usize) -> DurabilityRisk {
+        let upper = mount.path_option("upperdir").unwrap_or_default();
         let turn_off = "turn off the \"Overlay File System\" in `raspi-config`";
-        let (doubt, remedy) = match certain {
-            Some(below) => (
-                DurabilityRisk::certain(format!(
-                    "the {place} keeps all changes in memory ({below})"
-                )),
-                turn_off.to_owned(),
-            ),
-            None => (
-                DurabilityRisk::unknown(format!(
-                    "the {place} may be in memory, or deleted with its container"
-                )),
-                format!("{turn_off} (on a Raspberry Pi), mount a volume (in a container)"),
-            ),
+
+        let risk = match self.volatile_storage(&upper, layers) {
+            Some(storage) => {
+                let reason = format!("the {place} keeps all changes in memory ({storage})");
+                DurabilityRisk::certain(reason).with_remedy(turn_off.to_owned())
+            }
+            None => {
+                let reason = format!("the {place} may be in memory, or deleted with its container");
+                let remedy =
+                    format!("{turn_off} (on a Raspberry Pi), mount a volume (in a container)");
+                DurabilityRisk::unknown(reason).with_remedy(remedy)
+            }
         };
         DurabilityRisk {
             has_old_files: true,
-            remedy: Some(remedy),
-            ..doubt
+            ..risk
+        }
+    }
+
+    /// Describes the storage of an overlay's upper directory, if it is known to be volatile.
+    fn volatile_storage(&self, upper: &Path, layers: usize) -> Option<String> {
+        // Consider shadowed mounts too, because the overlay keeps using the one it started with.
+        let candidates = self
+            .mounts
+            .iter()
+            .filter(|mount| upper.starts_with(&mount.point));
+        let deepest = candidates.clone().map(Mount::depth).max();
+        for mount in candidates {
+            if Some(mount.depth()) == deepest && IN_MEMORY.contains(&mount.kind.as_str()) {
+                return Some(format!("{} on {}", mount.kind, mount.point.display()));
+            }
+        }
+
+        match self.check(upper, layers) {
+            Err(risk) if risk.is_certain => Some(risk.reason),
+            Ok(()) | Err(_) => None,
         }
     }
 
     /// Searches all block devices, because Podman hides their index in `/sys/dev/block`.
-    fn devices(&self, fits: impl Fn(&PathBuf) -> bool) -> Vec<PathBuf> {
-        entries(&self.sys.join("class/block"))
+    fn devices(&self, predicate: impl Fn(&PathBuf) -> bool) -> Vec<PathBuf> {
+        list_dir(&self.sys.join("class/block"))
             .into_iter()
-            .filter(fits)
+            .filter(predicate)
             .collect()
     }
 
-    /// Returns the devices of a btrfs in `/sys`. Its mount names one of them, or `/dev/root`.
+    /// Returns the sysfs directories of all devices in a btrfs file system. Its mount names only
+    /// one of them, or just `/dev/root`.
     fn btrfs_devices(&self, source: &Path) -> Vec<PathBuf> {
         let name = source.file_name().unwrap_or_default().to_string_lossy();
         let is_source = |device: &PathBuf| {
-            device.ends_with(&*name) || text(&device.join("dm/name")).as_deref() == Some(&*name)
+            device.ends_with(&*name)
+                || read_attribute(&device.join("dm/name")).as_deref() == Some(&*name)
         };
-        let file_systems = entries(&self.sys.join("fs/btrfs"));
-        let devices = file_systems.iter().map(|dir| entries(&dir.join("devices")));
-        let devices: Vec<Vec<PathBuf>> = devices.collect();
-        match devices.iter().find(|devices| devices.iter().any(is_source)) {
+
+        let pools: Vec<Vec<PathBuf>> = list_dir(&self.sys.join("fs/btrfs"))
+            .iter()
+            .map(|dir| list_dir(&dir.join("devices")))
+            .collect();
+        match pools.iter().find(|devices| devices.iter().any(is_source)) {
             Some(devices) => devices.clone(),
-            // Some containers see only the devices.
-            None if devices.is_empty() => self.devices(is_source),
-            None => devices.concat(),
+            // Some containers hide `/sys/fs/btrfs`.
+            None if pools.is_empty() => self.devices(is_source),
+            // We can't tell which file system this is, so check them all.
+            None => pools.concat(),
         }
     }
 
-    /// Checks a block device, and all devices that it consists of.
+    /// Checks the block device with the sysfs directory `dir`, and every device that backs it.
     fn check_device(&self, dir: &Path, layers: usize) -> Result<(), DurabilityRisk> {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-        if let Some(whole) = dir.parent().filter(|_| dir.join("partition").exists()) {
-            return self.check_device(whole, layers);
+        if let Some(disk) = dir.parent()
+            && dir.join("partition").exists()
+        {
+            return self.check_device(disk, layers);
         }
+
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let unknown =
             || DurabilityRisk::unknown(format!("this process cannot see where {name} stores data"));
         let layers = layers.checked_sub(1).ok_or_else(unknown)?;
+
         let driver = name.trim_end_matches(|c: char| c.is_ascii_digit());
-        let model = text(&dir.join("device/model")).unwrap_or_default();
+        let model = read_attribute(&dir.join("device/model")).unwrap_or_default();
         if RAM_DISKS.contains(&driver) || RAM_DISK_MODELS.contains(&&*model) {
             return Err(DurabilityRisk::certain(format!(
                 "{name} is a disk in memory"
@@ -280,8 +320,9 @@ impl<'a> Host<'a> {
         if USERSPACE_DEVICES.contains(&driver) {
             return Err(unknown());
         }
-        if let Some(file) = text(&dir.join("loop/backing_file")) {
-            // The file can be in a place that only the kernel can still use.
+
+        if let Some(file) = read_attribute(&dir.join("loop/backing_file")) {
+            // The backing file can be deleted or outside of our mount namespace.
             if !Path::new(&file).try_exists().unwrap_or(true) {
                 return Err(unknown());
             }
@@ -292,8 +333,10 @@ impl<'a> Host<'a> {
                     ..below
                 });
         }
+
         check_write_cache(&dir, &name)?;
-        let parts = entries(&dir.join("slaves"));
+
+        let parts = list_dir(&dir.join("slaves"));
         for part in &parts {
             self.check_device(part, layers)
                 .map_err(|below| DurabilityRisk {
@@ -301,79 +344,66 @@ impl<'a> Host<'a> {
                     ..below
                 })?;
         }
-        // LVM, LUKS and multipath write their name into the id. Without one, this can be the snapshot
-        // of a live system, which forgets its changes.
-        match text(&dir.join("dm/uuid")) {
-            Some(id) if id.is_empty() && parts.len() > 1 => Err(unknown()),
-            Some(_) | None => Ok(()),
+
+        // LVM, LUKS and multipath all set a UUID. A mapping over several devices without one could
+        // be the copy-on-write snapshot of a live system, which discards its changes.
+        if read_attribute(&dir.join("dm/uuid")).as_deref() == Some("") && parts.len() > 1 {
+            return Err(unknown());
         }
+        Ok(())
     }
 }
 
-/// Checks that the kernel flushes the write cache of a disk. An administrator can tell the kernel that
-/// there is none.
+/// Checks that the kernel flushes a disk's write cache. It doesn't if an administrator has declared
+/// a write-back disk to be write-through.
 fn check_write_cache(dir: &Path, name: &str) -> Result<(), DurabilityRisk> {
     let mut files = vec![dir.join("cache_type")];
-    let scsi = entries(&dir.join("device/scsi_disk"));
+    let scsi = list_dir(&dir.join("device/scsi_disk"));
     files.extend(scsi.iter().map(|disk| disk.join("cache_type")));
-    let cache = files.iter().find_map(|file| text(file));
-    let used = text(&dir.join("queue/write_cache"));
-    if used.as_deref() == Some("write through")
-        && cache.is_some_and(|cache| cache.starts_with("write back"))
+
+    let disk_mode = files.iter().find_map(|file| read_attribute(file));
+    let kernel_mode = read_attribute(&dir.join("queue/write_cache"));
+    if kernel_mode.as_deref() == Some("write through")
+        && disk_mode.is_some_and(|mode| mode.starts_with("write back"))
     {
-        return Err(DurabilityRisk {
-            remedy: Some(format!(
-                "run `echo write back >/sys/block/{name}/queue/write_cache`"
-            )),
-            ..DurabilityRisk::certain(format!("Linux does not flush the write cache of {name}"))
-        });
+        let reason = format!("Linux does not flush the write cache of {name}");
+        let remedy = format!("run `echo write back >/sys/block/{name}/queue/write_cache`");
+        return Err(DurabilityRisk::certain(reason).with_remedy(remedy));
     }
     Ok(())
 }
 
-/// Asks ZFS whether an fsync does anything. A node under systemd cannot: then `quorate init` and
-/// `quorate config check` have asked.
+/// Checks that a ZFS dataset honors fsync. The check passes if `zfs` can't be run, as is the case
+/// under systemd, where we rely on `quorate init` and `quorate config check` having run it.
 fn check_zfs_dataset(name: &Path) -> Result<(), DurabilityRisk> {
-    let mut zfs = Command::new("zfs");
-    let answer = zfs
+    let output = Command::new("zfs")
         .args(["get", "-H", "-o", "value", "sync"])
         .arg(name)
         .output();
-    if answer.is_ok_and(|answer| answer.stdout.trim_ascii() == b"disabled") {
+
+    if output.is_ok_and(|output| output.stdout.trim_ascii() == b"disabled") {
         let name = shell(name);
-        return Err(DurabilityRisk {
-            remedy: Some(format!("run `zfs set sync=standard {name}`")),
-            ..DurabilityRisk::certain(format!("{name} has `sync=disabled`"))
-        });
+        let risk = DurabilityRisk::certain(format!("{name} has `sync=disabled`"));
+        return Err(risk.with_remedy(format!("run `zfs set sync=standard {name}`")));
     }
     Ok(())
 }
 
-fn entries(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).collect()
+/// Lists a directory, treating an unreadable one as empty.
+fn list_dir(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else {
+        return Vec::new();
+    };
+    entries.flatten().map(|entry| entry.path()).collect()
 }
 
-fn text(file: &Path) -> Option<String> {
+fn read_attribute(file: &Path) -> Option<String> {
     Some(fs::read_to_string(file).ok()?.trim_end().to_owned())
 }
 
-impl DurabilityRisk {
-    fn certain(reason: String) -> Self {
-        Self {
-            is_certain: true,
-            reason,
-            has_old_files: false,
-            remedy: None,
-        }
-    }
-
-    fn unknown(reason: String) -> Self {
-        Self {
-            is_certain: false,
-            ..Self::certain(reason)
-        }
-    }
+/// Reads a mount table, treating an unreadable one as empty.
+fn read_table(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 #[cfg(test)]
