@@ -1,7 +1,9 @@
-//! Provides the RocksDB library, so that `make` and plain Cargo commands share one fast, cached build of it.
+//! Provides the RocksDB library, so that `make` and plain Cargo commands share one fast, cached
+//! build of it.
 //!
-//! This only happens while `ROCKSDB_LIB_DIR` has the placeholder value from `.cargo/config.toml`. Otherwise, `librocksdb-sys`
-//! links or compiles RocksDB in its usual way. Packaged releases, for example, set the variable to a real directory.
+//! This only happens while `ROCKSDB_LIB_DIR` has the placeholder value from `.cargo/config.toml`.
+//! Otherwise, `librocksdb-sys` links or compiles RocksDB in its usual way. Packaged releases, for
+//! example, set the variable to a real directory.
 
 use std::env;
 use std::error::Error;
@@ -49,7 +51,9 @@ fn compile() -> Result<PathBuf, Box<dyn Error>> {
 
     let output = script.output()?;
     if !output.status.success() {
-        return Err("cannot compile RocksDB; run `deploy/prerequisites.sh build` to check for missing packages".into());
+        let message = "cannot compile RocksDB; run `deploy/prerequisites.sh build` to check for \
+                       missing packages";
+        return Err(message.into());
     }
     Ok(Path::new(String::from_utf8(output.stdout)?.trim_end()).join(ARCHIVE))
 }

@@ -1,8 +1,8 @@
-//! Reports what a node does, when it does it: to the audit file of a node, or to the history of a
-//! simulation.
+//! Audit events, which go to the audit file in production and to the history in the simulator.
 //!
-//! The thread that does something emits the event and waits until it is handled. So the events are
-//! in order.
+//! Events are delivered synchronously by the thread that performs the action. The sink therefore
+//! sees a cause before its effects: for example, an entry is reported as durable before it is
+//! acknowledged.
 //!
 //! **Invariant:** a sink returns nothing, so it can neither allow nor forbid a signature.
 
@@ -17,46 +17,40 @@ use tezos::{ChainId, Digest, Kind, LevelRound, PublicKeyHash, Signature};
 
 use crate::types::{Entry, EntryId, EntryPayload, LogId, Vote};
 
-/// A receiver of audit events. It must be quick and must not panic, because consensus and signing
+/// A receiver of audit events. It must be fast and must not panic, because both Raft and signing
 /// wait for it.
 pub trait AuditSink: Debug + Send + Sync {
-    /// Handles an event of node `node`.
     fn emit(&self, node: u64, event: AuditEvent<'_>);
 }
 
-/// Something that a node did, as the audit file and the checker of the fault tests get it.
+/// An action of a node. The serialized names are part of the audit file's format.
 ///
-/// **Invariant:** no field holds a secret. A baker publishes its messages and signatures, and an
-/// auditor needs them to prove what was signed.
+/// **Invariant:** no field holds a secret. Messages and signatures are included because the baker
+/// publishes them anyway, and they're needed to prove what was signed.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum AuditEvent<'a> {
     /// A node that belongs to a cluster has opened its data directory.
     Boot {
-        /// The number of this start.
+        /// How many times the node has started.
         counter: u64,
     },
     /// The node is about to send a vote that it granted, or has stored its own vote.
     Vote { term: u64, candidate: u64 },
-    /// The node has won an election, and is about to store that.
+    /// The node has won an election, and is about to store the result.
     BecameLeader { term: u64 },
-    /// An entry of the log was synced, and is about to be acknowledged. This is also emitted for
-    /// entries that are found when the log is opened.
+    /// A log entry has been synced and is about to be acknowledged, or was found at startup.
     Durable {
         entry: EntryId,
         /// The high watermark that it raises, if it is an [`Advance`](rules::command::Advance).
         watermark: Option<AuditedWatermark>,
     },
-    /// The log ends before this index: it was truncated, or it was opened.
-    Truncated {
-        /// The first missing index.
-        from: u64,
-    },
-    /// A high watermark has changed in the applied state. That is not durable yet; the log is.
+    /// The log has no entries at or after index `from`. Emitted after a truncation and at startup.
+    Truncated { from: u64 },
+    /// A high watermark has changed in the applied state.
     Applied {
-        /// The entry, or the last one of an installed snapshot.
+        /// The applied entry, or the last entry of an installed snapshot.
         entry: EntryId,
-        /// The new high watermark.
         watermark: AuditedWatermark,
         /// The recorded signature of the message.
         recorded: Option<&'a Signature>,
@@ -64,36 +58,33 @@ pub enum AuditEvent<'a> {
     /// The node applied a new membership.
     Membership {
         entry: EntryId,
-        /// The sets of voters: two while one replaces the other.
+        /// One set of voters, or two during joint consensus.
         voters: Vec<BTreeSet<u64>>,
         /// The key of each node.
         keys: Vec<(u64, Fingerprint)>,
     },
-    /// A key has signed a message. The signature is not verified yet and may never be released.
+    /// A key has signed a message. The signature could still be rejected or never be released.
     Signed {
         key: PublicKeyHash,
-        /// The signed message.
         #[serde(serialize_with = "as_hex")]
         bytes: &'a [u8],
-        /// The signature, with a low s.
+        /// The signature in its low-S form.
         signature: &'a Signature,
     },
-    /// The node is about to sign a message with its share of a key. The part itself is left out, because the parts in
-    /// two audit files would make a signature.
+    /// The node is about to produce a partial signature with its share of a threshold key. The
+    /// partial signature is omitted, because those from several audit files could be combined.
     Part {
         key: PublicKeyHash,
-        /// The message.
         #[serde(serialize_with = "as_hex")]
         bytes: &'a [u8],
-        /// The node that adds up the parts.
+        /// The node that combines the partial signatures.
         asked_by: u64,
     },
-    /// The signature of a message is about to leave the node that decided.
+    /// A signature is about to leave the node that decided the request.
     Released {
-        /// The entry that allows it, unless the signature was recorded before this request.
+        /// The entry that authorizes the release, or `None` for a replayed signature.
         entry: Option<EntryId>,
         key: PublicKeyHash,
-        /// The signed message.
         #[serde(serialize_with = "as_hex")]
         bytes: &'a [u8],
         signature: &'a Signature,
@@ -104,34 +95,32 @@ pub enum AuditEvent<'a> {
         /// The node that forwarded the request, if one did.
         forwarded_by: Option<u64>,
     },
-    /// A proof of possession is about to leave the node that decided.
+    /// A proof of possession is about to leave the node that decided the request.
     Proved {
-        /// The entry that allows it.
+        /// The entry that authorizes the proof.
         entry: EntryId,
         key: PublicKeyHash,
-        /// The proof.
         signature: &'a Signature,
         /// The node that forwarded the request, if one did.
         forwarded_by: Option<u64>,
     },
-    /// The mempool has a preattestation that this cluster has not signed, and the key is about to be disabled.
+    /// The mempool contains a preattestation that this cluster didn't sign, so the key is about to
+    /// be disabled.
     OtherSigner {
         key: PublicKeyHash,
-        /// The signed message.
         #[serde(serialize_with = "as_hex")]
         bytes: &'a [u8],
         signature: &'a Signature,
     },
-    /// A refusal is about to leave the node that decided.
+    /// A refusal is about to leave the node that decided the request.
     Refused {
         /// The last entry that was committed for the request, if there is one.
         entry: Option<EntryId>,
-        /// The requested key.
         key: PublicKeyHash,
         /// The requested message, empty for a proof of possession.
         #[serde(serialize_with = "as_hex")]
         bytes: &'a [u8],
-        /// The reason, as in the metrics.
+        /// The label that the metrics use for this refusal.
         reason: &'a str,
         /// The requested level and round of a consensus message.
         asked: Option<AuditedWatermark>,
@@ -140,24 +129,20 @@ pub enum AuditEvent<'a> {
     },
 }
 
-/// A high watermark of a key, chain and kind.
+/// A high watermark, together with the key, chain and message type that it belongs to.
 #[derive(Clone, Debug, Serialize)]
 pub struct AuditedWatermark {
-    /// The key.
     pub key: PublicKeyHash,
-    /// The chain.
     pub chain: ChainId,
-    /// The kind.
     pub kind: Kind,
-    /// The level and round.
     #[serde(flatten)]
     pub level_round: LevelRound,
-    /// The BLAKE2b-256 hash of the message in hex; empty for a closed level and round.
+    /// The message's BLAKE2b-256 hash in hex, or empty if no message is allowed at this level and
+    /// round.
     pub digest: String,
 }
 
 impl AuditedWatermark {
-    /// Creates a high watermark.
     pub fn new(
         (key, chain, kind): (PublicKeyHash, ChainId, Kind),
         level_round: LevelRound,
@@ -168,61 +153,58 @@ impl AuditedWatermark {
             chain,
             kind,
             level_round,
-            digest: digest.map_or_else(String::new, |digest| digest.to_string()),
+            digest: digest.map(|digest| digest.to_string()).unwrap_or_default(),
         }
     }
 
-    /// Returns the high watermark that an entry raises, if it is an [`Advance`](rules::command::Advance).
+    /// Returns the high watermark that an entry proposes, if any.
     #[must_use]
     pub fn raised_by(entry: &Entry) -> Option<Self> {
-        match &entry.payload {
-            EntryPayload::Normal(proposal) => {
-                let advance = proposal.action.advance()?;
-                Some(Self::new(
-                    (advance.key, advance.chain, advance.kind),
-                    advance.level_round,
-                    Some(advance.digest),
-                ))
-            }
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
-        }
+        let EntryPayload::Normal(proposal) = &entry.payload else {
+            return None;
+        };
+        let advance = proposal.action.advance()?;
+        Some(Self::new(
+            (advance.key, advance.chain, advance.kind),
+            advance.level_round,
+            Some(advance.digest),
+        ))
     }
 }
 
-fn as_hex<S: Serializer>(bytes: &&[u8], out: S) -> Result<S::Ok, S::Error> {
-    out.serialize_str(&hex::encode(bytes))
+fn as_hex<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&hex::encode(bytes))
 }
 
-/// A node and the receiver of its audit events, if there is one. Cheap to clone.
+/// Sends one node's events to an [`AuditSink`]. The default auditor has no sink and does nothing.
+/// Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Auditor(Option<(u64, Arc<dyn AuditSink>)>);
 
 impl Auditor {
-    /// Creates an auditor that sends the events of node `node` to `sink`.
     pub fn new(node: u64, sink: Option<Arc<dyn AuditSink>>) -> Self {
         Self(sink.map(|sink| (node, sink)))
     }
 
-    /// Returns whether there is a receiver.
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Returns the node, if there is a receiver.
+    /// Returns the node's ID, or `None` if auditing is disabled.
     pub(crate) fn node(&self) -> Option<u64> {
         self.0.as_ref().map(|(node, _)| *node)
     }
 
-    /// Sends an event, if there is a receiver.
+    /// Emits an event. The closure avoids the cost of building it while auditing is disabled.
     pub fn emit<'a>(&self, event: impl FnOnce() -> AuditEvent<'a>) {
         if let Some((node, sink)) = &self.0 {
             sink.emit(*node, event());
         }
     }
 
-    /// Reports that the log is about to store a vote. openraft leads from this moment on, so
-    /// nothing that it does as a leader comes before this.
+    /// Reports an election win before its vote is written. openraft starts acting as the leader
+    /// without waiting for that write, and the event must precede those actions.
     pub(crate) fn writing_vote(&self, vote: &Vote) {
         if self.is_own_vote(vote) && vote.committed {
             self.emit(|| AuditEvent::BecameLeader {
@@ -231,7 +213,8 @@ impl Auditor {
         }
     }
 
-    /// Reports that a vote was synced. A vote for another node is reported when the reply is sent.
+    /// Reports a synced vote for this node itself. A vote for another node is reported when the
+    /// response is sent.
     pub(crate) fn vote_synced(&self, vote: &Vote) {
         if self.is_own_vote(vote) && !vote.committed {
             self.emit(|| AuditEvent::Vote {
@@ -241,16 +224,15 @@ impl Auditor {
         }
     }
 
-    /// Reports that the log ends at `last`: it was truncated and synced, or opened.
+    /// Reports that the durable log ends at `last`, after a truncation or at startup.
     pub(crate) fn log_truncated(&self, last: Option<LogId>) {
         self.emit(|| AuditEvent::Truncated {
             from: last.next_index(),
         });
     }
 
-    /// Reports that these entries were synced.
     pub(crate) fn entries_synced(&self, entries: Vec<AuditedEntry>) {
-        for (entry, watermark) in entries {
+        for AuditedEntry { entry, watermark } in entries {
             self.emit(|| AuditEvent::Durable { entry, watermark });
         }
     }
@@ -260,9 +242,18 @@ impl Auditor {
     }
 }
 
-/// What is reported of an entry once it is synced.
-pub(crate) type AuditedEntry = (EntryId, Option<AuditedWatermark>);
+/// The details of a log entry to report once it has been synced.
+#[derive(Debug)]
+pub(crate) struct AuditedEntry {
+    entry: EntryId,
+    watermark: Option<AuditedWatermark>,
+}
 
-pub(crate) fn audited_entry(entry: &Entry) -> AuditedEntry {
-    (entry.log_id.into(), AuditedWatermark::raised_by(entry))
+impl AuditedEntry {
+    pub(crate) fn new(entry: &Entry) -> Self {
+        Self {
+            entry: entry.log_id.into(),
+            watermark: AuditedWatermark::raised_by(entry),
+        }
+    }
 }

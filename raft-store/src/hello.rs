@@ -1,7 +1,8 @@
-//! The status message that nodes exchange twice a second, and what a node remembers of its peers.
+//! The peer status message, and the check that uses it to detect restored and cloned nodes.
 //!
-//! A node cannot notice that its disk went back in time, or that a copy of it is running: its own
-//! files are intact. Its peers can, because they remember what it said before.
+//! A node can't tell that its entire disk was restored from a backup, or that a clone of it is
+//! running, because its own files are consistent. Its peers can tell by comparing each [`Hello`]
+//! with a [`PeerRecord`] of what the node reported before.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,31 +18,27 @@ use crate::codec::as_form;
 use crate::state_machine::StateHash;
 use crate::types::{LogId, Vote, display_or_none, log_contains, vote_is_at_least};
 
-/// One start of a node. It is counted and synced before anything else happens.
+/// Identifies one run of a node. It is synced to disk before the node contacts any peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
-    /// How often this data directory was opened.
+    /// How many times this data directory has been opened.
     pub counter: u64,
-    /// A random number for each start. It tells apart two copies of a data directory that have the
-    /// same counter.
+    /// A random value that distinguishes two copies of a data directory with the same counter.
     pub nonce: [u8; 16],
 }
 
-/// The status of a node.
+/// The status message that a node sends to its peers twice a second.
+///
+/// The encoding is positional, so new information must go into [`Self::more`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The id of its cluster.
     pub cluster: [u8; 16],
-    /// The fingerprint of its key.
     pub fingerprint: Fingerprint,
-    /// Its current start.
     pub boot: Boot,
-    /// The last entry that is committed and durable on this node. It may never lose that entry
-    /// again.
+    /// The last entry that is both committed and durable on the sender, which must never lose it.
     #[serde(with = "as_form")]
     pub committed: Option<LogId>,
-    /// The last durable entry of its log. This may go down, because uncommitted entries may be
-    /// truncated.
+    /// The last durable log entry. This decreases when uncommitted entries are truncated.
     #[serde(with = "as_form")]
     pub durable: Option<LogId>,
     /// The index of the last applied entry.
@@ -50,34 +47,32 @@ pub struct Hello {
     pub state: Option<StateHash>,
     /// The lowest log index of a grant or permit that is still in use.
     pub outstanding: Option<u64>,
-    /// Its durable vote.
+    /// The last durable vote.
     #[serde(with = "as_form")]
     pub vote: Option<Vote>,
-    /// The entry formats that it can read.
+    /// The log formats that the sender can read.
     pub formats: Vec<u16>,
     /// For each enrolled key, whether the node can sign with it now.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
-    /// Its power supply.
     pub power: Power,
-    /// The state of its disk.
     pub disk: DiskHealth,
-    /// Whether it is shutting down and wants no leadership.
+    /// Whether the sender is shutting down, and therefore shouldn't become the leader.
     pub draining: bool,
-    /// The nodes that it cannot reach, although they may reach it.
+    /// The peers that the sender can't reach, even if they can reach the sender.
     pub unreachable: BTreeSet<u64>,
-    /// `host:port` of its peer port.
+    /// The address at which the sender accepts peer connections.
     pub address: Address,
-    /// Where it reaches its peers. Two nodes that moved at the same time find each other with this.
+    /// The addresses that the sender uses for its peers. These let two nodes that have both moved
+    /// find each other through a third.
     pub peer_addresses: BTreeMap<u64, Address>,
-    /// Its version of Quorate.
     pub version: Version,
-    /// Its clock, as the time since 1970. Only operators see it.
+    /// The sender's time since the Unix epoch, for diagnostics only.
     pub clock: Duration,
-    /// What later versions add. Without it, they could not talk to this one.
+    /// Tagged extensions. Receivers ignore unknown tags, which keeps different versions compatible.
     pub more: BTreeMap<u8, Vec<u8>>,
 }
 
-/// What a node remembers of one peer, also after a restart: the highest values that it has seen.
+/// The highest values that a peer has reported. The record survives restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRecord {
     fingerprint: Option<Fingerprint>,
@@ -86,17 +81,17 @@ pub struct PeerRecord {
     vote: Option<Vote>,
     #[serde(with = "as_form")]
     committed: Option<LogId>,
-    /// Its last address. Versions up to 0.6.0 stored any text.
+    /// The last known address. It is a string because versions up to 0.6.0 didn't validate it.
     pub(crate) address: Option<String>,
 }
 
-/// A peer that cannot be trusted: it lost data, or a copy of it is running.
+/// Evidence that a peer has lost data or been cloned, and so can't be trusted.
 ///
-/// **Invariant:** a lower *committed* id is no reason for distrust, because it is not fsynced. A
-/// durable log that ends before an earlier *committed* id is one.
+/// **Invariant:** a lower [`Hello::committed`] isn't evidence, because the commit position is
+/// synced lazily. A durable log that ends before a previously reported commit position is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerCheckError {
-    /// The peer has another key.
+    /// The peer's node key has changed.
     #[error("the fingerprint is {now}, it was {before}: a new node has this id")]
     OtherKey {
         before: Fingerprint,
@@ -119,17 +114,18 @@ pub enum PeerCheckError {
 }
 
 impl PeerRecord {
-    /// Compares a hello with this record, and updates the record. A hello that is not trusted
-    /// changes nothing, because a restored peer must not become trusted by repeating itself.
+    /// Checks a status message against this record, and updates the record if it passes.
+    ///
+    /// A failed check changes nothing, so a restored peer can't gain trust by repeating itself.
     pub fn check(&mut self, hello: &Hello) -> Result<(), PeerCheckError> {
         if self.mutant_forgets_record(hello) {
-            let fingerprint = self.fingerprint;
             *self = Self {
-                fingerprint,
+                fingerprint: self.fingerprint,
                 ..Self::default()
             };
         }
         self.compare(hello)?;
+
         self.fingerprint = Some(hello.fingerprint);
         self.boot = Some(hello.boot);
         self.vote = hello.vote;
@@ -140,47 +136,56 @@ impl PeerRecord {
         Ok(())
     }
 
-    /// Returns whether the active mutant ignores what an earlier boot said.
+    /// Returns whether a mutant is active that discards the record before checking this message.
     fn mutant_forgets_record(&self, hello: &Hello) -> bool {
-        let another = self.boot.is_some_and(|boot| boot != hello.boot);
-        // Its log has only the first membership.
-        let is_new = hello.durable.is_none_or(|durable| durable.index == 0);
-        let accepted =
+        let is_other_boot = self.boot.is_some_and(|boot| boot != hello.boot);
+        let accepts_other_boot =
             mutant::active(Mutant::OlderDiskAccepted) || mutant::active(Mutant::CloneAccepted);
-        (another && accepted) || (is_new && mutant::active(Mutant::WipedDiskAccepted))
+
+        // A wiped node's log contains at most the initial membership.
+        let looks_wiped = hello.durable.is_none_or(|durable| durable.index == 0);
+        (is_other_boot && accepts_other_boot)
+            || (looks_wiped && mutant::active(Mutant::WipedDiskAccepted))
     }
 
     fn compare(&self, hello: &Hello) -> Result<(), PeerCheckError> {
         let now = hello.fingerprint;
-        if let Some(before) = self.fingerprint.filter(|before| *before != now) {
+        if let Some(before) = self.fingerprint
+            && before != now
+        {
             return Err(PeerCheckError::OtherKey { before, now });
         }
-        if let Some(before) = self.boot.filter(|before| *before != hello.boot) {
-            let (before, now) = (before.counter, hello.boot.counter);
+
+        if let Some(boot) = self.boot
+            && boot != hello.boot
+        {
+            let before = boot.counter;
+            let now = hello.boot.counter;
             match now.cmp(&before) {
                 Ordering::Less => return Err(PeerCheckError::OlderBoot { before, now }),
                 Ordering::Equal => return Err(PeerCheckError::ClonedBoot { counter: now }),
                 Ordering::Greater => {}
             }
         }
-        if let Some(before) = self
-            .vote
-            .filter(|before| !vote_is_at_least(hello.vote, *before))
+
+        if let Some(before) = self.vote
+            && !vote_is_at_least(hello.vote, before)
         {
             return Err(PeerCheckError::OlderVote {
                 before: before.to_string(),
                 now: display_or_none(hello.vote),
             });
         }
-        if let Some(before) = self
-            .committed
-            .filter(|id| !log_contains(hello.durable, *id))
+
+        if let Some(before) = self.committed
+            && !log_contains(hello.durable, before)
         {
             return Err(PeerCheckError::ShorterLog {
                 before: before.to_string(),
                 now: display_or_none(hello.durable),
             });
         }
+
         Ok(())
     }
 }

@@ -1,4 +1,7 @@
-//! The identity of a node: its key and its cluster.
+//! A node's identity: the key that authenticates it to its peers, and the cluster it belongs to.
+//!
+//! The key lives in the data directory, so a node that loses its data also loses its identity and
+//! can't return as the same voter (R10).
 
 use std::collections::BTreeMap;
 use std::{fmt, io};
@@ -11,15 +14,17 @@ use zeroize::Zeroizing;
 
 use crate::codec::{self, CodecError};
 
-/// The DER encoding of an Ed25519 `SubjectPublicKeyInfo` (RFC 8410) before the 32 bytes of the key.
+/// The DER bytes that precede the key in an Ed25519 `SubjectPublicKeyInfo` (RFC 8410).
 const SPKI_PREFIX: [u8; 12] = [
     0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00,
 ];
 
-/// The DER encoding of an Ed25519 key in PKCS#8 v2 (RFC 8410), before the private and the public key.
+/// The DER bytes that precede the seed in an Ed25519 PKCS#8 v2 document (RFC 8410).
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x51, 0x02, 0x01, 0x01, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
+
+/// The DER bytes between the seed and the public key in that document.
 const PKCS8_PUBLIC_KEY: [u8; 3] = [0x81, 0x21, 0x00];
 
 /// The node's Ed25519 key for TLS connections to its peers.
@@ -35,14 +40,14 @@ pub struct NodeKey {
 pub struct NodeKeyError;
 
 impl NodeKey {
-    /// Creates a key.
+    /// Generates a key from the operating system's random number generator.
     pub fn generate() -> io::Result<Self> {
         let mut seed = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *seed).map_err(io::Error::other)?;
         Self::from_seed(&seed).map_err(io::Error::other)
     }
 
-    /// Creates the key that belongs to 32 random bytes.
+    /// Derives a key from a seed, which must be secret and random outside of tests.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, NodeKeyError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).or(Err(NodeKeyError))?;
         let public = pair.public_key().as_ref();
@@ -70,7 +75,6 @@ impl NodeKey {
         [&SPKI_PREFIX[..], &self.public].concat()
     }
 
-    /// Returns the fingerprint of the public key.
     pub fn fingerprint(&self) -> Fingerprint {
         fingerprint_of(&self.spki())
     }
@@ -90,58 +94,54 @@ pub fn fingerprint_of(spki: &[u8]) -> Fingerprint {
     Fingerprint(hash)
 }
 
-/// The cluster of a node.
+/// Ties a node to one cluster, under one node ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterBinding {
-    /// The id of the cluster: a hash of its first members.
+    /// A hash of the cluster's founding members.
     pub cluster_id: [u8; 16],
-    /// Its first members, by node id.
+    /// The founding members, by node ID.
     pub members: BTreeMap<u64, Member>,
-    /// The id of this node.
+    /// This node's ID.
     pub me: u64,
 }
 
-/// Whether a node is in a cluster.
+/// Where a node is in the life cycle of its cluster membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterState {
-    /// It waits for `quorate cluster bootstrap`.
+    /// The node is waiting for `quorate cluster bootstrap`.
     #[default]
     None,
-    /// It asks these members to let it join their cluster.
+    /// The node is asking these members to admit it to their cluster.
     Joining(Vec<Member>),
-    /// It is in a cluster.
+    /// The node belongs to a cluster.
     Bound(ClusterBinding),
-    /// It was removed from its cluster, and can never return.
+    /// The node was removed from its cluster. This is permanent.
     Removed,
-    /// Its peers have seen data of it that its disk no longer has. It can never return.
+    /// The node's peers have detected that its data was rolled back. This is permanent.
     Outdated,
 }
 
-/// The content of the file `identity`.
+/// The contents of the data directory's `identity` file.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub(crate) key: NodeKey,
-    /// Whether the node is in a cluster.
     pub(crate) cluster: ClusterState,
 }
 
 impl Identity {
-    /// Returns the key.
     pub fn key(&self) -> &NodeKey {
         &self.key
     }
 
-    /// Returns the fingerprint of the key.
     pub fn fingerprint(&self) -> Fingerprint {
         self.key.fingerprint()
     }
 
-    /// Returns whether the node is in a cluster.
     pub fn cluster(&self) -> &ClusterState {
         &self.cluster
     }
 
-    /// Decodes the file: the private key, and whether the node is in a cluster.
+    /// Decodes the file. `frame` contains the private key, so the caller should zeroize it.
     pub(crate) fn decode(frame: &[u8]) -> Result<Self, CodecError> {
         let (pkcs8, cluster) = codec::decode(frame)?;
         let key =
@@ -149,7 +149,6 @@ impl Identity {
         Ok(Self { key, cluster })
     }
 
-    /// Encodes the file.
     pub(crate) fn encode(&self) -> Result<Zeroizing<Vec<u8>>, CodecError> {
         codec::encode(&(&self.key.pkcs8, &self.cluster)).map(Zeroizing::new)
     }

@@ -1,4 +1,13 @@
-//! The replicated high watermarks: the log, the grants that follow from committed entries, and the store on disk.
+//! Replicates the signer's high watermarks with Raft, and stores them durably.
+//!
+//! From the top down, the main modules are:
+//!
+//! - [`replica`] commits entries and turns their outcomes into permission to sign.
+//! - [`state_machine`] applies committed entries, using the signing rules in the `rules` crate.
+//! - [`data_dir`] opens a node's files, and checks them against the [`rollback_guard`].
+//! - [`database`] implements the Raft log, on top of [`rocks`] or a simulated disk.
+//!
+//! Labels such as R5 refer to the safety requirements in `docs/dev/requirements.md`.
 
 pub mod audit;
 pub mod codec;

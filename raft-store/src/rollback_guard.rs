@@ -1,8 +1,9 @@
-//! The rollback guard: a small file that shows whether the database went back in time.
+//! The rollback guard: a small file that reveals when the database has lost synced writes.
 //!
-//! RocksDB cannot tell a write-ahead log that lost its end from one that was never longer. So the
-//! node refuses a database that has less than the guard. The guard is written every [`INTERVAL`],
-//! and requests do not wait for it. A loss of newer data is not noticed.
+//! RocksDB can't distinguish a write-ahead log that has lost its tail from one that was never
+//! longer. The node therefore records the database's progress separately, and refuses to start if
+//! the database is behind that record. The guard is written in the background every [`INTERVAL`],
+//! so it adds no latency, but it can't detect the loss of writes made since its last update.
 
 use std::io;
 use std::path::Path;
@@ -19,10 +20,10 @@ use crate::types::{LogId, Vote, display_or_none, log_contains, vote_is_at_least}
 /// How often the guard is written, if anything has changed.
 pub const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The content of the file.
+/// The minimum that a node's database must contain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollbackGuard {
-    /// The node. Copies of several nodes' guards may be in one place.
+    /// The node that owns this guard. Several nodes could keep their mirrors on the same volume.
     pub fingerprint: Fingerprint,
     /// The boot counter of the process that wrote this.
     pub boot: u64,
@@ -32,25 +33,25 @@ pub struct RollbackGuard {
     /// The last entry that was committed and durable.
     #[serde(with = "as_form")]
     pub committed: Option<LogId>,
-    /// Whether there is a copy on a second volume.
+    /// Whether the guard has a mirror on a second volume, which must then be present at startup.
     pub mirrored: bool,
-    /// The number of the last durable write. A store that does not count its writes has none.
+    /// The sequence number of the last durable write, if known.
     pub synced: Option<u64>,
 }
 
-/// What a database lost.
+/// How a database falls short of its rollback guard.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RollbackError {
-    /// A later vote.
+    /// The vote is older.
     #[error("its vote is {now}, and the guard has {guard}")]
     Vote { guard: String, now: String },
-    /// Writes.
+    /// Synced writes are missing.
     #[error("its last write is number {now}, and the guard has number {guard}")]
     Writes { guard: u64, now: u64 },
-    /// Committed entries.
+    /// Committed entries are missing.
     #[error("its log ends at {now}, and the guard has {guard}")]
     Log { guard: String, now: String },
-    /// A committed entry that was replaced.
+    /// A committed entry has been replaced by one from a different term.
     #[error("its log has entry {now}, and the guard has {guard}")]
     Other { guard: String, now: String },
 }
@@ -68,37 +69,47 @@ impl RollbackGuard {
         }
     }
 
-    /// Checks that a database has everything in the guard. `found` is its entry at the index of
-    /// [`Self::committed`], if that is not purged.
+    /// Checks that a database contains everything that the guard records.
+    ///
+    /// `stored_committed` is the database's entry at the index of [`Self::committed`], or `None` if
+    /// that entry has been purged.
     pub fn check(
         &self,
         database: &DurableExtent,
-        found: Option<LogId>,
+        stored_committed: Option<LogId>,
     ) -> Result<(), RollbackError> {
-        if let Some(guard) = self
-            .vote
-            .filter(|guard| !vote_is_at_least(database.vote, *guard))
+        if let Some(guard) = self.vote
+            && !vote_is_at_least(database.vote, guard)
         {
             return Err(RollbackError::Vote {
                 guard: guard.to_string(),
                 now: display_or_none(database.vote),
             });
         }
+
         if let Some(committed) = self.committed {
             let guard = committed.to_string();
             if !log_contains(database.last, committed) {
                 let now = display_or_none(database.last);
                 return Err(RollbackError::Log { guard, now });
             }
-            if let Some(other) = found.filter(|found| *found != committed) {
-                let now = other.to_string();
+            if let Some(stored) = stored_committed
+                && stored != committed
+            {
+                let now = stored.to_string();
                 return Err(RollbackError::Other { guard, now });
             }
         }
-        match (self.synced, database.written.unwrap_or_default()) {
-            (Some(guard), now) if now < guard => Err(RollbackError::Writes { guard, now }),
-            (Some(_) | None, _) => Ok(()),
+
+        // This also covers entries that were acknowledged, but not yet known to be committed.
+        let now = database.sequence.unwrap_or_default();
+        if let Some(guard) = self.synced
+            && now < guard
+        {
+            return Err(RollbackError::Writes { guard, now });
         }
+
+        Ok(())
     }
 
     /// Raises the guard to what is durable now. Returns whether anything has changed.
@@ -106,11 +117,11 @@ impl RollbackGuard {
         let before = (self.vote, self.committed, self.synced);
         self.vote = durable.vote;
         self.committed = durable.committed.max(self.committed);
-        self.synced = durable.written.max(self.synced);
+        self.synced = durable.sequence.max(self.synced);
         before != (self.vote, self.committed, self.synced)
     }
 
-    /// Writes and syncs the file in format 1, as a clean shutdown leaves it. A failed fsync ends the process.
+    /// Durably writes the guard in format 1, as a clean shutdown does.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         disk::write_atomically(path, &[&codec::encode(self)?])
     }

@@ -1,8 +1,14 @@
-//! The snapshot file: `FORMAT (1) | CRC32C (4) of the rest | length of the metadata (4) | metadata
-//! frame | bytes of the state machine`. Integers are little-endian. The file may be larger than a
-//! frame.
+//! The file that stores the latest snapshot together with its Raft metadata.
 //!
-//! **Invariant:** a snapshot is never replaced by an older one, also if that is finished later.
+//! ```text
+//! FORMAT (1) | CRC32C of everything else (4) | metadata length (4) | metadata frame | state
+//! ```
+//!
+//! Integers are little-endian. The state is opaque here, and isn't wrapped in a [`codec`] frame
+//! because it can exceed a frame's size limit.
+//!
+//! **Invariant:** a snapshot is never replaced by an older one. That could otherwise happen if the
+//! leader's snapshot is installed while this node is still building its own.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -13,16 +19,15 @@ use crate::codec::{self, CodecError, FORMAT};
 use crate::disk;
 use crate::types::{LogId, SnapshotMeta};
 
-/// The snapshot of a data directory.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     path: PathBuf,
-    /// The last entry in the published snapshot. It is locked while the file is used.
+    /// The last entry in the published snapshot. The lock also serializes access to the file.
     published: Mutex<Option<LogId>>,
 }
 
 impl SnapshotFile {
-    /// Opens the file at `path`, if it exists: checks it, and syncs what was read.
+    /// Verifies and syncs the file at `path`, if it exists.
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let published = read(&path)?.and_then(|(meta, _bytes)| meta.last_log_id);
         if path.exists() {
@@ -34,13 +39,13 @@ impl SnapshotFile {
         })
     }
 
-    /// Replaces the snapshot and syncs it, unless the published one is newer. A failed fsync ends
-    /// the process.
+    /// Durably replaces the snapshot, unless the current one is newer.
     pub(crate) fn publish(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
         let mut published = self.published.lock();
         if meta.last_log_id < *published {
             return Ok(());
         }
+
         disk::write_atomically(&self.path, &[&header(meta, bytes)?, bytes])?;
         *published = meta.last_log_id;
         Ok(())
@@ -53,7 +58,7 @@ impl SnapshotFile {
     }
 }
 
-/// Returns everything in a snapshot file before the bytes of the state machine.
+/// Encodes the part of the file that precedes the state, `bytes`.
 pub(crate) fn header(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<u8>> {
     let meta = codec::encode_form(meta)?;
     let length = u32::try_from(meta.len())
@@ -81,14 +86,17 @@ pub(crate) fn decode(file: &[u8]) -> io::Result<(SnapshotMeta, Vec<u8>)> {
 
 fn parse(file: &[u8]) -> Result<(SnapshotMeta, Vec<u8>), CodecError> {
     let short = || CodecError::Short(file.len());
+
     let (&[format], rest) = file.split_first_chunk().ok_or_else(short)?;
     if format != FORMAT {
         return Err(CodecError::Format(format));
     }
+
     let (sum, rest) = rest.split_first_chunk().ok_or_else(short)?;
     if codec::checksum_of([&[FORMAT], rest]).to_le_bytes() != *sum {
         return Err(CodecError::Checksum);
     }
+
     let (length, rest) = rest.split_first_chunk().ok_or_else(short)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
     let (meta, bytes) = rest.split_at_checked(length).ok_or_else(short)?;

@@ -18,29 +18,26 @@ openraft::declare_raft_types!(
         AsyncRuntime = crate::runtime::Runtime,
 );
 
-/// The term and node of a leader.
+/// A term, and the node that leads it or is a candidate in it.
 pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
-/// A vote: whom a node voted for in a term, and whether a majority did.
+/// The candidate that a node supports in a term. It is *committed* once a quorum has granted it.
 pub type Vote = openraft::alias::VoteOf<Types>;
 /// The term and index of an entry.
 pub type LogId = openraft::alias::LogIdOf<Types>;
-/// An entry of the log.
 pub type Entry = openraft::alias::EntryOf<Types>;
-/// The content of an entry.
 pub type EntryPayload = openraft::EntryPayload<Proposal, u64, Member>;
-/// The voters and their addresses.
+/// The cluster's nodes, and which of them are voters.
 pub type Membership = openraft::Membership<u64, Member>;
 /// The membership and the entry that set it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 /// The last entry and the membership of a snapshot.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 
-/// The term and index of a committed entry, in text `term/index`.
+/// A serializable [`LogId`], displayed as `term/index`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct EntryId {
     /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// The index in the log.
     pub index: u64,
 }
 
@@ -54,25 +51,32 @@ impl From<LogId> for EntryId {
 }
 
 impl fmt::Display for EntryId {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}/{}", self.term, self.index)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.term, self.index)
     }
 }
 
-/// Returns whether a log that ends at `last` has the committed entry `id`. It compares both the id
-/// and the index, because a restored log may have grown in a later term.
+/// Returns whether a log that ends at `last` can contain the committed entry `id`.
+///
+/// Log IDs are ordered by term first, so the index needs its own comparison: a restored log could
+/// have continued in a later term and still be too short.
 pub(crate) fn log_contains(last: Option<LogId>, id: LogId) -> bool {
     last.is_some_and(|last| last.index >= id.index && last >= id)
 }
 
-/// Returns whether `now` is at least `before`. Two votes in one term for different nodes cannot be
-/// compared, and cannot come from one history.
+/// Returns whether the vote `now` is the same as `before` or supersedes it.
+///
+/// Votes for different candidates in the same term are unordered. That counts as `false`, because a
+/// node can only cast both if it has forgotten the first.
 pub(crate) fn vote_is_at_least(now: Option<Vote>, before: Vote) -> bool {
     let order = now.and_then(|now| now.partial_cmp(&before));
     matches!(order, Some(Ordering::Equal | Ordering::Greater))
 }
 
-/// Returns the text of a vote or id, for errors.
+/// Formats an optional vote or log ID for an error message.
 pub(crate) fn display_or_none<T: ToString>(value: Option<T>) -> String {
-    value.map_or_else(|| "none".to_owned(), |value| value.to_string())
+    match value {
+        Some(value) => value.to_string(),
+        None => "none".to_owned(),
+    }
 }

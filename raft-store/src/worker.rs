@@ -1,9 +1,10 @@
-//! A thread that works through a queue.
+//! A background thread that is fed through a queue and joined on drop.
 
 use std::{fmt, io, sync::mpsc, thread};
 
-/// The thread and its queue. Dropping this closes the queue and waits until the thread has ended.
+/// Dropping a worker closes its queue, and blocks until the thread has finished.
 pub(crate) struct Worker<T> {
+    // Both fields are `None` only during `drop`.
     queue: Option<mpsc::Sender<T>>,
     thread: Option<thread::JoinHandle<()>>,
 }
@@ -15,16 +16,18 @@ impl<T: Send + 'static> Worker<T> {
         work: impl FnOnce(mpsc::Receiver<T>) + Send + 'static,
     ) -> io::Result<Self> {
         let (queue, items) = mpsc::channel();
-        let thread = thread::Builder::new().name(name.to_owned());
+        let thread = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || work(items))?;
         Ok(Self {
             queue: Some(queue),
-            thread: Some(thread.spawn(move || work(items))?),
+            thread: Some(thread),
         })
     }
 
     pub(crate) fn queue(&self, item: T) -> io::Result<()> {
-        let queue = self.queue.as_ref();
-        queue
+        self.queue
+            .as_ref()
             .and_then(|queue| queue.send(item).ok())
             .ok_or_else(|| io::Error::other("the thread has ended"))
     }

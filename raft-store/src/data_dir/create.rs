@@ -1,4 +1,4 @@
-//! Creates a data directory, for `quorate init`.
+//! Creates, resets and erases data directories, for `quorate init` and `quorate erase`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,37 +8,42 @@ use rules::member::Fingerprint;
 
 use super::directory::{self, Directory};
 use super::files::Files;
-use super::{
-    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED,
-    PEERS, RESERVE, SNAPSHOT, legacy,
+use super::layout::{
+    BOOT, CONVERTING, CREATING, DATABASE, GUARD, IDENTITY, LAST_SIGNED, LEGACY_GUARD, PEERS,
+    RESERVE, SNAPSHOT,
 };
+use super::{DataDir, DataDirError};
 use crate::audit::Auditor;
 use crate::hello::{Boot, PeerRecord};
 use crate::identity::{ClusterState, Identity, NodeKey};
 use crate::rollback_guard::RollbackGuard;
 use crate::{disk, rocks};
 
-/// What `prepare` deletes. The identity is the first, because nothing opens the others without it.
+/// The files that make up a node. The identity comes first because nothing opens a directory
+/// without one, so an interrupted removal can't leave a partial node that still starts.
 const NODE_FILES: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
-/// What else a node leaves in its directory, and another node must not find.
+
+/// Other files that a node can leave behind, and that its successor must not inherit.
 const AUXILIARY_FILES: [&str; 5] = [
     CREATING,
     CONVERTING,
     LAST_SIGNED,
-    legacy::OLD_GUARD,
+    LEGACY_GUARD,
     "db.checked",
 ];
 
+/// Followed by a number, this names a directory that holds the files of a replaced node.
+const ARCHIVE_PREFIX: &str = "old-node-";
+
 impl DataDir {
-    /// Creates a node with a new key and an empty database, durably. Returns its fingerprint.
+    /// Durably creates a node with a new key and an empty database, and returns its fingerprint.
     ///
-    /// After a crash, `open` refuses the directory and `create` completes it: the file `creating`
-    /// is written first and deleted last.
+    /// If this is interrupted, [`Self::open`] refuses the directory until it is created again.
     pub fn create(path: &Path) -> Result<Fingerprint, DataDirError> {
         Self::create_with(path, ClusterState::None)
     }
 
-    /// Creates a node like [`create`](Self::create), for example one that will join a cluster.
+    /// Like [`Self::create`], but with a given cluster state, such as that of a joining node.
     pub fn create_with(path: &Path, cluster: ClusterState) -> Result<Fingerprint, DataDirError> {
         disk::create_dir(path)?;
         let directory = Directory::lock(path)?;
@@ -46,8 +51,10 @@ impl DataDir {
         Self::create_in(&directory, cluster)
     }
 
-    /// Creates a node where there may be one already. Deletes nothing: the files of the old node move
-    /// into a new directory `old-node-1`, which is returned. Key files stay where they are.
+    /// Creates a node in a directory that may already contain one.
+    ///
+    /// Nothing is deleted. The old node's files move to a subdirectory such as `old-node-1`, whose
+    /// path is returned, and its guard mirror is renamed. Key files stay where they are.
     pub fn create_again(
         path: &Path,
         mirror: Option<&Path>,
@@ -55,49 +62,59 @@ impl DataDir {
     ) -> Result<(Fingerprint, Option<PathBuf>), DataDirError> {
         disk::create_dir(path)?;
         let directory = Directory::lock(path)?;
-        let old = archive_node(path)?;
-        if let Some(mirror) = mirror.filter(|mirror| mirror.exists()) {
-            let mut start = mirror.as_os_str().to_owned();
-            start.push(".old-");
-            disk::rename(mirror, &disk::free_path(Path::new(&start)))?;
+
+        let archive = archive_node(path)?;
+        if let Some(mirror) = mirror
+            && mirror.exists()
+        {
+            let mut prefix = mirror.as_os_str().to_owned();
+            prefix.push(".old-");
+            disk::rename(mirror, &disk::free_path(Path::new(&prefix)))?;
         }
-        Ok((Self::create_in(&directory, cluster)?, old))
+
+        let fingerprint = Self::create_in(&directory, cluster)?;
+        Ok((fingerprint, archive))
     }
 
-    /// Deletes the node in a directory, and all earlier ones. Other files stay.
+    /// Deletes the node in a directory, along with any archived nodes. Other files are kept.
     pub fn erase(path: &Path) -> Result<(), DataDirError> {
         let _locked = Directory::lock(path)?;
         archive_node(path)?;
+
         for entry in fs::read_dir(path)?.flatten() {
-            if entry.file_name() == RESERVE
-                || entry.file_name().to_string_lossy().starts_with("old-node-")
-            {
+            let name = entry.file_name();
+            if name == RESERVE || name.to_string_lossy().starts_with(ARCHIVE_PREFIX) {
                 disk::remove(&entry.path())?;
             }
         }
         Ok(disk::sync_dir(path)?)
     }
 
-    /// Takes a node out of a cluster in which it has neither voted nor stored an entry, for example
-    /// because it was created with a wrong list of members. The node keeps its key. Returns its
-    /// fingerprint, or `None` if it must become a new node.
+    /// Resets the cluster state of a node that has never voted or stored an entry, for example
+    /// because it was given the wrong member list. Such a node can safely keep its key.
+    ///
+    /// Returns the node's fingerprint, or `None` if it must be replaced by a new node instead.
     pub fn leave_unused_cluster(
         path: &Path,
         mirror: Option<&Path>,
         cluster: &ClusterState,
     ) -> Option<Fingerprint> {
         let node = Self::open(path, mirror).ok()?;
-        // One that is in no cluster may be a copy of another machine.
+
+        // A node without a cluster could have been cloned from another machine, key included.
         if node.cluster() == ClusterState::None {
             return None;
         }
+
         let log = node.open_store(&Auditor::default()).ok()?;
         let durable = log.durable();
         if durable.vote.is_some() || durable.last.is_some() {
             return None;
         }
-        let changed = node.set_cluster(&mut node.identity.lock(), cluster.clone());
-        changed.ok().map(|()| node.fingerprint())
+
+        node.set_cluster(&mut node.identity.lock(), cluster.clone())
+            .ok()?;
+        Some(node.fingerprint())
     }
 
     fn create_in(
@@ -106,38 +123,44 @@ impl DataDir {
     ) -> Result<Fingerprint, DataDirError> {
         let files: &dyn Files = directory;
         let path = files.path();
+
+        // The marker is written first and removed last, so it flags an incomplete directory.
         files.encode(CREATING, &CREATING)?;
+
         rocks::create(&path.join(DATABASE))?;
         let key = NodeKey::generate()?;
         let fingerprint = key.fingerprint();
         write_initial_files(files, key, cluster)?;
         disk::sync_ancestors(path)?;
+
         fs::remove_file(path.join(CREATING))?;
         disk::sync_dir(path)?;
         Ok(fingerprint)
     }
 }
 
-/// Moves the files of a node into a new directory, and returns that. Returns `None` if there are none.
+/// Moves a node's files into a new subdirectory, and returns its path unless there were no files.
 fn archive_node(path: &Path) -> io::Result<Option<PathBuf>> {
-    let names = NODE_FILES
+    let files: Vec<PathBuf> = NODE_FILES
         .iter()
         .chain(&AUXILIARY_FILES)
-        .map(|name| path.join(name));
-    let mut files: Vec<PathBuf> = names.flat_map(|file| [disk::staged(&file), file]).collect();
-    files.retain(|file| file.symlink_metadata().is_ok());
+        .map(|name| path.join(name))
+        .flat_map(|file| [disk::staged(&file), file])
+        .filter(|file| file.symlink_metadata().is_ok())
+        .collect();
     if files.is_empty() {
         return Ok(None);
     }
-    let old = disk::free_path(&path.join("old-node-"));
-    disk::create_dir(&old)?;
+
+    let archive = disk::free_path(&path.join(ARCHIVE_PREFIX));
+    disk::create_dir(&archive)?;
     for file in &files {
-        disk::rename(file, &old.join(file.file_name().unwrap_or_default()))?;
+        disk::rename(file, &archive.join(file.file_name().unwrap_or_default()))?;
     }
-    Ok(Some(old))
+    Ok(Some(archive))
 }
 
-/// Writes the small files of a new node.
+/// Writes everything that a new node needs apart from its database.
 pub(crate) fn write_initial_files(
     files: &dyn Files,
     key: NodeKey,
@@ -155,8 +178,8 @@ pub(crate) fn write_initial_files(
 
 /// Checks that the directory is empty, or removes what an interrupted `create` left.
 ///
-/// **Invariant:** this deletes only in a directory that has the file `creating`. Such a directory
-/// was never opened, so nobody relies on its content.
+/// **Invariant:** this deletes files only if the `creating` marker is present. Such a directory has
+/// never been opened, so it can't contain a vote or a high watermark.
 fn prepare(path: &Path) -> Result<(), DataDirError> {
     match directory::check_initialized(path) {
         Ok(()) => return Err(DataDirError::Exists(path.to_owned())),
@@ -164,6 +187,7 @@ fn prepare(path: &Path) -> Result<(), DataDirError> {
         Err(DataDirError::InitIncomplete(_)) => {}
         Err(error) => return Err(error),
     }
+
     for name in NODE_FILES {
         let file = path.join(name);
         disk::remove(&disk::staged(&file))?;

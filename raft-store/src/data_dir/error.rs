@@ -1,11 +1,11 @@
-//! Errors of creating and opening a data directory. Each text ends with what to do.
+//! Errors from creating or opening a data directory, with their advice and exit codes.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rules::member::Fingerprint;
 
-use super::DataDir;
+use super::layout;
 use crate::database::StoreError;
 use crate::disk::EXIT_IO;
 use crate::rollback_guard::RollbackError;
@@ -15,14 +15,14 @@ const EXIT_DAMAGED: u8 = 65;
 /// The data directory is missing or cannot be used here (`EX_NOINPUT`).
 const EXIT_IDENTITY: u8 = 66;
 
-/// What an operator can do on a machine whose node can never sign again.
+/// The advice for a host whose node can never sign again.
 pub const CREATE_AGAIN: &str =
     "create a new node here with `quorate init --again --join ADDRESS#FINGERPRINT`";
 
-const MUST_NOT_SIGN: &str = "this node must not sign. Never copy a data directory from another node. \
-                             If this disk lost its data, leave this node stopped";
+const MUST_NOT_SIGN: &str = "this node must not sign. Never copy a data directory from another \
+                             node. If this disk lost its data, leave this node stopped";
 
-/// A data directory that cannot be created or opened.
+/// The reason why a data directory can't be created, opened or bound to a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// The directory is missing or empty.
@@ -30,25 +30,22 @@ pub enum DataDirError {
         "{0}: no node here; check that its disk is mounted, or run `quorate init` for a new node"
     )]
     Empty(PathBuf),
-    /// The directory has other content.
+    /// The directory isn't empty, but contains no identity.
     #[error("{path}: not a Quorate data directory, it contains {found}")]
     NotADataDir { path: PathBuf, found: String },
-    /// `quorate init` has not finished.
     #[error("{0}: `quorate init` was interrupted; run it again")]
     InitIncomplete(PathBuf),
-    /// `quorate init` has been run before.
     #[error("{0}: already contains a node; start it with `quorate node`")]
     Exists(PathBuf),
     /// The file system can lose data that was fsynced. `reason` says why, and what to do.
     #[error("{path}: {reason}")]
     UnsuitableFilesystem { path: PathBuf, reason: String },
-    /// The node was removed from its cluster.
     #[error(
-        "{0}: this node was removed from its cluster and cannot return; delete it with `quorate erase`, \
-         or {CREATE_AGAIN}"
+        "{0}: this node was removed from its cluster and cannot return; delete it with \
+         `quorate erase`, or {CREATE_AGAIN}"
     )]
     RemovedFromCluster(PathBuf),
-    /// The peers have seen newer data of the node.
+    /// The node's peers have detected that its data was rolled back.
     #[error(
         "{0}: other nodes have seen newer data of this node, so this directory was restored or its \
          disk lost data; leave it stopped, or {CREATE_AGAIN}"
@@ -59,10 +56,10 @@ pub enum DataDirError {
     OtherCluster {
         path: PathBuf,
         cluster: String,
-        /// The requested id. It is the same if only the members differ.
+        /// The requested cluster ID, which equals `cluster` if only the members differ.
         requested: String,
     },
-    /// The node has another fingerprint than the member with its id.
+    /// The member list gives a different fingerprint for this node's ID.
     #[error(
         "{path}: this node's fingerprint is {own}, which is not that of member {id}; \
          compare it with the output of `quorate init`"
@@ -78,28 +75,28 @@ pub enum DataDirError {
     /// A file is missing or damaged.
     #[error("{path}: {reason}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
     Damaged { path: PathBuf, reason: String },
-    /// The second copy of the rollback guard is missing, and perhaps its whole volume.
+    /// The rollback guard's mirror is missing, possibly because its volume isn't mounted.
     #[error(
-        "{0}: the copy of the rollback guard is missing; mount its volume, which `rollback_guard_file` \
-         names. If the file is lost, {CREATE_AGAIN}"
+        "{0}: the copy of the rollback guard is missing; mount its volume, which \
+         `rollback_guard_file` names. If the file is lost, {CREATE_AGAIN}"
     )]
     MirrorMissing(PathBuf),
     /// The database is missing or damaged.
     #[error("{0}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
     Store(StoreError),
-    /// The database lost data that its rollback guard has seen.
+    /// The database has lost writes that the rollback guard recorded.
     #[error(
-        "{path}: the database is older than its rollback guard: {error}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}"
+        "{path}: the database is older than its rollback guard: {error}; {MUST_NOT_SIGN}, or \
+         {CREATE_AGAIN}"
     )]
     RolledBack { path: PathBuf, error: RollbackError },
-    /// An error of the disk.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl DataDirError {
-    /// Returns the exit code of the process: 65 for damaged data, 66 for a missing or wrong data
-    /// directory, 74 for errors that may pass.
+    /// Returns the process's exit code: 65 for unusable data, 66 for a missing or wrong data
+    /// directory, and 74 for an I/O error or a lock conflict.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Damaged { .. }
@@ -119,10 +116,11 @@ impl DataDirError {
         }
     }
 
-    /// Returns whether the same directory may be usable later, because a volume is not mounted yet, a
-    /// disk is full, or another process uses the directory.
+    /// Returns whether the error could be transient, for example because the disk is full or
+    /// another process holds the lock.
     ///
-    /// A directory without a node may be the place where its volume will be mounted.
+    /// This includes any directory without a node, since it could be the mount point of a volume
+    /// that isn't mounted yet.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Empty(_)
@@ -131,7 +129,7 @@ impl DataDirError {
             | Self::MirrorMissing(_)
             | Self::Locked(_)
             | Self::Io(_) => true,
-            Self::UnsuitableFilesystem { path, .. } => DataDir::owner(path).is_none(),
+            Self::UnsuitableFilesystem { path, .. } => layout::owner(path).is_none(),
             Self::Exists(_)
             | Self::RemovedFromCluster(_)
             | Self::Outdated(_)

@@ -1,25 +1,28 @@
-//! The files of a data directory, and the one place where a simulation differs from a real node.
+//! The interface to a data directory's storage, which the simulator replaces with its own.
 
 use std::fmt::Debug;
 use std::io;
 use std::path::Path;
 
-use super::{DataDirError, PeriodicWriter};
+use rules::member::DiskHealth;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::DataDirError;
 use crate::codec;
 use crate::database::{Log, StoreError};
 use crate::rollback_guard::RollbackGuard;
-use rules::member::DiskHealth;
 
-/// The files of a data directory, while a process uses them: a [`Directory`](super::directory) or a
-/// `MemoryDisk`. No other process can use them until this is dropped.
+/// Exclusive access to the files of a data directory, either [real](super::directory) or simulated.
+/// No other process can use them until this is dropped.
 pub(crate) trait Files: Debug + Send + Sync {
     /// Returns the path of the directory, for messages.
     fn path(&self) -> &Path;
 
-    /// Reads and syncs a file. A missing one is an error, and never a default.
+    /// Reads a file and makes sure that it is durable. A missing file is reported as data loss.
     fn read(&self, name: &'static str) -> Result<Vec<u8>, DataDirError>;
 
-    /// Replaces a file in one step, durably.
+    /// Replaces a file atomically and durably.
     fn write(&self, name: &'static str, content: &[u8]) -> io::Result<()>;
 
     /// Overwrites part of a file in place, as [`disk::overwrite`](crate::disk::overwrite) does.
@@ -31,19 +34,33 @@ pub(crate) trait Files: Debug + Send + Sync {
         bytes: &[u8],
     ) -> io::Result<bool>;
 
-    /// Returns the state of the disk.
+    /// Checks the free space, and creates or releases the reserve accordingly.
     fn check_disk(&self) -> DiskHealth;
 
     /// Opens the database, and syncs what was read.
     fn open_database(&self, guard: &RollbackGuard) -> Result<Log, StoreError>;
 
-    /// Calls [`PeriodicWriter::write`] regularly, and [`PeriodicWriter::close`] when the returned value is dropped.
-    fn run_periodically(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>>;
+    /// Runs `task` in the background at the rollback guard's interval. Dropping the returned handle
+    /// closes the task.
+    fn run_periodically(&self, task: Box<dyn PeriodicTask>) -> io::Result<Box<dyn Debug + Send>>;
+}
+
+/// The background work of an open data directory. A real node runs it on a thread, whereas the
+/// simulator needs it to be an async task on virtual time.
+pub(crate) trait PeriodicTask: Debug + Send {
+    /// Returns the log whose progress the task records.
+    fn log(&self) -> &Log;
+
+    /// Writes whatever has changed since the last call.
+    fn write(&mut self) -> io::Result<()>;
+
+    /// Performs the final write of a clean shutdown.
+    fn close(self: Box<Self>) -> io::Result<()>;
 }
 
 impl dyn Files + '_ {
     /// Reads a file and decodes it with `codec`.
-    pub(super) fn decode<T: serde::de::DeserializeOwned>(
+    pub(super) fn decode<T: DeserializeOwned>(
         &self,
         name: &'static str,
     ) -> Result<T, DataDirError> {
@@ -51,12 +68,8 @@ impl dyn Files + '_ {
             .map_err(|error| DataDirError::damaged(&self.path().join(name), error))
     }
 
-    /// Encodes a value and replaces a file by it.
-    pub(super) fn encode(
-        &self,
-        name: &'static str,
-        value: &impl serde::Serialize,
-    ) -> io::Result<()> {
+    /// Encodes a value and replaces a file with it.
+    pub(super) fn encode(&self, name: &'static str, value: &impl Serialize) -> io::Result<()> {
         self.write(name, &codec::encode(value)?)
     }
 }

@@ -1,9 +1,9 @@
 //! Reads and writes the rollback guard's file, which has two formats.
 //!
-//! - A running node uses format 2: [`slots`] that hold the guard and the peer records. Overwriting a
-//!   slot writes one block, whereas replacing a file writes about 16 on a journaling file system.
-//! - A clean shutdown restores format 1: one frame with the guard, and the peer records in their own
-//!   file. This is the only format that versions up to 0.7.0 read.
+//! - A running node uses format 2: [`slots`] that hold the guard and the peer records. Overwriting
+//!   a slot writes one block, whereas replacing a file writes about 16 on a journaling file system.
+//! - A clean shutdown restores format 1: one frame with the guard, and the peer records in their
+//!   own file. This is the only format that versions up to 0.7.0 read.
 //!
 //! **Invariant:** both formats use the same file name, and one replaces the other atomically. No
 //! version can therefore find a stale guard beside a current one that it doesn't know about.
@@ -13,9 +13,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::DataDirError;
 use super::files::Files;
+use super::layout::GUARD;
 use super::slots::{self, Slots, Update};
-use super::{DataDirError, GUARD};
 use crate::hello::PeerRecord;
 use crate::rollback_guard::RollbackGuard;
 use crate::{codec, disk};
@@ -63,7 +64,8 @@ impl StoredGuard {
         if newest.other_slot_is_damaged {
             tracing::warn!(
                 path = %path.display(),
-                "one slot of the rollback guard is unreadable, which can happen after a power cut; using the other slot"
+                "one slot of the rollback guard is unreadable, which can happen after a power cut; \
+                 using the other slot"
             );
         }
         let (guard, peers) =
@@ -92,13 +94,16 @@ impl GuardFile {
         let record = codec::encode(&(guard, peers))?;
         if let Some(slots) = &mut self.slots
             && let Some(update) = slots.prepare(&record)
-            && self.location.overwrite(slots.bytes(), &update)?
         {
-            slots.apply(update);
-            return Ok(());
+            let overwritten = self.location.overwrite(slots.bytes(), &update)?;
+            if overwritten {
+                slots.apply(update);
+                return Ok(());
+            }
         }
 
-        // This is the first write, the record has outgrown its slot, or someone else changed the file.
+        // This is the first write, the record has outgrown its slot, or someone else changed the
+        // file.
         let slots = Slots::new(&record)?;
         self.location.replace(slots.bytes())?;
         self.slots = Some(slots);

@@ -1,8 +1,12 @@
-//! Converts the data directory of 5d0fd31 and 27e3e53, the first two published builds.
+//! Converts the data directories of the pre-release builds 5d0fd31 and 27e3e53.
 //!
-//! The new files are first written to `converting`. Then the old identity is deleted, so that no version
-//! opens a mixture, and the new files replace the old ones. Until the old identity is deleted, the earlier
-//! version can start again, so each try begins with the old files. After that, the next start continues.
+//! The conversion can be interrupted at any point:
+//!
+//! 1. The new files are staged in `converting/`. The old build can still run and modify its files,
+//!    so an interrupted attempt starts over.
+//! 2. The old identity is deleted. This is the commit point, and it keeps any version from opening
+//!    a mixture of old and new files.
+//! 3. The staged files are moved into place. An interrupted attempt resumes from here.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,22 +15,20 @@ use std::{fs, io};
 use rules::member::Fingerprint;
 use zeroize::Zeroizing;
 
+use super::DataDirError;
 use super::directory::{Directory, read};
 use super::files::Files;
-use super::open::read_guards;
-use super::{CONVERTING, DATABASE, DataDirError, GUARD, IDENTITY, PEERS, SNAPSHOT, check_guard};
-use crate::codec::forms::Form;
-use crate::codec::{self};
+use super::guard_check::{check_guard, read_guards};
+use super::layout::{CONVERTING, DATABASE, GUARD, IDENTITY, LEGACY_GUARD, PEERS, SNAPSHOT};
+use crate::codec::{self, forms::Form};
 use crate::hello::Boot;
 use crate::identity::{ClusterBinding, ClusterState, Identity, NodeKey};
 use crate::types::{LogId, Vote};
 use crate::{disk, state_machine};
 
-/// The rollback guard of 5d0fd31.
-pub(super) const OLD_GUARD: &str = "guard";
-
-/// The directories with rejected PINs, in 5d0fd31 and now. An HSM must not get these again.
-const REJECTED_PINS: (&str, &str) = ("refused-pins", "rejected-pins");
+// Rejected PINs must be carried over, because retrying one could lock the HSM.
+const LEGACY_REJECTED_PINS: &str = "refused-pins";
+const REJECTED_PINS: &str = "rejected-pins";
 
 /// The key, the cluster, and whether the node was removed.
 type OldIdentity = (Zeroizing<Vec<u8>>, Option<ClusterBinding>, bool);
@@ -39,37 +41,44 @@ type OldPeer = (
     Option<Form<LogId>>,
 );
 
-/// Converts the directory `path`, if one of these versions has written it.
+/// Converts the locked directory at `path` if a pre-release build wrote it.
 pub(super) fn convert(path: &Path, mirror: Option<&Path>) -> Result<(), DataDirError> {
-    let new = path.join(CONVERTING);
+    let staging = path.join(CONVERTING);
+
     if disk::exists(&path.join(IDENTITY))? {
-        let Some(identity) = old_identity(path)? else {
-            disk::remove(&new)?; // its last step
+        let identity = read_old_identity(path)?;
+        // Anything here is left over from either an uncommitted or a completed conversion.
+        disk::remove(&staging)?;
+        let Some(identity) = identity else {
             return Ok(());
         };
-        disk::remove(&new)?;
-        disk::create_dir(&new)?;
-        write(path, mirror, &identity, &Directory::lock(&new)?)?;
+
+        disk::create_dir(&staging)?;
+        stage_files(path, mirror, &identity, &Directory::lock(&staging)?)?;
+
         disk::remove(&path.join(IDENTITY))?;
         disk::sync_dir(path)?;
-    } else if !disk::exists(&new.join(IDENTITY))? {
+    } else if !disk::exists(&staging.join(IDENTITY))? {
         return Ok(());
     }
-    replace(path, &new)?;
+
+    install_staged_files(path, &staging)?;
     tracing::info!(path = %path.display(), "converted the data directory of an earlier version");
     Ok(())
 }
 
-/// Reads the identity, if it has the old form.
-fn old_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
+/// Reads the identity, or returns `None` if it isn't in the old format.
+fn read_old_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
     let file = path.join(IDENTITY);
     let frame = Zeroizing::new(read(&file)?);
     if Identity::decode(&frame).is_ok() {
         return Ok(None);
     }
     let Ok((key, cluster, is_removed)) = codec::decode::<OldIdentity>(&frame) else {
-        return Ok(None); // it is damaged, or newer
+        // The file is corrupt or from a newer version. Opening the directory will report that.
+        return Ok(None);
     };
+
     let key = NodeKey::from_pkcs8(key).map_err(|error| DataDirError::damaged(&file, error))?;
     let cluster = match cluster {
         _ if is_removed => ClusterState::Removed,
@@ -79,64 +88,74 @@ fn old_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
     Ok(Some(Identity { key, cluster }))
 }
 
-/// Writes the new files to the directory `new`, durably, and the identity last.
-fn write(
+/// Durably writes the converted files to `staging`, ending with the identity.
+fn stage_files(
     path: &Path,
     mirror: Option<&Path>,
     identity: &Identity,
-    new: &dyn Files,
+    staging: &dyn Files,
 ) -> Result<(), DataDirError> {
-    let is_oldest = disk::exists(&path.join(OLD_GUARD))?;
-    let guard = path.join(if is_oldest { OLD_GUARD } else { GUARD });
-    let guard = read_guards(&guard, &read(&guard)?, mirror, identity.fingerprint())?.guard;
-    let peers: BTreeMap<u64, OldPeer> = codec::decode(&read(&path.join(PEERS))?)
+    let is_5d0fd31 = disk::exists(&path.join(LEGACY_GUARD))?;
+    let guard_path = path.join(if is_5d0fd31 { LEGACY_GUARD } else { GUARD });
+    let guard_bytes = read(&guard_path)?;
+    let guard = read_guards(&guard_path, &guard_bytes, mirror, identity.fingerprint())?.guard;
+
+    let old_peers: BTreeMap<u64, OldPeer> = codec::decode(&read(&path.join(PEERS))?)
         .map_err(|error| DataDirError::damaged(&path.join(PEERS), error))?;
-    let add_address = |(id, (key, boot, vote, committed))| {
-        let no_address = None::<String>;
-        (id, (key, boot, vote, committed, no_address))
-    };
-    let peers: BTreeMap<_, _> = peers.into_iter().map(add_address).collect();
-    let database = new.path().join(DATABASE);
+    let mut peers = BTreeMap::new();
+    for (id, (key, boot, vote, committed)) in old_peers {
+        let address = None::<String>;
+        peers.insert(id, (key, boot, vote, committed, address));
+    }
+
+    let database = staging.path().join(DATABASE);
     disk::copy_files(&path.join(DATABASE), &database)?;
     if disk::exists(&path.join(SNAPSHOT))? {
-        new.write(SNAPSHOT, &read(&path.join(SNAPSHOT))?)?;
+        staging.write(SNAPSHOT, &read(&path.join(SNAPSHOT))?)?;
     }
+
     if let ClusterState::Bound(_) = identity.cluster {
-        let opened = new.open_database(&guard);
-        let log = opened.map_err(|error| error.with_path(new.path(), path))?;
+        let log = staging
+            .open_database(&guard)
+            .map_err(|error| error.with_path(staging.path(), path))?;
         check_guard(&log, &guard)?;
-        state_machine::legacy::convert(&log, u16::from(!is_oldest))?;
+        let log_format = if is_5d0fd31 { 0 } else { 1 };
+        state_machine::legacy::convert(&log, log_format)?;
     }
     for entry in fs::read_dir(&database).map_err(|error| disk::at(&database, error))? {
         disk::sync_file(&entry?.path())?;
     }
-    new.encode(GUARD, &guard)?;
-    new.encode(PEERS, &peers)?;
-    new.write(IDENTITY, &identity.encode().map_err(io::Error::from)?)?;
+
+    staging.encode(GUARD, &guard)?;
+    staging.encode(PEERS, &peers)?;
+    staging.write(IDENTITY, &identity.encode().map_err(io::Error::from)?)?;
     disk::sync_dir(path)?;
     Ok(())
 }
 
-/// Moves the new files to their places, and the identity last.
-fn replace(path: &Path, new: &Path) -> Result<(), DataDirError> {
-    let (old_pins, pins) = REJECTED_PINS;
-    if disk::exists(&path.join(old_pins))? {
-        disk::create_dir(&path.join(pins))?;
-        for entry in fs::read_dir(path.join(old_pins))? {
+/// Moves the staged files into place. Every step is safe to repeat.
+fn install_staged_files(path: &Path, staging: &Path) -> Result<(), DataDirError> {
+    let old_pins = path.join(LEGACY_REJECTED_PINS);
+    if disk::exists(&old_pins)? {
+        let new_pins = path.join(REJECTED_PINS);
+        disk::create_dir(&new_pins)?;
+        for entry in fs::read_dir(&old_pins)? {
             let entry = entry?;
-            disk::rename(&entry.path(), &path.join(pins).join(entry.file_name()))?;
+            disk::rename(&entry.path(), &new_pins.join(entry.file_name()))?;
         }
     }
-    for name in [old_pins, OLD_GUARD] {
-        disk::remove(&path.join(name))?;
-    }
+    disk::remove(&old_pins)?;
+    disk::remove(&path.join(LEGACY_GUARD))?;
+
+    // The identity goes last, because its presence marks the directory as usable.
     for name in [DATABASE, SNAPSHOT, GUARD, PEERS, IDENTITY] {
-        if disk::exists(&new.join(name))? {
+        if disk::exists(&staging.join(name))? {
             disk::remove(&path.join(name))?;
-            disk::rename(&new.join(name), &path.join(name))?;
+            disk::rename(&staging.join(name), &path.join(name))?;
         }
     }
-    disk::remove(new)?;
+
+    disk::remove(staging)?;
     disk::sync_dir(path)?;
     Ok(())
 }

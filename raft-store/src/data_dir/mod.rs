@@ -1,90 +1,74 @@
-//! The data directory of a node.
+//! A node's data directory, which holds its identity and all of its persistent state.
 //!
 //! ```text
-//! <data_dir>/        locked while a process uses it
-//!   creating         exists while `create` runs; such a directory was never opened
-//!   identity         the node's key and its cluster
-//!   boot             the number of starts and the nonce of the last one
-//!   rollback-guard   what the database must still contain and, until a clean shutdown, the peer records
-//!   peers            the peer records as of the last clean shutdown
-//!   snapshot         the published snapshot, if there is one
-//!   last-signed.json the last signatures, to show them to other clusters
-//!   reserve          space for when the disk is full
-//!   admin.sock       the socket for commands of this machine (`node/src/admin`)
-//!   old-node-1/      data of an earlier node, after `quorate init --again`
-//!   db/              RocksDB
-//!   db.checked/      a copy, while a torn write-ahead log is checked
-//!   converting/      new files, while the directory of an earlier version is converted
+//! <data_dir>/         locked while a process is using it
+//!   creating          marks a directory whose creation hasn't finished
+//!   identity          the node's key and its cluster
+//!   boot              the number of starts, and the nonce of the latest one
+//!   rollback-guard    what the database must contain; also the peer records while the node runs
+//!   peers             the peer records as of the last clean shutdown
+//!   snapshot          the latest snapshot, if any
+//!   last-signed.json  the latest signatures, as evidence for competing clusters
+//!   reserve           space that is released when the disk fills up
+//!   admin.sock        the socket for the CLI (`node/src/admin`)
+//!   old-node-1/       the files of a node that `quorate init --again` replaced
+//!   db/               RocksDB
+//!   db.checked/       a temporary copy for checking a torn write-ahead log
+//!   converting/       staged files while an older version's directory is being converted
 //! ```
 //!
-//! **Invariant:** [`DataDir::create`] and [`DataDir::open`] are separate. `open` refuses a
-//! directory in which anything is missing, incomplete, foreign or damaged, and never assumes that
-//! nothing was signed.
+//! **Invariant:** only an explicit [`DataDir::create`] initializes a directory. [`DataDir::open`]
+//! fails if anything is missing, incomplete, foreign or corrupt, rather than assuming that the node
+//! has never signed.
 
 pub(crate) mod create;
 mod directory;
 mod error;
 pub(crate) mod files;
+mod guard_check;
 mod guard_file;
+pub(crate) mod layout;
 mod legacy;
-mod open;
 mod peers;
 mod periodic_writer;
 mod reserve;
 mod slots;
 
 use std::fmt::Debug;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io, thread};
 
 use parking_lot::Mutex;
-use rules::member::Fingerprint;
+use rules::member::{DiskHealth, Fingerprint};
+use zeroize::Zeroizing;
 
+use self::directory::Directory;
 pub use self::error::{CREATE_AGAIN, DataDirError};
 use self::files::Files;
+use self::guard_check::{check_guard, read_guards};
+use self::guard_file::StoredGuard;
+use self::layout::{BOOT, GUARD, IDENTITY, LAST_SIGNED, PEERS, RESERVE};
+pub use self::layout::{FileId, file_id};
 pub use self::peers::PeerRecords;
-pub(crate) use self::periodic_writer::PeriodicWriter;
+use self::periodic_writer::PeriodicWriter;
 use crate::audit::{AuditEvent, Auditor};
 use crate::database::{Log, StoreError};
+use crate::disk;
 use crate::hello::Boot;
 use crate::identity::{ClusterBinding, ClusterState, Identity};
 use crate::rollback_guard::RollbackGuard;
-use rules::member::DiskHealth;
 
-const CREATING: &str = "creating";
-pub(crate) const IDENTITY: &str = "identity";
-const BOOT: &str = "boot";
-const GUARD: &str = "rollback-guard";
-const PEERS: &str = "peers";
-const SNAPSHOT: &str = "snapshot";
-const LAST_SIGNED: &str = "last-signed.json";
-const RESERVE: &str = "reserve";
-const DATABASE: &str = "db";
-const CONVERTING: &str = "converting";
-
-/// The device and the number of a file or directory.
-pub type FileId = (u64, u64);
-
-/// Returns the id of what is at a path now. It changes when a volume is mounted there.
-#[must_use]
-pub fn file_id(path: &Path) -> Option<FileId> {
-    let metadata = fs::metadata(path).ok()?;
-    Some((metadata.dev(), metadata.ino()))
-}
-
-/// The data directory of a node, opened for one start. No other process can use it until this is
-/// dropped.
+/// An open data directory. No other process can use the directory until this is dropped.
 #[derive(Debug)]
 pub struct DataDir {
-    // Dropped first: it writes the guard a last time.
+    // Declared first, so that the final guard is written before anything else is dropped.
     periodic_writer: Mutex<Option<Box<dyn Debug + Send>>>,
-    /// The result of [`DataDir::read_ahead`], until it is used.
-    database: Mutex<Option<Result<Log, StoreError>>>,
+    /// The result of [`DataDir::read_ahead`], until [`DataDir::open_store`] takes it.
+    preopened_log: Mutex<Option<Result<Log, StoreError>>>,
     identity: Mutex<Arc<Identity>>,
     boot: Boot,
-    /// The guard that was found.
+    /// The guard as it was at startup. The periodic writer maintains its own copy.
     guard: RollbackGuard,
     mirror: Option<PathBuf>,
     peers: PeerRecords,
@@ -92,69 +76,168 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Returns the id of the user who owns the node in a directory, if there is a node.
-    #[must_use]
-    pub fn owner(path: &Path) -> Option<u32> {
-        let identity = fs::metadata(path.join(IDENTITY)).ok()?;
-        Some(identity.uid())
+    /// Locks and checks a data directory, and increments its boot counter. The database is opened
+    /// separately, by [`Self::open_store`].
+    ///
+    /// `mirror` is the path of the rollback guard's copy on another volume, if one is configured.
+    ///
+    /// # Errors
+    /// Fails if the directory can't be used. A node that gives up should exit with the error's
+    /// [`exit_code`](DataDirError::exit_code).
+    pub fn open(path: &Path, mirror: Option<&Path>) -> Result<Self, DataDirError> {
+        let id_before_lock = file_id(path);
+        if !path.is_dir() {
+            return Err(DataDirError::Empty(path.to_owned()));
+        }
+
+        let directory = Directory::lock(path)?;
+        legacy::convert(path, mirror)?;
+        directory::check_initialized(path)?;
+        // If the disk is full, this frees up space for the writes below.
+        reserve::update(&path.join(RESERVE))?;
+
+        // If a volume was mounted in the meantime, our lock could be on the directory beneath it.
+        if file_id(path) != id_before_lock {
+            let path = path.display();
+            let message = format!("{path}: a volume was just mounted here; try again");
+            return Err(io::Error::other(message).into());
+        }
+
+        let mut nonce = [0; 16];
+        getrandom::fill(&mut nonce).map_err(io::Error::other)?;
+        let opened = Self::load(Arc::new(directory), mirror, nonce)?;
+        disk::sync_ancestors(path)?;
+
+        if opened.guard.mirrored && mirror.is_none() {
+            tracing::warn!(
+                path = %path.display(),
+                "the rollback guard had a second copy; without `rollback_guard_file` in the \
+                 configuration, a restored disk may not be noticed"
+            );
+        }
+        Ok(opened)
     }
 
-    /// Returns the path.
+    /// Loads a node from real or simulated files. `nonce` must be different for each start.
+    pub(crate) fn load(
+        files: Arc<dyn Files>,
+        mirror: Option<&Path>,
+        nonce: [u8; 16],
+    ) -> Result<Self, DataDirError> {
+        let identity = Identity::decode(&Zeroizing::new(files.read(IDENTITY)?))
+            .map_err(|error| DataDirError::damaged(&files.path().join(IDENTITY), error))?;
+        check_not_retired(files.path(), &identity.cluster)?;
+
+        let path = files.path().join(GUARD);
+        let StoredGuard { guard, peers } =
+            read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
+
+        // Read the `peers` file even if the guard supersedes it, because a missing or corrupt file
+        // is evidence of data loss.
+        let peers_at_last_shutdown = files.decode(PEERS)?;
+        let peers = PeerRecords::new(peers.unwrap_or(peers_at_last_shutdown));
+
+        let boot = record_boot(&*files, &guard, nonce)?;
+        Ok(Self {
+            periodic_writer: Mutex::new(None),
+            preopened_log: Mutex::new(None),
+            identity: Mutex::new(Arc::new(identity)),
+            boot,
+            guard,
+            mirror: mirror.map(Path::to_owned),
+            peers,
+            files,
+        })
+    }
+
+    /// Reads a node's identity without locking its directory, so it works while the node runs.
+    pub fn identity_at(path: &Path) -> Option<Identity> {
+        let frame = Zeroizing::new(fs::read(path.join(IDENTITY)).ok()?);
+        Identity::decode(&frame).ok()
+    }
+
+    /// Reads a node's cluster state without locking its directory. The result can be stale, so use
+    /// it only to give advice.
+    pub fn cluster_at(path: &Path) -> Option<ClusterState> {
+        Some(Self::identity_at(path)?.cluster)
+    }
+
+    /// Returns the ID of the user who owns the node in a directory, if there is a node.
+    #[must_use]
+    pub fn owner(path: &Path) -> Option<u32> {
+        layout::owner(path)
+    }
+
     pub fn path(&self) -> &Path {
         self.files.path()
     }
 
-    /// Returns the current identity of the node.
     pub fn identity(&self) -> Arc<Identity> {
         Arc::clone(&self.identity.lock())
     }
 
-    /// Returns the fingerprint of the node.
     pub fn fingerprint(&self) -> Fingerprint {
         self.identity().fingerprint()
     }
 
-    /// Returns whether the node is in a cluster.
     pub fn cluster(&self) -> ClusterState {
         self.identity().cluster.clone()
     }
 
-    /// Returns this start of the node.
     pub fn boot(&self) -> Boot {
         self.boot
     }
 
-    /// Returns what the node remembers of its peers.
     pub fn peer_records(&self) -> &PeerRecords {
         &self.peers
     }
 
-    /// Returns the file with the last signatures, if it can be read. It never allows a signature.
+    /// Reads `last-signed.json`. Errors are ignored, because the file never authorizes a signature.
     pub fn last_signed(&self) -> Option<Vec<u8>> {
         self.files.read(LAST_SIGNED).ok()
     }
 
-    /// Replaces that file.
+    /// Durably replaces `last-signed.json`.
     pub fn store_last_signed(&self, content: &[u8]) -> io::Result<()> {
         self.files.write(LAST_SIGNED, content)
     }
 
-    /// Returns the state of the disk.
+    /// Checks the free space, and creates or releases the reserve accordingly.
     pub fn check_disk(&self) -> DiskHealth {
         self.files.check_disk()
     }
 
-    /// Binds the node to a cluster, durably. It is safe to repeat.
+    /// Durably binds the node to a cluster. Repeating the same binding has no effect.
     pub fn bind(&self, binding: ClusterBinding) -> Result<(), DataDirError> {
         let mut identity = self.identity.lock();
-        if is_bound(self.path(), &identity, &binding)? {
-            return Ok(());
+        check_not_retired(self.path(), &identity.cluster)?;
+
+        if let ClusterState::Bound(bound) = &identity.cluster {
+            if *bound == binding {
+                return Ok(());
+            }
+            return Err(DataDirError::OtherCluster {
+                path: self.path().to_owned(),
+                cluster: hex::encode(bound.cluster_id),
+                requested: hex::encode(binding.cluster_id),
+            });
         }
+
+        let own = identity.fingerprint();
+        let member = binding.members.get(&binding.me);
+        if member.is_none_or(|member| member.fingerprint != own) {
+            return Err(DataDirError::NotAMember {
+                path: self.path().to_owned(),
+                id: binding.me,
+                own,
+            });
+        }
+
         self.set_cluster(&mut identity, ClusterState::Bound(binding))
     }
 
-    /// Stores that the node can never return: it is [`ClusterState::Removed`] or
-    /// [`ClusterState::Outdated`]. Its data cannot be opened again.
+    /// Marks the node as [`ClusterState::Removed`] or [`ClusterState::Outdated`], after which the
+    /// directory can never be opened again.
     pub fn retire(&self, state: ClusterState) -> Result<(), DataDirError> {
         self.set_cluster(&mut self.identity.lock(), state)
     }
@@ -166,94 +249,88 @@ impl DataDir {
     ) -> Result<(), DataDirError> {
         let mut changed = Identity::clone(identity);
         changed.cluster = cluster;
+
+        // Write first, so that nothing acts on a state that a crash could undo.
         self.files
             .write(IDENTITY, &changed.encode().map_err(io::Error::from)?)?;
         *identity = Arc::new(changed);
         Ok(())
     }
 
-    /// Does the slow part of [`Self::open_store`] while `work` runs, if the node is in a cluster. That function
-    /// returns any error.
+    /// Runs `work` while another thread opens the database, to shorten a cluster member's startup.
+    /// Any error is deferred until [`Self::open_store`].
     pub fn read_ahead<T>(&self, work: impl FnOnce() -> T) -> T {
-        let open = || *self.database.lock() = Some(self.files.open_database(&self.guard));
+        let open = || {
+            let log = self.files.open_database(&self.guard);
+            *self.preopened_log.lock() = Some(log);
+        };
+
         thread::scope(|scope| {
             if let ClusterState::Bound(_) = self.cluster() {
-                // Without a thread, it is opened later.
+                // If the thread can't be spawned, `open_store` opens the database itself.
                 thread::Builder::new().spawn_scoped(scope, open).ok();
             }
             work()
         })
     }
 
-    /// Opens the log, compares it with the rollback guard, and syncs what was read. From
-    /// then on, the guard and the peer records are written regularly. Call it once.
+    /// Opens the log and checks it against the rollback guard, then starts updating the guard and
+    /// the peer records in the background. Call this only once.
     pub fn open_store(&self, auditor: &Auditor) -> Result<Log, DataDirError> {
-        let opened = self.database.lock().take();
-        let log = opened.unwrap_or_else(|| self.files.open_database(&self.guard))?;
-        check_log(&log, &self.guard, self.boot, auditor)?;
+        let preopened = self.preopened_log.lock().take();
+        let log = preopened.unwrap_or_else(|| self.files.open_database(&self.guard))?;
+        check_guard(&log, &self.guard)?;
+
+        auditor.emit(|| AuditEvent::Boot {
+            counter: self.boot.counter,
+        });
+        // The previous process reported everything up to the guard, but it may have been killed
+        // before it could report the later entries.
+        log.set_auditor(auditor, self.guard.committed)?;
 
         let writer = PeriodicWriter::start(self, log.clone())?;
-        *self.periodic_writer.lock() = Some(self.files.run_periodically(writer)?);
+        *self.periodic_writer.lock() = Some(self.files.run_periodically(Box::new(writer))?);
         Ok(log)
     }
 
-    /// Syncs everything and writes the guard a last time. Dropping does the same, but it is not
-    /// known when the last task drops its handle.
+    /// Syncs the log and writes the final guard. Dropping the directory does the same, but other
+    /// tasks could keep it alive until the process exits.
     pub fn close(&self) {
         drop(self.periodic_writer.lock().take());
     }
 }
 
-/// Compares a log with the rollback guard, and reports this start and the log to `auditor`.
-fn check_log(
-    log: &Log,
+fn check_not_retired(dir: &Path, cluster: &ClusterState) -> Result<(), DataDirError> {
+    match cluster {
+        ClusterState::Removed => Err(DataDirError::RemovedFromCluster(dir.to_owned())),
+        ClusterState::Outdated => Err(DataDirError::Outdated(dir.to_owned())),
+        ClusterState::None | ClusterState::Joining(_) | ClusterState::Bound(_) => Ok(()),
+    }
+}
+
+/// Increments the boot counter. The new value must be durable before any peer sees it, because a
+/// node that reused a counter after a crash would be mistaken for a clone.
+fn record_boot(
+    files: &dyn Files,
     guard: &RollbackGuard,
-    boot: Boot,
-    auditor: &Auditor,
-) -> Result<(), DataDirError> {
-    check_guard(log, guard)?;
-    let counter = boot.counter;
-    auditor.emit(|| AuditEvent::Boot { counter });
-    // An earlier process has reported everything up to the guard.
-    log.set_auditor(auditor, guard.committed)?;
-    Ok(())
-}
+    nonce: [u8; 16],
+) -> Result<Boot, DataDirError> {
+    let path = files.path().join(BOOT);
+    let last: Boot = files.decode(BOOT)?;
 
-/// Compares a log with the rollback guard.
-fn check_guard(log: &Log, guard: &RollbackGuard) -> Result<(), DataDirError> {
-    let committed = guard.committed.map(|id| log.id_at(id.index)).transpose()?;
-    let checked = guard.check(&log.found(), committed.flatten());
-    checked.map_err(|error| DataDirError::RolledBack {
-        path: log.path().to_owned(),
-        error,
-    })
-}
+    // The guard or its mirror can only be ahead if this file was restored from a copy.
+    if last.counter < guard.boot {
+        let reason = format!(
+            "the boot counter is {}, but the rollback guard has {}",
+            last.counter, guard.boot
+        );
+        return Err(DataDirError::damaged(&path, reason));
+    }
+    let Some(counter) = last.counter.checked_add(1) else {
+        return Err(DataDirError::damaged(&path, "the boot counter is too high"));
+    };
 
-/// Returns whether a node already has the binding `requested`.
-fn is_bound(
-    path: &Path,
-    identity: &Identity,
-    requested: &ClusterBinding,
-) -> Result<bool, DataDirError> {
-    open::check_not_retired(path, &identity.cluster)?;
-    if let ClusterState::Bound(bound) = &identity.cluster {
-        if bound == requested {
-            return Ok(true);
-        }
-        return Err(DataDirError::OtherCluster {
-            path: path.to_owned(),
-            cluster: hex::encode(bound.cluster_id),
-            requested: hex::encode(requested.cluster_id),
-        });
-    }
-    let own = identity.fingerprint();
-    let member = requested.members.get(&requested.me);
-    if member.is_none_or(|member| member.fingerprint != own) {
-        return Err(DataDirError::NotAMember {
-            path: path.to_owned(),
-            id: requested.me,
-            own,
-        });
-    }
-    Ok(false)
+    let boot = Boot { counter, nonce };
+    files.encode(BOOT, &boot)?;
+    Ok(boot)
 }

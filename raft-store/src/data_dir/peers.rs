@@ -1,4 +1,4 @@
-//! Stores what a node remembers of its peers.
+//! The in-memory table of peer records, which is saved along with the rollback guard.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use rules::names::Address;
 
 use crate::hello::{Boot, Hello, PeerCheckError, PeerRecord};
 
-/// What a node remembers of its peers, by node id. Clones share it.
+/// The [`PeerRecord`] of each peer, by node ID. Clones share the same table.
 #[derive(Debug, Clone, Default)]
 pub struct PeerRecords(Arc<Mutex<BTreeMap<u64, PeerRecord>>>);
 
@@ -17,18 +17,18 @@ impl PeerRecords {
         Self(Arc::new(Mutex::new(peers)))
     }
 
-    /// Compares a hello with the record of the peer, and updates the record.
+    /// Checks a status message against the peer's record, and updates the record if it passes.
     pub fn check(&self, peer: u64, hello: &Hello) -> Result<(), PeerCheckError> {
         self.0.lock().entry(peer).or_default().check(hello)
     }
 
-    /// Returns the last boot of a peer that was trusted.
+    /// Returns the boot that the peer reported in its last trusted status message.
     #[must_use]
     pub fn boot(&self, peer: u64) -> Option<Boot> {
         self.0.lock().get(&peer)?.boot
     }
 
-    /// Returns the last address of a peer.
+    /// Returns the peer's last known address.
     #[must_use]
     pub fn address(&self, peer: u64) -> Option<Address> {
         self.0.lock().get(&peer)?.address.as_ref()?.parse().ok()
@@ -36,8 +36,8 @@ impl PeerRecords {
 
     /// Returns a member with its current address. The member can also be this node.
     ///
-    /// **Invariant:** every address that is shown or exported comes from here. The Raft membership only has the address
-    /// at which a node first joined.
+    /// **Invariant:** every address that is shown or exported comes from here. The Raft membership
+    /// only has the address at which a node first joined.
     pub fn present(&self, peer: u64, member: &Member) -> Member {
         Member {
             address: self.address(peer).unwrap_or_else(|| member.address.clone()),
@@ -50,7 +50,7 @@ impl PeerRecords {
         self.0.lock().entry(peer).or_default().address = Some(address.to_string());
     }
 
-    /// Returns all records.
+    /// Returns a copy of the table, so that the lock isn't held while it is written to disk.
     pub(super) fn all(&self) -> BTreeMap<u64, PeerRecord> {
         self.0.lock().clone()
     }

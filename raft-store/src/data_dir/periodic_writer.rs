@@ -4,27 +4,28 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use super::files::Files;
+use super::files::{Files, PeriodicTask};
 use super::guard_file::{GuardFile, Location};
-use super::{DataDir, PEERS, PeerRecords};
+use super::layout::PEERS;
+use super::{DataDir, PeerRecords};
 use crate::database::Log;
 use crate::hello::PeerRecord;
 use crate::rollback_guard::RollbackGuard;
 
-/// Writes the files that change regularly.
 #[derive(Debug)]
-pub(crate) struct PeriodicWriter {
+pub(super) struct PeriodicWriter {
     files: Arc<dyn Files>,
     primary: GuardFile,
     mirror: Option<GuardFile>,
     guard: RollbackGuard,
     peers: PeerRecords,
     written_peers: BTreeMap<u64, PeerRecord>,
-    pub(super) log: Log,
+    log: Log,
 }
 
 impl PeriodicWriter {
-    /// Writes the first guard of this boot. `log` must already have passed the previous guard's check.
+    /// Writes the first guard of this boot. `log` must already have passed the previous guard's
+    /// check.
     pub(super) fn start(dir: &DataDir, log: Log) -> io::Result<Self> {
         let mut guard = RollbackGuard {
             boot: dir.boot.counter,
@@ -42,14 +43,34 @@ impl PeriodicWriter {
             log,
         };
 
-        // A new mirror must exist before the guard says so, or a crash here would look like its loss.
+        // A new mirror must exist before the guard says so, or a crash here would look like its
+        // loss.
         writer.write_mirror()?;
         writer.primary.write(&writer.guard, &writer.written_peers)?;
         Ok(writer)
     }
 
-    /// Writes whatever has changed.
-    pub(crate) fn write(&mut self) -> io::Result<()> {
+    /// Raises the guard to what is durable now, and returns whether it has changed.
+    fn update_guard(&mut self) -> io::Result<bool> {
+        self.log.write_committed()?;
+        Ok(self.guard.update(&self.log.durable()))
+    }
+
+    fn write_mirror(&mut self) -> io::Result<()> {
+        let Some(mirror) = &mut self.mirror else {
+            return Ok(());
+        };
+        let no_peers = BTreeMap::new();
+        mirror.write(&self.guard, &no_peers)
+    }
+}
+
+impl PeriodicTask for PeriodicWriter {
+    fn log(&self) -> &Log {
+        &self.log
+    }
+
+    fn write(&mut self) -> io::Result<()> {
         let guard_changed = self.update_guard()?;
         let peers = self.peers.all();
         if guard_changed || peers != self.written_peers {
@@ -64,26 +85,16 @@ impl PeriodicWriter {
 
     /// Writes everything one last time, in the format that earlier versions can read.
     ///
-    /// **Invariant:** the `peers` file is stale while a node runs, so it is brought up to date before
-    /// the guard returns to the format that relies on it.
-    pub(crate) fn close(mut self) -> io::Result<()> {
+    /// **Invariant:** the `peers` file is stale while a node runs, so it is brought up to date
+    /// before the guard returns to the format that relies on it.
+    fn close(mut self: Box<Self>) -> io::Result<()> {
         self.update_guard()?;
         self.files.encode(PEERS, &self.peers.all())?;
+
         self.primary.close(&self.guard)?;
-        self.mirror
-            .map_or(Ok(()), |mirror| mirror.close(&self.guard))
-    }
-
-    /// Returns whether the guard has changed.
-    fn update_guard(&mut self) -> io::Result<bool> {
-        self.log.write_committed()?;
-        Ok(self.guard.update(&self.log.durable()))
-    }
-
-    fn write_mirror(&mut self) -> io::Result<()> {
-        let no_peers = BTreeMap::new();
-        self.mirror
-            .as_mut()
-            .map_or(Ok(()), |mirror| mirror.write(&self.guard, &no_peers))
+        if let Some(mirror) = self.mirror {
+            mirror.close(&self.guard)?;
+        }
+        Ok(())
     }
 }

@@ -1,64 +1,73 @@
-//! A file that keeps space for the time when other programs have filled the disk.
+//! Monitors free disk space, and reserves some in case other programs fill the disk.
 //!
-//! A node that cannot write stops, and fails again at each start. So a node whose disk is almost full
-//! first deletes this file. Then it can still follow a leader, until an operator has made space.
+//! A node that can't write exits, and would then fail again at every start. To postpone that, it
+//! keeps a reserve file and deletes it when space runs out. This lets the node continue as a
+//! follower while the operator frees up space.
 
 use std::{fs, io, path::Path};
 
+use rules::member::DiskHealth;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use rules::member::DiskHealth;
+/// The size of the reserve, which is enough for RocksDB's next few files.
+const RESERVE_BYTES: u64 = 64 << 20;
 
-/// The size of the file. The next files of RocksDB fit into it.
-const BYTES: u64 = 64 << 20;
-/// A disk with less free space is full, if this node has no reserve.
-const FULL: u64 = 2 * BYTES;
-/// A disk with less free space than this is almost full, which is a warning.
+/// Without a reserve, a disk with less free space than this counts as full. The threshold is high
+/// enough that releasing the reserve doesn't make the disk look usable again.
+const FULL: u64 = 2 * RESERVE_BYTES;
+
+// With fewer free bytes or inodes than these, the node warns that the disk is almost full.
 const ALMOST_FULL: u64 = 1 << 30;
-/// So is one that has room for fewer files.
 const FEW_INODES: u64 = 100;
 
-/// Checks the disk, and deletes the file `path` if the disk is full. Creates it when there is enough
-/// space again.
+/// Returns the disk's health. Deletes the reserve file at `path` if the disk is full, and recreates
+/// it once there is enough space.
 pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
     let stat = statvfs(path.parent().unwrap_or(path))?;
     let health = update_for(path, stat.f_bavail.saturating_mul(stat.f_frsize));
+
     // Some file systems have no fixed number of inodes.
     let lacks_inodes = stat.f_files > 0 && stat.f_favail < FEW_INODES;
-    Ok(if lacks_inodes && health == DiskHealth::Healthy {
-        DiskHealth::AlmostFull
-    } else {
-        health
-    })
+    if lacks_inodes && health == DiskHealth::Healthy {
+        return Ok(DiskHealth::AlmostFull);
+    }
+    Ok(health)
 }
 
 fn update_for(path: &Path, free: u64) -> DiskHealth {
     let reserve = fs::metadata(path).map(|file| file.len());
-    if reserve.is_err() && free >= FULL.saturating_add(BYTES) {
-        // Some file systems cannot reserve space. Then an empty file remains, and nothing is tried
-        // again.
+    if reserve.is_err() && free >= FULL.saturating_add(RESERVE_BYTES) {
+        // If the file system can't preallocate, the empty file remains and prevents more attempts.
         let created = fs::File::create(path)
-            .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, BYTES)?));
+            .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, RESERVE_BYTES)?));
         if let Err(error) = created {
             tracing::warn!(%error, "cannot reserve space on the disk");
         }
     }
+
     let has_reserve = reserve.is_ok_and(|bytes| bytes > 0);
     match free {
         ALMOST_FULL.. => DiskHealth::Healthy,
         FULL.. => DiskHealth::AlmostFull,
-        BYTES.. if has_reserve => DiskHealth::AlmostFull,
+        RESERVE_BYTES.. if has_reserve => DiskHealth::AlmostFull,
         _ => {
-            if has_reserve && fs::remove_file(path).is_ok() {
-                tracing::error!(
-                    free,
-                    "the disk is full, so this node now uses its reserve of {BYTES} bytes; \
-                     make space before that is full too"
-                );
+            if has_reserve {
+                release(path, free);
             }
             DiskHealth::Full
         }
     }
+}
+
+fn release(path: &Path, free: u64) {
+    let Ok(()) = fs::remove_file(path) else {
+        return;
+    };
+    tracing::error!(
+        free,
+        "the disk is full, so this node now uses its reserve of {RESERVE_BYTES} bytes; \
+         make space before that is full too"
+    );
 }
 
 #[cfg(test)]
@@ -73,17 +82,20 @@ mod tests {
         let path = dir.path().join("reserve");
         assert_eq!(update_for(&path, FULL), DiskHealth::AlmostFull);
         assert!(!path.exists(), "there is too little space");
-        update_for(&path, FULL + BYTES);
+
+        update_for(&path, FULL + RESERVE_BYTES);
         let file = fs::metadata(&path).unwrap();
-        assert!(file.len() == 0 || file.blocks() * 512 >= BYTES);
-        // Also where this machine cannot reserve space.
+        assert!(file.len() == 0 || file.blocks() * 512 >= RESERVE_BYTES);
+
+        // Set the length ourselves, in case this file system can't preallocate.
         let file = fs::File::options().write(true).open(&path).unwrap();
-        file.set_len(BYTES).unwrap();
-        assert_eq!(update_for(&path, BYTES), DiskHealth::AlmostFull);
+        file.set_len(RESERVE_BYTES).unwrap();
+        assert_eq!(update_for(&path, RESERVE_BYTES), DiskHealth::AlmostFull);
         assert!(path.exists());
-        assert_eq!(update_for(&path, BYTES - 1), DiskHealth::Full);
+        assert_eq!(update_for(&path, RESERVE_BYTES - 1), DiskHealth::Full);
         assert!(!path.exists());
-        // The space of the file is free now. That does not make the node a leader again.
+
+        // The released space alone must not make the node eligible for leadership again.
         assert_eq!(update_for(&path, FULL - 1), DiskHealth::Full);
     }
 }

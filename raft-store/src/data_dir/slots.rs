@@ -8,8 +8,8 @@
 //!
 //! Integers are little-endian. The intact slot with the higher counter holds the current record.
 //!
-//! **Invariant:** an update overwrites only the older slot, which shares no block with the header or
-//! the newer slot. A torn write therefore leaves the previous record readable.
+//! **Invariant:** an update overwrites only the older slot, which shares no block with the header
+//! or the newer slot. A torn write therefore leaves the previous record readable.
 
 use std::io;
 
@@ -61,13 +61,13 @@ impl Slots {
             .len()
             .saturating_add(SLOT_OVERHEAD)
             .next_multiple_of(BLOCK_SIZE);
-        let parts = [
-            header(slot_size),
-            encode_slot(0, record, slot_size),
-            encode_slot(1, record, slot_size),
-        ];
-        let parts: Option<Vec<_>> = parts.into_iter().collect();
-        let bytes = parts.ok_or(io::ErrorKind::FileTooLarge)?.concat();
+
+        let too_large = io::ErrorKind::FileTooLarge;
+        let mut bytes = header(slot_size).ok_or(too_large)?;
+        for counter in [0, 1] {
+            bytes.extend(encode_slot(counter, record, slot_size).ok_or(too_large)?);
+        }
+
         Ok(Self {
             bytes,
             slot_size,
@@ -113,11 +113,11 @@ pub(super) fn read(file: &[u8]) -> Result<Newest<'_>, SlotsError> {
     }
 
     let slots = [first, second].map(decode_slot);
-    let newest = slots
+    let (_, record) = slots
         .into_iter()
         .flatten()
-        .max_by_key(|(counter, _)| *counter);
-    let (_, record) = newest.ok_or(SlotsError::NoIntactSlot)?;
+        .max_by_key(|(counter, _)| *counter)
+        .ok_or(SlotsError::NoIntactSlot)?;
     Ok(Newest {
         record,
         other_slot_is_damaged: slots.contains(&None),

@@ -1,4 +1,5 @@
-//! Checks every row of a database before it is used, and that the rows fit together.
+//! The startup check of a database: its rows must decode, and the vote, log and snapshot must be
+//! consistent with each other.
 
 use std::path::PathBuf;
 
@@ -7,114 +8,92 @@ use rules::mutant::{self, Mutant};
 
 use super::rows::{self, APPLIED, COMMITTED, Family, PURGED, VOTE};
 use super::{Database, DurableExtent, StoreError};
-use crate::codec::{self, SerdeForm};
 use crate::types::{LogId, Vote, display_or_none};
 
-/// What a database contains.
+/// A summary of what a database contained when it was opened.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inventory {
     vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
-    /// The last entry, or the last purged one.
+    /// The last entry in the log, or the last purged entry if the log is empty.
     pub(super) last: Option<LogId>,
     pub(super) committed: Option<LogId>,
-    /// The last entry in the rows of an earlier version.
+    /// The last applied entry, if the database still holds the state of a version up to 0.4.0.
     applied: Option<LogId>,
-    /// The number of the last write, if the database counts its writes.
-    pub(crate) written: Option<u64>,
-    /// The first index that may have a row.
+    /// The sequence number of the last write. Only RocksDB reports one.
+    pub(crate) sequence: Option<u64>,
+    /// The lowest log index that can still have a row, even if its entry has been purged.
     pub(super) first_row: u64,
-    /// What was cut off the write-ahead log.
     pub(crate) torn: Option<TornTail>,
 }
 
-/// The end of a write-ahead log that was cut off when the database was opened.
+/// The unreadable end of a write-ahead log, which is discarded when the database is opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TornTail {
-    /// The file.
     pub path: PathBuf,
-    /// The number of readable bytes, which are still there.
+    /// The number of bytes that were kept.
     pub readable: u64,
     /// The number of dropped bytes, including any preallocated zeros.
     pub dropped: u64,
-    /// The number of the last readable write.
-    pub written: u64,
-}
-
-/// Decodes a row of `meta` or `state`.
-pub(super) fn row<T: SerdeForm>(
-    database: &dyn Database,
-    family: Family,
-    key: &[u8],
-) -> Result<Option<T>, StoreError> {
-    let Some(frame) = database.value(family, key)? else {
-        return Ok(None);
-    };
-    codec::decode_form(&frame).map(Some).map_err(|error| {
-        let (name, family) = (String::from_utf8_lossy(key), family.name());
-        StoreError::damaged(database.path(), format!("row {name} of {family}: {error}"))
-    })
-}
-
-/// Returns the id of the entry at `index`, if it has a row.
-pub(crate) fn id_at(database: &dyn Database, index: u64) -> Result<Option<LogId>, StoreError> {
-    let key = rows::log_key(index);
-    let Some(frame) = database.value(Family::Log, &key)? else {
-        return Ok(None);
-    };
-    let entry = rows::decode_entry(database.path(), &key, &frame)?;
-    Ok(Some(entry.log_id))
+    /// The sequence number of the last readable write.
+    pub sequence: u64,
 }
 
 impl Inventory {
-    /// Syncs an opened database, and reads and checks every row.
+    /// Syncs a newly opened database, and then reads its metadata and every log entry.
     ///
-    /// **Invariant:** nothing that was read counts as durable until this process has synced it. A
-    /// killed process may leave unsynced bytes in the page cache.
+    /// **Invariant:** nothing counts as durable until this process has synced it, because a killed
+    /// process can leave unsynced writes in the page cache.
     pub(crate) fn read(database: &dyn Database) -> Result<Self, StoreError> {
         if !mutant::active(Mutant::RestartTrustsPageCache) {
             database.sync()?;
         }
-        let mut found = Self {
-            vote: row(database, Family::Meta, VOTE)?,
-            purged: row(database, Family::Meta, PURGED)?,
-            committed: row(database, Family::Meta, COMMITTED)?,
-            applied: row(database, Family::State, APPLIED)?,
+
+        let mut inventory = Self {
+            vote: database.decode_row(Family::Meta, VOTE)?,
+            purged: database.decode_row(Family::Meta, PURGED)?,
+            committed: database.decode_row(Family::Meta, COMMITTED)?,
+            applied: database.decode_row(Family::State, APPLIED)?,
             ..Self::default()
         };
-        found.read_log(database)?;
-        Ok(found)
+        inventory.read_log(database)?;
+        Ok(inventory)
     }
 
-    /// Checks that the log has every entry after the purged one, and that no term goes down.
+    /// Finds the bounds of the log, and checks that it has no gaps and its terms never decrease.
     fn read_log(&mut self, database: &dyn Database) -> Result<(), StoreError> {
         let mut last = self.purged;
         let mut first_row = None;
-        for item in database.rows(Family::Log, b"")? {
-            let (key, value) = item?;
+
+        for row in database.rows(Family::Log, b"")? {
+            let (key, value) = row?;
             let id = rows::decode_entry(database.path(), &key, &value)?.log_id;
             first_row.get_or_insert(id.index);
+
+            // Purged entries are deleted in batches, so some of their rows can remain.
             if self.purged.is_some_and(|purged| id.index <= purged.index) {
-                continue; // rows of purged entries are deleted later, in batches
-            }
-            let problem = if id.index != last.next_index() {
-                format!("entries are missing between {last:?} and")
-            } else if last.is_some_and(|last| id < last) {
-                format!("the term goes down to {id} in")
-            } else {
-                last = Some(id);
                 continue;
-            };
-            let reason = format!("{problem} {}", rows::name(&key));
-            return Err(StoreError::damaged(database.path(), reason));
+            }
+
+            if id.index != last.next_index() {
+                let entry = rows::describe_log_key(&key);
+                let reason = format!("entries are missing between {last:?} and {entry}");
+                return Err(StoreError::damaged(database.path(), reason));
+            }
+            if last.is_some_and(|last| id < last) {
+                let entry = rows::describe_log_key(&key);
+                let reason = format!("the term goes down to {id} in {entry}");
+                return Err(StoreError::damaged(database.path(), reason));
+            }
+            last = Some(id);
         }
+
         self.first_row = first_row.unwrap_or_else(|| last.next_index());
         self.last = last;
         Ok(())
     }
 
-    /// Checks that all parts belong to one history. The state may be ahead of the log if it comes
-    /// from the published snapshot.
+    /// Checks that the vote, log, applied state and snapshot belong to the same history.
     pub(crate) fn check(&self, database: &dyn Database) -> Result<(), StoreError> {
         let snapshot = database.snapshot()?.and_then(|(meta, _)| meta.last_log_id);
         let Self {
@@ -123,25 +102,35 @@ impl Inventory {
             committed,
             applied,
             ..
-        } = self;
+        } = *self;
         let damaged = |reason| StoreError::damaged(database.path(), reason);
-        if applied > last && *applied > snapshot {
+
+        // The state can be ahead of the log only if it came from a snapshot.
+        if applied > last && applied > snapshot {
             return Err(damaged(format!(
                 "entry {applied:?} is applied, but the log ends at {last:?}"
             )));
         }
-        if *purged > (*applied).max(snapshot) {
-            let state = snapshot.map_or("is missing", |_| "is older");
+
+        if purged > applied.max(snapshot) {
+            let problem = if snapshot.is_some() {
+                "is older"
+            } else {
+                "is missing"
+            };
             return Err(damaged(format!(
-                "the log is purged up to entry {}, and the file `snapshot` beside it {state}",
-                display_or_none(*purged)
+                "the log is purged up to entry {}, and the file `snapshot` beside it {problem}",
+                display_or_none(purged)
             )));
         }
+
         if committed > last.max(applied) {
             return Err(damaged(format!(
                 "entry {committed:?} is committed, but the log ends at {last:?}"
             )));
         }
+
+        // A node stores a term's vote before it accepts any entry from that term.
         let term = last.map(|last| last.leader_id.term);
         let vote = self.vote.map(|vote| vote.leader_id.term);
         if term > vote {
@@ -152,7 +141,7 @@ impl Inventory {
         Ok(())
     }
 
-    /// Returns what is durable in the log.
+    /// Returns the extent of the log alone.
     pub(crate) fn durable_log(&self) -> DurableExtent {
         DurableExtent {
             vote: self.vote,
@@ -162,12 +151,12 @@ impl Inventory {
         }
     }
 
-    /// Returns what the rollback guard is compared with. Entries in the state count like those in
-    /// the log.
+    /// Returns the extent to compare with the rollback guard. Entries that survive only in a legacy
+    /// applied state count as present.
     pub(crate) fn extent(&self) -> DurableExtent {
         DurableExtent {
             last: self.last.max(self.applied),
-            written: self.written,
+            sequence: self.sequence,
             ..self.durable_log()
         }
     }

@@ -1,77 +1,99 @@
-//! The newest entries of the log in memory, so that a leader sends them while it writes them.
+//! Keeps the newest log entries in memory, so that a leader can replicate them while its own write
+//! is still in progress.
 
 use std::collections::VecDeque;
 use std::ops::RangeBounds;
 
 use crate::types::Entry;
 
-/// Above this size of all entries, as they are stored, the oldest ones are forgotten.
+/// The total encoded size above which the oldest entries are evicted.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The newest entries, without a gap.
+/// A contiguous suffix of the log.
 ///
-/// **Invariant:** an entry stays here until the database has it, and is removed before it is truncated.
+/// **Invariant:** an entry isn't evicted until it is durable, and a truncated entry is removed from
+/// the cache before it is removed from the database.
 #[derive(Debug, Default)]
 pub(super) struct EntryCache {
-    /// The entries with their sizes.
-    entries: VecDeque<(Entry, usize)>,
+    entries: VecDeque<CachedEntry>,
+    total_bytes: usize,
+}
+
+#[derive(Debug)]
+struct CachedEntry {
+    entry: Entry,
+    /// The size of the entry's encoding.
     bytes: usize,
 }
 
+impl CachedEntry {
+    fn index(&self) -> u64 {
+        self.entry.log_id.index
+    }
+}
+
 impl EntryCache {
-    /// Adds an entry.
+    /// Appends an entry, replacing any entries at or after its index.
     pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
-        let before = entry.log_id.index.checked_sub(1);
-        self.truncate(before);
-        if self.last() != before {
+        let previous_index = entry.log_id.index.checked_sub(1);
+        self.truncate(previous_index);
+
+        // The log skips ahead when a snapshot is installed, but the cache must stay contiguous.
+        if self.last_index() != previous_index {
             *self = Self::default();
         }
-        self.entries.push_back((entry, bytes));
-        self.bytes = self.bytes.saturating_add(bytes);
+
+        self.entries.push_back(CachedEntry { entry, bytes });
+        self.total_bytes = self.total_bytes.saturating_add(bytes);
     }
 
-    /// Forgets old entries, but none after the index `durable`.
+    /// Shrinks the cache to its size limit, but keeps every entry after the index `durable`.
     pub(super) fn evict(&mut self, durable: Option<u64>) {
-        let is_durable = |(entry, _): &mut (Entry, usize)| Some(entry.log_id.index) <= durable;
-        while self.bytes > BYTES_MAX
-            && let Some((_, bytes)) = self.entries.pop_front_if(is_durable)
+        while self.total_bytes > BYTES_MAX
+            && let Some(oldest) = self.entries.front()
+            && Some(oldest.index()) <= durable
         {
-            self.bytes = self.bytes.saturating_sub(bytes);
+            self.total_bytes = self.total_bytes.saturating_sub(oldest.bytes);
+            self.entries.pop_front();
         }
     }
 
-    /// Forgets all entries after the index `last`.
+    /// Removes all entries after the index `last`.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
-        while self.last() > last
-            && let Some((_, bytes)) = self.entries.pop_back()
+        while let Some(newest) = self.entries.back()
+            && Some(newest.index()) > last
         {
-            self.bytes = self.bytes.saturating_sub(bytes);
+            self.total_bytes = self.total_bytes.saturating_sub(newest.bytes);
+            self.entries.pop_back();
         }
     }
 
-    /// Returns the entries from `start` on that are here and in `range`, until they have more than `limit`
-    /// bytes.
+    /// Returns the cached entries from `start` to the end of `range`, stopping early once they
+    /// exceed `limit` bytes.
     pub(super) fn read(
         &self,
         start: u64,
         range: &impl RangeBounds<u64>,
         limit: usize,
     ) -> Vec<Entry> {
-        let is_before = |(entry, _): &(Entry, usize)| entry.log_id.index < start;
-        let wanted = self
+        let first = self
             .entries
-            .range(self.entries.partition_point(is_before)..);
+            .partition_point(|cached| cached.index() < start);
+
+        let mut entries = Vec::new();
         let mut bytes: usize = 0;
-        let wanted = wanted.take_while(|(entry, size)| {
-            let has_room = bytes <= limit;
-            bytes = bytes.saturating_add(*size);
-            has_room && range.contains(&entry.log_id.index)
-        });
-        wanted.map(|(entry, _)| entry.clone()).collect()
+        for cached in self.entries.range(first..) {
+            if bytes > limit || !range.contains(&cached.index()) {
+                break;
+            }
+            bytes = bytes.saturating_add(cached.bytes);
+            entries.push(cached.entry.clone());
+        }
+        entries
     }
 
-    fn last(&self) -> Option<u64> {
-        self.entries.back().map(|(entry, _)| entry.log_id.index)
+    fn last_index(&self) -> Option<u64> {
+        self.entries.back().map(CachedEntry::index)
     }
 }
 
@@ -84,9 +106,11 @@ mod tests {
     fn an_entry_is_not_evicted_until_it_is_durable() {
         let mut entry_cache = EntryCache::default();
         for index in 0..5 {
-            let (log_id, payload) = (LogId::new_term_index(1, index), EntryPayload::Blank);
+            let log_id = LogId::new_term_index(1, index);
+            let payload = EntryPayload::Blank;
             entry_cache.push(Entry { log_id, payload }, BYTES_MAX);
         }
+
         for (durable, left) in [(None, 5), (Some(1), 3), (Some(4), 1)] {
             entry_cache.evict(durable);
             assert_eq!(entry_cache.read(0, &(..), usize::MAX).len(), left);

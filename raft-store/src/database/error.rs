@@ -1,4 +1,5 @@
-//! Errors of the database.
+//! Classifies database errors as either corruption, which is permanent, or I/O errors, which a
+//! restart might resolve.
 
 use std::{
     fs, io,
@@ -9,18 +10,12 @@ use rocksdb::ErrorKind;
 
 use crate::disk;
 
-/// The database, or a row of it, cannot be used.
+/// A failure to open or read the database.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// Something is missing or damaged. It is never repaired.
+    /// Data is missing or corrupt. We never attempt a repair, which could lose a high watermark.
     #[error("{path}: {reason}")]
-    Damaged {
-        /// The file or directory.
-        path: PathBuf,
-        /// What is wrong, and in which row if that is known.
-        reason: String,
-    },
-    /// An error of the disk.
+    Damaged { path: PathBuf, reason: String },
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -33,11 +28,13 @@ impl StoreError {
         }
     }
 
-    /// Converts an error of RocksDB. For a damaged write-ahead log it names no file, but RocksDB's
-    /// text log does.
-    pub(crate) fn opening(path: &Path, error: &rocksdb::Error) -> Self {
-        let (kind, text) = (error.kind(), error.as_ref());
-        // The database exists, so a missing file that it refers to is damage.
+    /// Classifies an error from the RocksDB database in the directory `path`.
+    pub(crate) fn from_rocksdb(path: &Path, error: &rocksdb::Error) -> Self {
+        let kind = error.kind();
+        let text = error.as_ref();
+
+        // A database that refers to a nonexistent file is corrupt, although RocksDB reports that
+        // as an I/O error.
         let is_missing = kind == ErrorKind::IOError && text.contains("No such file or directory");
         if is_missing || matches!(kind, ErrorKind::Corruption | ErrorKind::InvalidArgument) {
             Self::damaged(&damaged_file(path, text), text)
@@ -46,19 +43,21 @@ impl StoreError {
         }
     }
 
-    /// Replaces the path of a copy by that of the original.
-    pub(crate) fn with_path(self, copy: &Path, dir: &Path) -> Self {
-        let (copy, dir) = (copy.display().to_string(), dir.display().to_string());
+    /// Rewrites an error about a temporary copy of the database to refer to the original.
+    pub(crate) fn with_path(self, copy: &Path, original: &Path) -> Self {
+        let copy = copy.display().to_string();
+        let original = original.display().to_string();
+
         match self {
             Self::Damaged { path, reason } => Self::Damaged {
-                path: path.to_string_lossy().replace(&copy, &dir).into(),
-                reason: reason.replace(&copy, &dir),
+                path: path.to_string_lossy().replace(&copy, &original).into(),
+                reason: reason.replace(&copy, &original),
             },
             other @ Self::Io(_) => other,
         }
     }
 
-    /// Converts an error of reading our own files. Wrong bytes are damage.
+    /// Classifies an error from reading one of our own files, such as the snapshot.
     pub(crate) fn from_read(path: &Path, error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::InvalidData {
             Self::damaged(path, error.to_string())
@@ -79,40 +78,46 @@ impl From<StoreError> for io::Error {
     }
 }
 
-/// Returns the file that RocksDB names in its error, or the last one that its text log calls
-/// damaged, or the directory.
+/// Identifies the file that a RocksDB error is about, falling back to the database's directory.
 fn damaged_file(dir: &Path, message: &str) -> PathBuf {
-    let named_file = |text: &str| {
-        text.split(|c: char| c.is_whitespace() || ":,;()'\"".contains(c))
-            .filter_map(|name| name.rsplit('/').next())
-            .find(|name| is_database_file(name))
-            .map(str::to_owned)
-    };
-    let logged = || {
-        let text = fs::read(dir.join("LOG")).ok()?;
-        String::from_utf8_lossy(&text)
-            .lines()
-            .rev()
-            .filter(|line| line.contains("dropping") || line.contains("orruption"))
-            .find_map(named_file)
-    };
-    // "WAL (log number: 8)" and "Missing WAL with log number: 8."
-    let numbered = || {
-        let (_before, after) = message.split_once("log number: ")?;
-        let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
-        Some(format!("{:06}.log", digits.parse::<u64>().ok()?))
-    };
-    named_file(message)
-        .or_else(numbered)
-        .or_else(logged)
-        .map_or_else(|| dir.to_owned(), |name| dir.join(name))
+    let name = find_file_name(message)
+        .or_else(|| find_wal_by_number(message))
+        .or_else(|| find_in_info_log(dir));
+    match name {
+        Some(name) => dir.join(name),
+        None => dir.to_owned(),
+    }
+}
+
+fn find_file_name(text: &str) -> Option<String> {
+    text.split(|c: char| c.is_whitespace() || ":,;()'\"".contains(c))
+        .filter_map(|name| name.rsplit('/').next())
+        .find(|name| is_database_file(name))
+        .map(str::to_owned)
+}
+
+/// Parses messages such as "WAL (log number: 8)" and "Missing WAL with log number: 8."
+fn find_wal_by_number(message: &str) -> Option<String> {
+    let (_before, after) = message.split_once("log number: ")?;
+    let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
+    Some(format!("{:06}.log", digits.parse::<u64>().ok()?))
+}
+
+/// Searches RocksDB's diagnostic log, which names a corrupt write-ahead log even when the error
+/// doesn't.
+fn find_in_info_log(dir: &Path) -> Option<String> {
+    let text = fs::read(dir.join("LOG")).ok()?;
+    String::from_utf8_lossy(&text)
+        .lines()
+        .rev()
+        .filter(|line| line.contains("dropping") || line.contains("orruption"))
+        .find_map(find_file_name)
 }
 
 fn is_database_file(name: &str) -> bool {
-    let stem = name
-        .strip_suffix(".log")
-        .or_else(|| name.strip_suffix(".sst"));
-    stem.or_else(|| name.strip_prefix("MANIFEST-"))
+    name.strip_suffix(".log")
+        .or_else(|| name.strip_suffix(".sst"))
+        .or_else(|| name.strip_prefix("MANIFEST-"))
         .is_some_and(|number| {
             !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
         })

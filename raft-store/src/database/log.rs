@@ -1,4 +1,9 @@
-//! The Raft log in a database.
+//! The Raft log: openraft's storage traits, implemented on top of a [`Database`].
+//!
+//! Writes are queued and synced in the background. An appended entry is readable immediately from
+//! the [`EntryCache`], so a leader can replicate it in parallel with its own fsync.
+//!
+//! **Invariant:** openraft is told that an entry or a vote is stored only after it has been synced.
 
 use std::fmt::Debug;
 use std::io;
@@ -10,74 +15,90 @@ use std::time::Duration;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
+use rules::mutant::{self, Mutant};
 use tokio::sync::{oneshot, watch};
 
-use super::check::{self, Inventory};
+use super::check::Inventory;
 use super::entry_cache::EntryCache;
 use super::progress::{Effect, Waiter};
-use super::rows::{self, Batch, COMMITTED, Family, PURGED, VOTE};
-use super::{Database, DurableExtent, StoreError, TornTail};
-use crate::audit::{Auditor, audited_entry};
+use super::rows::{
+    self, APPLIED, Batch, COMMITTED, Family, MEMBERSHIP, PURGED, STATE_ROW_END, STATE_ROW_PREFIX,
+    VOTE,
+};
+use super::{Database, DurableExtent, Row, StoreError, TornTail};
+use crate::audit::{AuditedEntry, Auditor};
 use crate::codec::MAX_FRAME;
-use crate::state_machine::run_blocking;
-use crate::types::{Entry, LogId, Types, Vote, log_contains};
+use crate::runtime::run_blocking;
+use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote, log_contains};
 
 /// The minimum number of purged rows to delete at a time. Many small tombstones slow down every
 /// seek.
 const PURGE_BATCH: u64 = 1024;
 
-/// The maximum number of bytes that one read for replication returns, so that a message stays below
-/// [`MAX_FRAME`].
+/// The soft limit on the bytes read for one replication message. A read can exceed it, so it leaves
+/// plenty of room below [`MAX_FRAME`].
 const READ_LIMIT: usize = MAX_FRAME / 4;
 
-/// The Raft log of a node. Clones are the same log.
+/// A node's Raft log, vote and snapshot. Clones share the same storage.
 #[derive(Debug, Clone)]
 pub struct Log {
-    pub(super) database: Arc<dyn Database>,
+    database: Arc<dyn Database>,
     bounds: Arc<Mutex<Bounds>>,
-    /// What the database had when it was opened.
-    found: Arc<Inventory>,
-    /// The last entry that was appended.
+    inventory: Arc<Inventory>,
+    /// Announces the end of the log after each append, without waiting for the sync.
     appended: watch::Sender<Option<LogId>>,
 }
 
-/// Where the log starts and ends. Its end may not be written yet.
+/// The extent of the log as openraft sees it, including writes that are still queued.
 #[derive(Debug)]
 struct Bounds {
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// The first index that may have a row.
+    /// The lowest log index that can still have a row, even if its entry has been purged.
     first_row: u64,
-    /// The last written value of [`COMMITTED`].
+    /// The value that was last written to the [`COMMITTED`] row.
     committed_row: Option<LogId>,
-    /// The newest entries.
     entry_cache: EntryCache,
 }
 
+impl Bounds {
+    /// Adds the commit position to `batch` if it has changed since it was last written.
+    fn put_committed(&mut self, batch: &mut Batch, committed: Option<LogId>) -> io::Result<()> {
+        if committed != self.committed_row
+            && let Some(id) = committed
+        {
+            batch.put_form(Family::Meta, COMMITTED, &id)?;
+            self.committed_row = committed;
+        }
+        Ok(())
+    }
+}
+
 impl Log {
-    pub(crate) fn new(database: impl Database + 'static, found: Inventory) -> Self {
-        *database.progress().extent() = found.durable_log();
+    pub(crate) fn new(database: impl Database + 'static, inventory: Inventory) -> Self {
+        *database.progress().extent() = inventory.durable_log();
+
         let bounds = Bounds {
-            purged: found.purged,
-            last: found.last,
-            first_row: found.first_row,
-            committed_row: found.committed,
+            purged: inventory.purged,
+            last: inventory.last,
+            first_row: inventory.first_row,
+            committed_row: inventory.committed,
             entry_cache: EntryCache::default(),
         };
         Self {
             database: Arc::new(database),
             bounds: Arc::new(Mutex::new(bounds)),
-            found: Arc::new(found),
+            inventory: Arc::new(inventory),
             appended: watch::Sender::default(),
         }
     }
 
-    /// Returns what is durable.
+    /// Returns how much of the log has been synced.
     pub fn durable(&self) -> DurableExtent {
         self.database.progress().durable()
     }
 
-    /// Returns how long the oldest write has waited for the disk and the auditor.
+    /// Returns how long the oldest pending write has been waiting for the disk or the audit sink.
     pub fn delay(&self) -> Duration {
         self.database.progress().delay()
     }
@@ -88,37 +109,56 @@ impl Log {
         appended.wait_for(|appended| *appended > last).await.ok();
     }
 
-    /// Returns what was cut off the write-ahead log when it was opened.
+    /// Describes the tail of the write-ahead log that was discarded at startup, if any.
     pub fn torn(&self) -> Option<&TornTail> {
-        self.found.torn.as_ref()
+        self.inventory.torn.as_ref()
     }
 
-    /// Writes which entry is committed, if no append has done that, so that the next start applies it.
+    /// Durably replaces the snapshot, unless the current one is newer.
+    pub fn publish_snapshot(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
+        if mutant::active(Mutant::PurgeBeforeSnapshotDurable) {
+            return Ok(());
+        }
+        self.database.publish_snapshot(meta, bytes)
+    }
+
+    /// Reads the published snapshot.
+    pub fn snapshot(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
+        self.database.snapshot()
+    }
+
+    /// Writes the commit position unless an append has already done so, so that even an idle node
+    /// replays all committed entries at its next start.
     pub(crate) fn write_committed(&self) -> io::Result<()> {
         let DurableExtent {
             committed, last, ..
         } = *self.database.progress().extent();
+
+        // This write bypasses the queue. If it named an entry that is still queued, a crash could
+        // leave a commit position beyond the end of the log, which looks like corruption.
         let mut batch = Batch::default();
-        // This write overtakes the queue, so the entry must be on disk already.
-        let stored = committed.filter(|_| committed <= last);
-        self.bounds.lock().put_committed(&mut batch, stored)?;
-        match batch.0.is_empty() {
-            true => Ok(()),
-            false => self.database.write(batch, None),
+        if committed <= last {
+            self.bounds.lock().put_committed(&mut batch, committed)?;
         }
+
+        if batch.0.is_empty() {
+            return Ok(());
+        }
+        self.database.write(batch, None)
     }
 
-    /// Syncs everything. Returns the number of the last synced write.
+    /// Syncs everything that has been written, and returns the last synced sequence number.
     pub(crate) fn sync(&self) -> io::Result<u64> {
         self.write_committed()?;
-        let written = self.database.sync()?;
+        let sequence = self.database.sync()?;
+
         let mut extent = self.database.progress().extent();
-        extent.written = extent.written.max(Some(written));
-        Ok(written)
+        extent.sequence = extent.sequence.max(Some(sequence));
+        Ok(sequence)
     }
 
-    /// Reports the log to `auditor`, starting after entry `reported`. Call it before the log is
-    /// used.
+    /// Reports the existing entries after `reported`, and all future writes, to `auditor`. Call
+    /// this before the first write.
     pub(crate) fn set_auditor(
         &self,
         auditor: &Auditor,
@@ -127,32 +167,33 @@ impl Log {
         if !auditor.is_enabled() {
             return Ok(());
         }
+
         let entries = self.read(reported.next_index().., usize::MAX)?;
         auditor.log_truncated(self.bounds.lock().last);
-        auditor.entries_synced(entries.iter().map(audited_entry).collect());
+        auditor.entries_synced(entries.iter().map(AuditedEntry::new).collect());
         self.database.progress().set_auditor(auditor.clone());
         Ok(())
     }
 
-    /// Returns the path of the database, for errors.
     pub(crate) fn path(&self) -> &Path {
         self.database.path()
     }
 
-    /// Returns what the database had when it was opened.
-    pub(crate) fn found(&self) -> DurableExtent {
-        self.found.extent()
+    /// Returns what the database contained when it was opened.
+    pub(crate) fn initial_extent(&self) -> DurableExtent {
+        self.inventory.extent()
     }
 
-    /// Returns the entry at `index`, unless that is purged.
+    /// Returns the ID of the stored entry at `index`, unless it was already purged at startup.
     pub(crate) fn id_at(&self, index: u64) -> Result<Option<LogId>, StoreError> {
-        if Some(index) <= self.found.purged.index() {
+        if Some(index) <= self.inventory.purged.index() {
             return Ok(None);
         }
-        check::id_at(self.database.as_ref(), index)
+        self.database.log_id_at(index)
     }
 
-    /// Reads the entries in `range`. It may stop after `limit` bytes, and stops before twice that.
+    /// Reads the entries in `range`, stopping early once they exceed `limit` bytes. The limit
+    /// applies to the disk and the cache separately, so the result can be about twice as large.
     pub(crate) fn read(
         &self,
         range: impl RangeBounds<u64>,
@@ -163,74 +204,111 @@ impl Log {
             Bound::Excluded(&before) => before.saturating_add(1),
             Bound::Unbounded => 0,
         };
-        let (start, newest) = {
-            let bounds = self.bounds.lock();
-            // Start after the purged entry, because its rows and tombstones may still be there.
-            let start = start.max(bounds.purged.next_index());
-            (start, bounds.entry_cache.read(start, &range, limit))
-        };
-        if newest
+
+        // Read the cache before the disk. Entries are evicted only once they're durable, so
+        // anything older than the cached entries is sure to be in the database.
+        let bounds = self.bounds.lock();
+        // Skip the purged range, which can still contain rows and tombstones.
+        let start = start.max(bounds.purged.next_index());
+        let cached = bounds.entry_cache.read(start, &range, limit);
+        drop(bounds);
+
+        if cached
             .first()
             .is_some_and(|entry| entry.log_id.index == start)
         {
-            return Ok(newest);
+            return Ok(cached);
         }
-        run_blocking(|| self.read_from_disk(start, &range, limit, newest))
+        run_blocking(|| self.read_from_disk(start, &range, limit, cached))
     }
 
-    /// Reads the entries from `start` that are no longer in memory, and appends `newest` if they fit.
+    /// Reads the entries from `start` up to `cached`, and appends `cached` if the limit allows.
     fn read_from_disk(
         &self,
         start: u64,
         range: &impl RangeBounds<u64>,
         limit: usize,
-        newest: Vec<Entry>,
+        cached: Vec<Entry>,
     ) -> Result<Vec<Entry>, StoreError> {
-        let end = newest.first().map(|entry| entry.log_id.index);
+        let first_cached = cached.first().map(|entry| entry.log_id.index);
         let path = self.database.path();
+
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
         for row in self.database.rows(Family::Log, &rows::log_key(start))? {
             let (key, value) = row?;
             let entry = rows::decode_entry(path, &key, &value)?;
             let index = entry.log_id.index;
-            if !range.contains(&index) || end == Some(index) || bytes > limit {
+            if !range.contains(&index) || first_cached == Some(index) || bytes > limit {
                 break;
             }
             bytes = bytes.saturating_add(value.len());
             entries.push(entry);
         }
         if bytes <= limit {
-            entries.extend(newest);
+            entries.extend(cached);
         }
-        let indexes = || entries.iter().map(|entry| entry.log_id.index);
-        let mut pairs = indexes().zip(indexes().skip(1));
-        if let Some((_, next)) = pairs.find(|(index, next)| index.saturating_add(1) != *next) {
-            let reason = format!("entries are missing before log entry {next}");
-            return Err(StoreError::damaged(path, reason));
+
+        for (previous, entry) in entries.iter().zip(entries.iter().skip(1)) {
+            let index = entry.log_id.index;
+            if previous.log_id.index.saturating_add(1) != index {
+                let reason = format!("entries are missing before log entry {index}");
+                return Err(StoreError::damaged(path, reason));
+            }
         }
         Ok(entries)
     }
 
     /// Writes a batch and waits until it is synced.
     async fn write(&self, batch: Batch, effect: Effect) -> io::Result<()> {
-        let (done, wait) = oneshot::channel();
+        let (sender, synced) = oneshot::channel();
         let completion = self
             .database
             .progress()
-            .completion(effect, Waiter::Call(done));
+            .begin_write(effect, Waiter::Call(sender));
         self.database.write(batch, Some(completion))?;
-        let ended = |_dropped| io::Error::other("the database was closed before the sync");
-        wait.await.map_err(ended)
-    }
-}
 
-impl Bounds {
-    fn put_committed(&mut self, batch: &mut Batch, committed: Option<LogId>) -> io::Result<()> {
-        if let Some(id) = committed.filter(|_| committed != self.committed_row) {
-            batch.put_form(Family::Meta, COMMITTED, &id)?;
-            self.committed_row = committed;
+        synced
+            .await
+            .map_err(|_dropped| io::Error::other("the database was closed before the sync"))
+    }
+
+    /// Reads the applied state that versions up to 0.4.0 kept in the database, sorted by row name.
+    pub(crate) fn legacy_rows(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
+        let database = self.database.as_ref();
+        let mut rows = Vec::new();
+        for row in database.rows(Family::State, STATE_ROW_PREFIX)? {
+            let (key, value) = row?;
+            if let Some(name) = key.strip_prefix(STATE_ROW_PREFIX) {
+                rows.push((name.to_vec(), value));
+            }
         }
+
+        let meta = SnapshotMeta {
+            last_log_id: database.decode_row(Family::State, APPLIED)?,
+            last_membership: database
+                .decode_row(Family::State, MEMBERSHIP)?
+                .unwrap_or_default(),
+        };
+        Ok((meta, rows))
+    }
+
+    /// Durably deletes the legacy state, and the log entries up to and including `purged`.
+    ///
+    /// The published snapshot must cover both. This doesn't update the log's bounds in memory, so
+    /// reopen the database after purging entries.
+    pub(crate) fn delete_legacy_rows(&self, purged: Option<LogId>) -> io::Result<()> {
+        let mut batch = Batch::default();
+        // This range spans the entire column family.
+        batch.delete(Family::State, APPLIED, STATE_ROW_END);
+        if let Some(purged) = purged {
+            batch.put_form(Family::Meta, PURGED, &purged)?;
+            let end = purged.index.saturating_add(1);
+            batch.delete(Family::Log, &rows::log_key(0), &rows::log_key(end));
+        }
+
+        self.database.write(batch, None)?;
+        self.sync()?;
         Ok(())
     }
 }
@@ -248,7 +326,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(check::row(self.database.as_ref(), Family::Meta, VOTE)?)
+        Ok(self.database.decode_row(Family::Meta, VOTE)?)
     }
 }
 
@@ -271,13 +349,14 @@ impl RaftLogStorage<Types> for Log {
         if let Some(auditor) = self.database.progress().auditor() {
             auditor.writing_vote(vote);
         }
+
         let mut batch = Batch::default();
         batch.put_form(Family::Meta, VOTE, vote)?;
         self.write(batch, Effect::Vote(*vote)).await
     }
 
-    /// Stores the id in memory. The next append writes it, or `write_committed`. If it is lost, a
-    /// restarted node applies the last entries only when a leader has told it again.
+    /// Only updates memory, leaving the write to the next append or rollback guard update. Losing
+    /// the value is safe: after a restart, the node waits for a leader to confirm those entries.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.database.progress().extent().committed = committed;
         Ok(())
@@ -294,39 +373,48 @@ impl RaftLogStorage<Types> for Log {
     {
         let progress = self.database.progress();
         let is_audited = progress.auditor().is_some();
-        let (mut batch, mut synced, mut last) = (Batch::default(), Vec::new(), None);
-        let mut written = Vec::new();
+
+        let mut batch = Batch::default();
+        let mut audited = Vec::new();
+        let mut to_cache = Vec::new();
+        let mut last = None;
         for entry in entries {
             if is_audited {
-                synced.push(audited_entry(&entry));
+                audited.push(AuditedEntry::new(&entry));
             }
             let bytes = batch.put_form(Family::Log, &rows::log_key(entry.log_id.index), &entry)?;
             last = Some(entry.log_id);
-            written.push((entry, bytes));
+            to_cache.push((entry, bytes));
         }
+
+        // openraft can read the entries as soon as we return, and so can any task that `appended`
+        // wakes up. The write may still be queued by then, so fill the cache first.
         let extent = *progress.extent();
         let end = {
             let mut bounds = self.bounds.lock();
             bounds.put_committed(&mut batch, extent.committed)?;
             bounds.last = bounds.last.max(last);
-            for (entry, bytes) in written {
+            for (entry, bytes) in to_cache {
                 bounds.entry_cache.push(entry, bytes);
             }
             bounds.entry_cache.evict(extent.last.index());
             bounds.last
         };
         self.appended.send_replace(end);
-        let completion =
-            progress.completion(Effect::Appended(synced, end), Waiter::Append(callback));
+
+        let effect = Effect::Appended { audited, last: end };
+        let completion = progress.begin_write(effect, Waiter::Append(callback));
         self.database.write(batch, Some(completion))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         check_truncation(self.database.progress().extent().committed, last)?;
+
         let mut batch = Batch::default();
         let end = {
             let mut bounds = self.bounds.lock();
-            let (from, to) = (last.next_index(), bounds.last.next_index());
+            let from = last.next_index();
+            let to = bounds.last.next_index();
             if from < to {
                 batch.delete(Family::Log, &rows::log_key(from), &rows::log_key(to));
             }
@@ -334,34 +422,44 @@ impl RaftLogStorage<Types> for Log {
             bounds.entry_cache.truncate(last.index());
             bounds.last
         };
-        self.write(batch, Effect::Truncated(end)).await
+
+        self.write(batch, Effect::Truncated { last: end }).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let mut batch = Batch::default();
         batch.put_form(Family::Meta, PURGED, &upto)?;
+
         {
             let mut bounds = self.bounds.lock();
             let end = upto.index.saturating_add(1);
             let is_whole_log = bounds.last <= Some(upto);
             if is_whole_log || end.saturating_sub(bounds.first_row) >= PURGE_BATCH {
-                let (from, to) = (rows::log_key(bounds.first_row), rows::log_key(end));
-                batch.delete(Family::Log, &from, &to);
+                batch.delete(
+                    Family::Log,
+                    &rows::log_key(bounds.first_row),
+                    &rows::log_key(end),
+                );
                 bounds.first_row = end;
             }
+
             bounds.purged = Some(upto);
             bounds.last = bounds.last.max(Some(upto));
         }
+
         self.write(batch, Effect::Purged(upto)).await
     }
 }
 
-/// Refuses to truncate committed entries, because they were acknowledged.
+/// Refuses to truncate a committed entry, which may have authorized a signature. Raft asks for that
+/// only if other nodes have lost data.
 fn check_truncation(committed: Option<LogId>, last: Option<LogId>) -> io::Result<()> {
-    match committed {
-        Some(committed) if !log_contains(last, committed) => Err(io::Error::other(format!(
+    if let Some(committed) = committed
+        && !log_contains(last, committed)
+    {
+        return Err(io::Error::other(format!(
             "refusing to truncate the log to {last:?}: {committed} is committed"
-        ))),
-        Some(_) | None => Ok(()),
+        )));
     }
+    Ok(())
 }

@@ -1,4 +1,7 @@
-//! What is durable, and who waits for it.
+//! Tracks which writes have become durable, and notifies the tasks that are waiting for them.
+//!
+//! The log attaches a [`Completion`] to each queued write. After a sync, the database passes the
+//! completions to [`Progress::complete`] in the order in which they were queued.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
@@ -14,48 +17,49 @@ use tokio::time::Instant;
 use crate::audit::{AuditedEntry, Auditor};
 use crate::types::{LogId, Types, Vote};
 
-/// What a node has on its disk.
+/// How much of a node's Raft state has been synced to its disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DurableExtent {
-    /// The vote.
     pub vote: Option<Vote>,
-    /// The last entry of the log. It may go down, because uncommitted entries may be truncated.
+    /// The last entry in the log. This decreases when uncommitted entries are truncated.
     pub last: Option<LogId>,
-    /// The last entry that is committed and durable. It never goes down.
+    /// The last entry that is both committed and durable. This never decreases.
     pub committed: Option<LogId>,
-    /// The number of the last write, if the database counts its writes.
-    pub written: Option<u64>,
+    /// The sequence number of the last synced write. Only RocksDB reports one.
+    pub sequence: Option<u64>,
     /// How long the last fsync took.
     pub fsync_time: Duration,
 }
 
-/// What is durable so far.
+/// The state shared between the log, which queues writes, and the database, which syncs them.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     extent: Mutex<DurableExtent>,
     auditor: OnceLock<Auditor>,
-    /// When each unfinished job was created.
-    unfinished: Mutex<VecDeque<Instant>>,
+    /// When each pending write was queued, oldest first.
+    pending_since: Mutex<VecDeque<Instant>>,
 }
 
-/// What is true once a write is synced.
+/// How a write changes the [`DurableExtent`] once it is synced.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// The log has these new entries (if there is an auditor), and ends here.
-    Appended(Vec<AuditedEntry>, Option<LogId>),
-    /// The log was truncated, and ends here.
-    Truncated(Option<LogId>),
-    /// The log starts after this entry.
+    Appended {
+        /// The new entries, or nothing if auditing is disabled.
+        audited: Vec<AuditedEntry>,
+        last: Option<LogId>,
+    },
+    Truncated {
+        last: Option<LogId>,
+    },
+    /// The log now starts after this entry.
     Purged(LogId),
-    /// The node has this vote.
     Vote(Vote),
 }
 
-/// Waits for a sync.
 pub(crate) enum Waiter {
-    /// openraft, for an append.
+    /// openraft's callback for an append, which doesn't wait for its sync.
     Append(IOFlushed<Types>),
-    /// A call of ours.
+    /// A method of the log that waits for its sync before returning.
     Call(oneshot::Sender<()>),
 }
 
@@ -70,8 +74,8 @@ impl Progress {
         self.extent.lock()
     }
 
-    /// Returns what is durable. A leader may know that an entry is committed on its followers'
-    /// disks before its own sync is done, so that one does not count yet.
+    /// Returns the extent, with the commit position capped at the last synced entry. The followers
+    /// can commit an entry before the leader's own sync has finished.
     pub(crate) fn durable(&self) -> DurableExtent {
         let extent = *self.extent();
         DurableExtent {
@@ -80,7 +84,7 @@ impl Progress {
         }
     }
 
-    /// Reports everything from now on to `auditor`.
+    /// Reports all future completions to `auditor`. Only the first call has an effect.
     pub(crate) fn set_auditor(&self, auditor: Auditor) {
         self.auditor.set(auditor).ok();
     }
@@ -89,26 +93,35 @@ impl Progress {
         self.auditor.get().filter(|auditor| auditor.is_enabled())
     }
 
-    /// Creates the job of the next write.
-    pub(crate) fn completion(&self, effect: Effect, waiter: Waiter) -> Completion {
-        self.unfinished.lock().push_back(Instant::now());
+    /// Registers a write that is about to be queued.
+    pub(crate) fn begin_write(&self, effect: Effect, waiter: Waiter) -> Completion {
+        self.pending_since.lock().push_back(Instant::now());
         Completion { effect, waiter }
     }
 
-    /// Returns the age of the oldest unfinished job.
+    /// Returns the age of the oldest pending write, or zero if there is none.
     pub(crate) fn delay(&self) -> Duration {
-        let oldest = self.unfinished.lock().front().map(Instant::elapsed);
-        oldest.unwrap_or_default()
+        self.pending_since
+            .lock()
+            .front()
+            .map(Instant::elapsed)
+            .unwrap_or_default()
     }
 
     /// Applies the effects of synced writes and notifies their waiters, in order.
     pub(crate) fn complete(&self, completions: impl IntoIterator<Item = Completion>) {
         for Completion { effect, waiter } in completions {
+            // Notify the waiter last, so that nothing is acknowledged before it has been audited.
+            // Until then the write counts as pending, so a hung audit sink shows up in `delay`.
             self.apply(effect);
-            self.unfinished.lock().pop_front();
+            self.pending_since.lock().pop_front();
+
             match waiter {
                 Waiter::Append(flushed) => flushed.io_completed(Ok(())),
-                Waiter::Call(done) => done.send(()).unwrap_or_default(),
+                Waiter::Call(sender) => {
+                    // The caller may have been canceled.
+                    sender.send(()).ok();
+                }
             }
         }
     }
@@ -116,15 +129,16 @@ impl Progress {
     fn apply(&self, mut effect: Effect) {
         if let Some(auditor) = self.auditor() {
             match &mut effect {
-                Effect::Appended(entries, _) => auditor.entries_synced(std::mem::take(entries)),
-                Effect::Truncated(last) => auditor.log_truncated(*last),
+                Effect::Appended { audited, .. } => auditor.entries_synced(std::mem::take(audited)),
+                Effect::Truncated { last } => auditor.log_truncated(*last),
                 Effect::Vote(vote) => auditor.vote_synced(vote),
                 Effect::Purged(_) => {}
             }
         }
+
         let mut extent = self.extent();
         match effect {
-            Effect::Appended(_, last) | Effect::Truncated(last) => extent.last = last,
+            Effect::Appended { last, .. } | Effect::Truncated { last } => extent.last = last,
             Effect::Purged(id) => extent.last = extent.last.max(Some(id)),
             Effect::Vote(vote) => extent.vote = Some(vote),
         }
@@ -133,12 +147,12 @@ impl Progress {
 
 #[cfg(feature = "memory")]
 impl Completion {
-    /// Returns whether the active mutant does not wait for the sync of this job.
+    /// Returns whether a mutant is active that acknowledges this write without syncing it.
     pub(crate) fn skips_sync(&self) -> bool {
         match self.effect {
-            Effect::Appended(..) => mutant::active(Mutant::AppendNotSynced),
+            Effect::Appended { .. } => mutant::active(Mutant::AppendNotSynced),
             Effect::Vote(_) => mutant::active(Mutant::VoteNotSynced),
-            Effect::Truncated(_) | Effect::Purged(_) => false,
+            Effect::Truncated { .. } | Effect::Purged(_) => false,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The layout of a database.
+//! The database schema: its column families and keys, and the batches that modify them.
 
 use std::io;
 use std::path::Path;
@@ -12,53 +12,11 @@ use crate::types::Entry;
 pub(crate) enum Family {
     /// The vote, the last purged entry and the last committed one.
     Meta,
-    /// The entries. The key is the index, big-endian.
+    /// Log entries, keyed by their index in big-endian so that they sort numerically.
     Log,
-    /// Up to 0.4.0: the last applied entry, the membership, and the rows of the state, whose keys start with
-    /// `row/`. The empty family stays, because these versions need it after a downgrade.
+    /// The applied state of versions up to 0.4.0. The family is empty now, but those versions still
+    /// need it to exist after a downgrade.
     State,
-}
-
-pub(crate) const VOTE: &[u8] = b"vote";
-pub(crate) const PURGED: &[u8] = b"purged";
-pub(super) const COMMITTED: &[u8] = b"committed";
-pub(super) const APPLIED: &[u8] = b"applied";
-pub(super) const MEMBERSHIP: &[u8] = b"membership";
-pub(super) const ROW: &[u8] = b"row/";
-/// The first key after all that start with [`ROW`], and so after all in [`Family::State`].
-pub(super) const ROW_END: &[u8] = b"row0";
-
-/// Changes that are written in one step.
-#[derive(Debug, Default)]
-pub(crate) struct Batch(pub(crate) Vec<Write>);
-
-/// One change.
-#[derive(Debug)]
-pub(crate) enum Write {
-    /// Sets the value of a key.
-    Put(Family, Vec<u8>, Vec<u8>),
-    /// Deletes the keys from the first one up to the second one, which stays.
-    Delete(Family, Vec<u8>, Vec<u8>),
-}
-
-impl Batch {
-    /// Puts an openraft type, and returns its size.
-    pub(super) fn put_form<T: SerdeForm>(
-        &mut self,
-        family: Family,
-        key: &[u8],
-        value: &T,
-    ) -> io::Result<usize> {
-        let frame = codec::encode_form(value)?;
-        let bytes = frame.len();
-        self.0.push(Write::Put(family, key.to_vec(), frame));
-        Ok(bytes)
-    }
-
-    pub(super) fn delete(&mut self, family: Family, from: &[u8], to: &[u8]) {
-        self.0
-            .push(Write::Delete(family, from.to_vec(), to.to_vec()));
-    }
 }
 
 impl Family {
@@ -73,14 +31,74 @@ impl Family {
     }
 }
 
+// The keys in `Family::Meta`.
+pub(crate) const VOTE: &[u8] = b"vote";
+pub(crate) const PURGED: &[u8] = b"purged";
+pub(super) const COMMITTED: &[u8] = b"committed";
+
+// The keys in `Family::State`.
+pub(super) const APPLIED: &[u8] = b"applied";
+pub(super) const MEMBERSHIP: &[u8] = b"membership";
+pub(super) const STATE_ROW_PREFIX: &[u8] = b"row/";
+/// Sorts after every key in the family, because `0` follows `/` in ASCII.
+pub(super) const STATE_ROW_END: &[u8] = b"row0";
+
+/// A list of changes that are applied atomically.
+#[derive(Debug, Default)]
+pub(crate) struct Batch(pub(crate) Vec<Write>);
+
+#[derive(Debug)]
+pub(crate) enum Write {
+    Put {
+        family: Family,
+        key: Vec<u8>,
+        value: Vec<u8>,
+    },
+    /// Deletes the keys in the half-open range `from..to`.
+    Delete {
+        family: Family,
+        from: Vec<u8>,
+        to: Vec<u8>,
+    },
+}
+
+impl Batch {
+    /// Adds a write of an openraft type, and returns the size of its encoding in bytes.
+    pub(super) fn put_form<T: SerdeForm>(
+        &mut self,
+        family: Family,
+        key: &[u8],
+        value: &T,
+    ) -> io::Result<usize> {
+        let frame = codec::encode_form(value)?;
+        let bytes = frame.len();
+        self.0.push(Write::Put {
+            family,
+            key: key.to_vec(),
+            value: frame,
+        });
+        Ok(bytes)
+    }
+
+    pub(super) fn delete(&mut self, family: Family, from: &[u8], to: &[u8]) {
+        self.0.push(Write::Delete {
+            family,
+            from: from.to_vec(),
+            to: to.to_vec(),
+        });
+    }
+}
+
 pub(super) const fn log_key(index: u64) -> [u8; 8] {
     index.to_be_bytes()
 }
 
-/// Decodes an entry of the log, and checks that it has the index in its key.
+/// Decodes a log entry, and checks that its index matches the key that it was stored under.
 pub(super) fn decode_entry(database: &Path, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
-    let damaged =
-        |reason: String| StoreError::damaged(database, format!("{}: {reason}", name(key)));
+    let damaged = |reason: String| {
+        StoreError::damaged(database, format!("{}: {reason}", describe_log_key(key)))
+    };
+
     let entry: Entry = codec::decode_form(value).map_err(|error| damaged(error.to_string()))?;
     if log_key(entry.log_id.index) != key {
         return Err(damaged(format!("it has entry {}", entry.log_id.index)));
@@ -88,8 +106,8 @@ pub(super) fn decode_entry(database: &Path, key: &[u8], value: &[u8]) -> Result<
     Ok(entry)
 }
 
-/// Returns the name of a row in the log, for errors.
-pub(super) fn name(key: &[u8]) -> String {
+/// Describes a key in [`Family::Log`] for an error message.
+pub(super) fn describe_log_key(key: &[u8]) -> String {
     match <[u8; 8]>::try_from(key) {
         Ok(index) => format!("log entry {}", u64::from_be_bytes(index)),
         Err(_) => format!("log row {}", hex::encode(key)),

@@ -1,4 +1,4 @@
-//! The database on a disk in memory.
+//! Implements [`Database`] on a [`MemoryDisk`], in place of RocksDB.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,17 +21,8 @@ pub struct DiskImage {
     pub(super) files: BTreeMap<&'static str, Vec<u8>>,
 }
 
-/// The database of one start on a [`MemoryDisk`].
-#[derive(Debug)]
-pub(super) struct MemoryDatabase {
-    pub(super) disk: MemoryDisk,
-    pub(super) epoch: u64,
-    pub(super) progress: Arc<Progress>,
-}
-
 impl DiskImage {
-    /// Replaces the small files by those of another image, as if only the database had been
-    /// restored.
+    /// Takes everything outside the database from `other`, to simulate restoring only the database.
     pub fn with_files_of(self, other: &Self) -> Self {
         Self {
             files: other.files.clone(),
@@ -42,16 +33,24 @@ impl DiskImage {
     pub(super) fn apply(&mut self, Batch(writes): &Batch) {
         for write in writes {
             match write {
-                Write::Put(family, key, value) => {
+                Write::Put { family, key, value } => {
                     self.rows.insert((*family, key.clone()), value.clone());
                 }
-                Write::Delete(family, from, to) => {
+                Write::Delete { family, from, to } => {
                     let deleted = (*family, from.clone())..(*family, to.clone());
                     self.rows.retain(|key, _| !deleted.contains(key));
                 }
             }
         }
     }
+}
+
+/// One process's handle to the database. Every operation fails once that process has ended.
+#[derive(Debug)]
+pub(super) struct MemoryDatabase {
+    pub(super) disk: MemoryDisk,
+    pub(super) epoch: u64,
+    pub(super) progress: Arc<Progress>,
 }
 
 impl Database for MemoryDatabase {
@@ -84,10 +83,12 @@ impl Database for MemoryDatabase {
         if state.full {
             return Err(fail(state, "write", ENOSPC));
         }
+
         state.live.apply(&batch);
-        state.written = state.written.saturating_add(1);
-        let number = state.written;
-        state.pending.push((number, batch));
+        state.sequence = state.sequence.saturating_add(1);
+        let sequence = state.sequence;
+        state.pending.push((sequence, batch));
+
         let Some(completion) = completion else {
             return Ok(());
         };
@@ -96,9 +97,12 @@ impl Database for MemoryDatabase {
             self.progress.complete([completion]);
             return Ok(());
         }
-        state.completions.push((number, completion));
-        let (syncs_held, driver) = (state.syncs_held, state.driver.clone());
+
+        state.completions.push((sequence, completion));
+        let syncs_held = state.syncs_held;
+        let driver = state.driver.clone();
         drop(state);
+
         match driver {
             Some(driver) => driver.sync_requested(),
             None if syncs_held => {}
@@ -107,22 +111,25 @@ impl Database for MemoryDatabase {
         Ok(())
     }
 
-    /// Syncs without notifying the waiters of earlier writes: their own sync is in progress.
+    /// Leaves the waiters of queued writes alone. As in production, they're notified when their own
+    /// sync finishes.
     fn sync(&self) -> io::Result<u64> {
         let mut state = self.disk.lock_for(self.epoch)?;
         let synced = state.sync(usize::MAX);
-        let (written, driver) = (state.written, state.driver.clone());
+        let sequence = state.sequence;
+        let driver = state.driver.clone();
         drop(state);
+
         notify_driver(driver.as_ref(), &synced);
-        Ok(written)
+        Ok(sequence)
     }
 
-    /// Replaces and syncs the snapshot in one step, like the file.
     fn publish_snapshot(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
         let published = self.snapshot()?.and_then(|(meta, _)| meta.last_log_id);
         if meta.last_log_id < published {
             return Ok(());
         }
+
         let file = [snapshot::header(meta, bytes)?.as_slice(), bytes].concat();
         let mut state = self.disk.lock_for(self.epoch)?;
         state.durable.files.insert(SNAPSHOT, file.clone());

@@ -1,4 +1,4 @@
-//! Lets a simulation control the syncs of a disk in memory.
+//! The hooks through which the simulator schedules a disk's syncs and observes their results.
 
 use std::fmt::Debug;
 
@@ -6,8 +6,8 @@ use crate::codec;
 use crate::database::rows::{Batch, Family, PURGED, VOTE, Write};
 use crate::types::{Entry, LogId, Vote};
 
-/// A simulation that controls a [`MemoryDisk`](super::MemoryDisk). Its methods are called without a
-/// lock, so they may use the disk.
+/// The controller of a [`MemoryDisk`](super::MemoryDisk). The disk is unlocked during these calls,
+/// so they can call back into it.
 pub trait Driver: Debug + Send + Sync {
     /// Called when a task waits for a sync.
     fn sync_requested(&self);
@@ -15,16 +15,14 @@ pub trait Driver: Debug + Send + Sync {
     /// Called with what has become durable, in order.
     fn durable(&self, synced: &[Synced]);
 
-    /// Called when the disk has failed and ended the process.
+    /// Called when a disk failure has stopped the process.
     fn stopped(&self, reason: &str);
 }
 
-/// Something that has become durable.
+/// A change to the Raft state that has become durable.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Synced {
-    /// A vote.
     Vote(Vote),
-    /// An entry of the log.
     Entry(Box<Entry>),
     /// The log ends before this index.
     Truncated(u64),
@@ -33,28 +31,32 @@ pub enum Synced {
 }
 
 impl Synced {
-    /// Returns what is reported of a batch. This process has encoded its frames, so they can be
-    /// decoded.
-    pub(super) fn of(Batch(writes): &Batch) -> Vec<Self> {
-        let is_purged = |write: &Write| matches!(write, Write::Put(_, key, _) if key == PURGED);
-        let is_purge = writes.iter().any(is_purged);
-        let synced = writes.iter().filter_map(|write| match write {
-            Write::Put(Family::Meta, key, frame) if key == VOTE => {
-                codec::decode_form(frame).map(Self::Vote).ok()
-            }
-            Write::Put(Family::Meta, key, frame) if key == PURGED => {
-                codec::decode_form(frame).map(Self::Purged).ok()
-            }
-            Write::Put(Family::Log, _, frame) => {
-                let entry = codec::decode_form(frame).ok()?;
-                Some(Self::Entry(Box::new(entry)))
-            }
-            Write::Delete(Family::Log, from, _) if !is_purge => {
+    /// Reconstructs the Raft-level changes from a batch of database writes.
+    pub(super) fn from_batch(Batch(writes): &Batch) -> Vec<Self> {
+        // Purging and truncating both delete log rows, but only a purge also writes `PURGED`.
+        let is_purge = writes
+            .iter()
+            .any(|write| matches!(write, Write::Put { key, .. } if key == PURGED));
+        writes
+            .iter()
+            .filter_map(|write| Self::from_write(write, is_purge))
+            .collect()
+    }
+
+    /// Ignores decoding errors, which can't occur because the log has just encoded these values.
+    fn from_write(write: &Write, is_purge: bool) -> Option<Self> {
+        match write {
+            Write::Put { family, key, value } => match family {
+                Family::Meta if key == VOTE => codec::decode_form(value).map(Self::Vote).ok(),
+                Family::Meta if key == PURGED => codec::decode_form(value).map(Self::Purged).ok(),
+                Family::Log => Some(Self::Entry(Box::new(codec::decode_form(value).ok()?))),
+                Family::Meta | Family::State => None,
+            },
+            Write::Delete { family, from, .. } if *family == Family::Log && !is_purge => {
                 let from = from.as_slice().try_into().ok()?;
                 Some(Self::Truncated(u64::from_be_bytes(from)))
             }
-            Write::Put(..) | Write::Delete(..) => None,
-        });
-        synced.collect()
+            Write::Delete { .. } => None,
+        }
     }
 }

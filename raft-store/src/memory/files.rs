@@ -1,4 +1,4 @@
-//! The data directory of a node on a disk in memory.
+//! Implements [`Files`] on a [`MemoryDisk`], so that simulated nodes use the real [`DataDir`].
 
 use std::fmt::Debug;
 use std::io;
@@ -6,19 +6,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rules::member::DiskHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::MemoryDisk;
 use crate::data_dir::create::write_initial_files;
-use crate::data_dir::files::Files;
-use crate::data_dir::{DataDir, DataDirError, IDENTITY, PeriodicWriter};
+use crate::data_dir::files::{Files, PeriodicTask};
+use crate::data_dir::layout::IDENTITY;
+use crate::data_dir::{DataDir, DataDirError};
 use crate::database::{Log, StoreError};
 use crate::identity::{ClusterState, NodeKey};
 use crate::rollback_guard::{INTERVAL, RollbackGuard};
 use crate::runtime;
-use rules::member::DiskHealth;
 
-/// The files for one start of a node.
+/// One process's handle to the files. Dropping it ends the process and unlocks the disk.
 #[derive(Debug)]
 struct MemoryFiles {
     disk: MemoryDisk,
@@ -105,15 +106,15 @@ impl Files for MemoryFiles {
     }
 
     fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {
-        let (database, found) = self.disk.load(self.epoch)?;
-        found.check(&database)?;
-        Ok(Log::new(database, found))
+        let (database, inventory) = self.disk.load(self.epoch)?;
+        inventory.check(&database)?;
+        Ok(Log::new(database, inventory))
     }
 
-    fn run_periodically(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>> {
-        let writer = Arc::new(Mutex::new(Some(writer)));
-        runtime::spawn(run_periodically(Arc::clone(&writer)));
-        Ok(Box::new(CloseOnDrop(writer)))
+    fn run_periodically(&self, task: Box<dyn PeriodicTask>) -> io::Result<Box<dyn Debug + Send>> {
+        let slot = Arc::new(Mutex::new(Some(task)));
+        runtime::spawn(write_until_closed(Arc::clone(&slot)));
+        Ok(Box::new(CloseOnDrop(slot)))
     }
 }
 
@@ -125,26 +126,33 @@ impl Drop for MemoryFiles {
     }
 }
 
-/// Writes a last time when it is dropped. That fails if the process has crashed.
+/// Holds the periodic task until it is closed.
+type TaskSlot = Arc<Mutex<Option<Box<dyn PeriodicTask>>>>;
+
 #[derive(Debug)]
-struct CloseOnDrop(Arc<Mutex<Option<PeriodicWriter>>>);
+struct CloseOnDrop(TaskSlot);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        if let Some(writer) = self.0.lock().take() {
-            writer.close().ok();
+        if let Some(task) = self.0.lock().take() {
+            // This fails after a simulated crash, which correctly leaves no final write.
+            task.close().ok();
         }
     }
 }
 
-/// Writes until the process or its data directory is gone.
-async fn run_periodically(writer: Arc<Mutex<Option<PeriodicWriter>>>) {
+/// Runs the task until it is closed, or until a write fails because the process has ended.
+async fn write_until_closed(slot: TaskSlot) {
     let mut tick = interval(INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tick.tick().await;
-        let mut writer = writer.lock();
-        if writer.as_mut().is_none_or(|writer| writer.write().is_err()) {
+        let result = match slot.lock().as_mut() {
+            Some(task) => task.write(),
+            None => return,
+        };
+        if result.is_err() {
             return;
         }
     }

@@ -1,13 +1,14 @@
-//! A disk in memory for simulations and tests. It knows which writes are synced, and can crash and
-//! lose power. Everything above [`Database`](crate::database) runs on it as on a RocksDB.
+//! A simulated disk that can crash, fill up and lose power, for tests and the simulator.
 //!
-//! After a restart, a node has only what is in the [`DiskImage`].
+//! The disk keeps two [`DiskImage`]s: a live one that a process reads, like the page cache, and a
+//! durable one that contains only synced writes. A process crash preserves both, whereas a power
+//! cut reverts to the durable image.
 //!
-//! Log and vote share one write-ahead log, as in RocksDB: after a power cut there is a
-//! prefix of all batches. (`tests/store/wal_matrix.rs` shows that RocksDB cuts off a torn batch.)
-//! The small files are replaced and synced in one step, but a power cut can tear an in-place write.
+//! As in RocksDB, batches are atomic and a power cut leaves a prefix of them
+//! (`tests/store/wal_matrix.rs` checks this for RocksDB). Replacing a file is atomic and instantly
+//! durable, but a power cut can tear an in-place write.
 //!
-//! **Invariant:** no configuration uses this (R7).
+//! **Invariant:** no configuration can make a real node use this disk (R7).
 
 mod database;
 mod driver;
@@ -31,11 +32,11 @@ use crate::database::rows::{Batch, Family, PURGED};
 use crate::database::{Log, StoreError};
 use crate::types::{Entry, LogId};
 
-/// The error codes of Linux for a failed and for a full disk.
+// Linux's error numbers for a failed disk and a full disk.
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
-/// A disk in memory. Clones are the same disk.
+/// A handle to a simulated disk. Clones refer to the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<DiskState>>,
@@ -46,8 +47,8 @@ pub struct MemoryDisk {
 #[must_use = "an unfinished sync notifies no waiter"]
 pub struct PendingSync {
     epoch: u64,
-    /// The number of the last write that it covers.
-    written: u64,
+    /// The sequence number of the last batch that was written before the sync began.
+    sequence: u64,
     began: Instant,
 }
 
@@ -55,28 +56,28 @@ pub struct PendingSync {
 struct DiskState {
     live: DiskImage,
     durable: DiskImage,
-    /// The number of the last write.
-    written: u64,
-    /// The batches in `live` that are not in `durable`, with their numbers. A batch is atomic.
+    /// The sequence number of the last batch.
+    sequence: u64,
+    /// The batches that are in `live` but not in `durable`, with their sequence numbers.
     pending: Vec<(u64, Batch)>,
-    /// What to do when the batch with this number is synced.
+    /// The completions that are waiting for a sync, with the sequence numbers of their batches.
     completions: Vec<(u64, Completion)>,
     overwrite: Option<Overwrite>,
     progress: Arc<Progress>,
     syncs_held: bool,
     full: bool,
-    /// Why the disk ended the last process, if it did.
+    /// The disk failure that stopped the last process, if any.
     failed: Option<String>,
     driver: Option<Arc<dyn Driver>>,
-    /// Counts starts and crashes. A handle with another epoch belongs to an ended process.
+    /// Increases whenever a process ends, which invalidates all of that process's handles.
     epoch: u64,
-    /// Whether a process uses this disk.
+    /// Whether a process has the data directory open.
     locked: bool,
 }
 
 impl std::fmt::Debug for DiskState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Content")
+        f.debug_struct("DiskState")
             .field("epoch", &self.epoch)
             .field("unsynced", &self.pending.len())
             .field("held", &self.syncs_held)
@@ -90,11 +91,11 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Opens log and state without a data directory. Everything is synced first, as in the real
-    /// store. The handles of earlier starts no longer work.
+    /// Opens the log without a data directory. This acts as a new process, so it invalidates all
+    /// earlier handles and syncs whatever they have written.
     pub fn open_store(&self) -> Result<Log, StoreError> {
-        let (database, found) = self.load(self.next_epoch())?;
-        Ok(Log::new(database, found))
+        let (database, inventory) = self.load(self.next_epoch())?;
+        Ok(Log::new(database, inventory))
     }
 
     /// Kills the process. Unsynced writes stay in the page cache, and no waiter is notified.
@@ -110,13 +111,13 @@ impl MemoryDisk {
         state.lose_unsynced();
         let driver = state.driver.clone();
         drop(state);
+
         notify_driver(driver.as_ref(), &synced);
     }
 
     /// Lets a simulation decide when to sync, with [`Self::begin_sync`] and [`Self::finish_sync`].
     pub fn set_driver(&self, driver: Arc<dyn Driver>) {
-        let mut state = self.state.lock();
-        state.driver = Some(driver);
+        self.state.lock().driver = Some(driver);
     }
 
     /// Begins a sync of everything that is written now.
@@ -124,7 +125,7 @@ impl MemoryDisk {
         let state = self.state.lock();
         PendingSync {
             epoch: state.epoch,
-            written: state.written,
+            sequence: state.sequence,
             began: Instant::now(),
         }
     }
@@ -136,34 +137,40 @@ impl MemoryDisk {
         if state.epoch != sync.epoch {
             return false;
         }
-        let is_covered = |number: u64| number <= sync.written;
-        let batches = state
+
+        let covered_batches = state
             .pending
-            .partition_point(|(number, _)| is_covered(*number));
-        let synced = state.sync(batches);
-        let completions = state
+            .partition_point(|(sequence, _)| *sequence <= sync.sequence);
+        let synced = state.sync(covered_batches);
+
+        let covered_completions = state
             .completions
-            .partition_point(|(number, _)| is_covered(*number));
+            .partition_point(|(sequence, _)| *sequence <= sync.sequence);
         let completions: Vec<_> = state
             .completions
-            .drain(..completions)
+            .drain(..covered_completions)
             .map(|(_, completion)| completion)
             .collect();
-        let (driver, progress) = (state.driver.clone(), Arc::clone(&state.progress));
+
+        // Unlock before the callbacks, which are allowed to use the disk.
+        let driver = state.driver.clone();
+        let progress = Arc::clone(&state.progress);
         drop(state);
+
         notify_driver(driver.as_ref(), &synced);
         progress.extent().fsync_time = sync.began.elapsed();
         progress.complete(completions);
         true
     }
 
-    /// Fails a sync: all unsynced writes are lost, and the process ends. Returns `false` if it had
-    /// ended before.
+    /// Fails a sync, which loses all unsynced writes and stops the process. Returns `false` if the
+    /// process had already ended.
     pub fn fail_sync(&self, sync: PendingSync) -> bool {
         let mut state = self.state.lock();
         if state.epoch != sync.epoch {
             return false;
         }
+
         state.lose_unsynced();
         fail(state, "fsync of the write-ahead log", EIO);
         true
@@ -200,12 +207,13 @@ impl MemoryDisk {
         let purged = rows
             .get(&(Family::Meta, PURGED.to_vec()))
             .and_then(|frame| codec::decode_form::<LogId>(frame).ok());
-        let entries = rows
-            .iter()
+
+        rows.iter()
             .filter(|((family, _), _)| *family == Family::Log)
-            .filter_map(|(_, frame)| codec::decode_form::<Entry>(frame).ok());
-        let ids = entries.map(|entry| entry.log_id);
-        ids.filter(|id| Some(*id) > purged).collect()
+            .filter_map(|(_, frame)| codec::decode_form::<Entry>(frame).ok())
+            .map(|entry| entry.log_id)
+            .filter(|id| Some(*id) > purged)
+            .collect()
     }
 
     /// Returns a copy of everything that a process would read now.
@@ -213,7 +221,7 @@ impl MemoryDisk {
         self.state.lock().live.clone()
     }
 
-    /// Replaces the content of the disk. A running process ends.
+    /// Kills any running process and replaces the disk's contents, like restoring a backup.
     pub fn set_image(&self, image: DiskImage) {
         let mut state = self.state.lock();
         state.end_process();
@@ -223,7 +231,7 @@ impl MemoryDisk {
         state.live = image;
     }
 
-    /// Deletes the content of the disk. A running process ends.
+    /// Kills any running process and erases the disk.
     pub fn wipe(&self) {
         self.set_image(DiskImage::default());
     }
@@ -239,36 +247,40 @@ impl MemoryDisk {
     fn load(&self, epoch: u64) -> Result<(MemoryDatabase, Inventory), StoreError> {
         let progress = Arc::<Progress>::default();
         self.lock_for(epoch)?.progress = Arc::clone(&progress);
+
         let database = MemoryDatabase {
             disk: self.clone(),
             epoch,
             progress,
         };
-        let found = Inventory::read(&database)?;
-        Ok((database, found))
+        let inventory = Inventory::read(&database)?;
+        Ok((database, inventory))
     }
 
-    /// Locks the content for the process of `epoch`, if that still runs.
+    /// Locks the disk on behalf of the process of `epoch`. Fails if that process has ended.
     fn lock_for(&self, epoch: u64) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.state.lock();
         if state.epoch == epoch {
             return Ok(state);
         }
-        let failed = state.failed.clone();
-        let crashed = || "this process has crashed: its disk belongs to the next one".to_owned();
-        Err(io::Error::other(failed.unwrap_or_else(crashed)))
+
+        let reason = state
+            .failed
+            .as_deref()
+            .unwrap_or("this process has crashed: its disk belongs to the next one");
+        Err(io::Error::other(reason))
     }
 }
 
 impl DiskState {
-    /// Syncs the first `batches` unsynced batches, and returns what they contain.
+    /// Makes the oldest `batches` pending batches durable, and returns what to tell the driver.
     fn sync(&mut self, batches: usize) -> Vec<Synced> {
         let batches = batches.min(self.pending.len());
         let mut synced = Vec::new();
         for (_number, batch) in self.pending.drain(..batches) {
             self.durable.apply(&batch);
             if self.driver.is_some() {
-                synced.extend(Synced::of(&batch));
+                synced.extend(Synced::from_batch(&batch));
             }
         }
         synced
@@ -287,13 +299,14 @@ impl DiskState {
     }
 }
 
-/// Ends the process, as a real node does when its disk fails.
-fn fail(mut state: MutexGuard<'_, DiskState>, what: &str, code: i32) -> io::Error {
-    let reason = format!("{what}: {}", io::Error::from_raw_os_error(code));
+/// Stops the process, just as a real node exits when its disk fails.
+fn fail(mut state: MutexGuard<'_, DiskState>, operation: &str, code: i32) -> io::Error {
+    let reason = format!("{operation}: {}", io::Error::from_raw_os_error(code));
     state.end_process();
     state.failed = Some(reason.clone());
     let driver = state.driver.clone();
     drop(state);
+
     if let Some(driver) = driver {
         driver.stopped(&reason);
     }
@@ -301,7 +314,9 @@ fn fail(mut state: MutexGuard<'_, DiskState>, what: &str, code: i32) -> io::Erro
 }
 
 fn notify_driver(driver: Option<&Arc<dyn Driver>>, synced: &[Synced]) {
-    if let Some(driver) = driver.filter(|_| !synced.is_empty()) {
+    if let Some(driver) = driver
+        && !synced.is_empty()
+    {
         driver.durable(synced);
     }
 }

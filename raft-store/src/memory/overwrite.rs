@@ -28,26 +28,21 @@ impl MemoryDisk {
     /// `survivors` receives the write's length and returns how many bytes reached the disk. If none
     /// did, the old bytes remain. Otherwise, the rest of the range is destroyed.
     pub fn tear_overwrite(&self, survivors: impl FnOnce(usize) -> usize) -> bool {
-        let overwrite = self.state.lock().overwrite.take();
-        let Some(Overwrite {
-            name,
-            offset,
-            previous,
-            ..
-        }) = overwrite.filter(|write| write.began.elapsed() < DURATION)
-        else {
+        let Some(write) = self.state.lock().overwrite.take() else {
             return false;
         };
+        if write.began.elapsed() >= DURATION {
+            return false;
+        }
 
-        let survivors = survivors(previous.len());
+        let survivors = survivors(write.previous.len());
         let rest = if survivors == 0 {
-            previous
+            write.previous
         } else {
-            vec![ERASED; previous.len().saturating_sub(survivors)]
+            vec![ERASED; write.previous.len().saturating_sub(survivors)]
         };
-        self.state
-            .lock()
-            .patch(name, offset.saturating_add(survivors), &rest);
+        let offset = write.offset.saturating_add(survivors);
+        self.state.lock().patch(write.name, offset, &rest);
         true
     }
 }

@@ -1,10 +1,11 @@
-//! One RocksDB for each node, with the column families `meta`, `log` and `state`. They share one
-//! write-ahead log, so after a crash there is a prefix of all writes.
+//! The production database, backed by RocksDB.
 //!
-//! One thread writes and syncs what is queued, and notifies the waiters only then. A
-//! failed write or sync ends the process with exit code 74.
+//! All column families share one write-ahead log (WAL), so a crash leaves a prefix of all writes.
+//! A dedicated thread writes the queued batches, syncs them together and only then notifies their
+//! waiters. If a write or a sync fails, the process exits with code 74.
 //!
-//! **Invariant:** `create` and `open` are separate. `open` never creates a database.
+//! **Invariant:** [`open`] never creates a database, so lost data can't be mistaken for a node that
+//! has never signed.
 
 mod preallocate;
 mod torn;
@@ -21,6 +22,7 @@ use rocksdb::{
 };
 
 use self::preallocate::Preallocator;
+use self::torn::LogEnd;
 use crate::database::check::Inventory;
 use crate::database::progress::{Completion, Progress};
 use crate::database::rows::{Batch, Family, Write};
@@ -31,26 +33,24 @@ use crate::snapshot::SnapshotFile;
 use crate::types::SnapshotMeta;
 use crate::worker::Worker;
 
-/// Above this number of bytes, RocksDB writes tables so that it can delete the oldest write-ahead
-/// logs.
+/// The total WAL size at which RocksDB flushes its memtables so that it can delete old WAL files.
 const WAL_LIMIT: u64 = 16 << 20;
 
-/// The size of a memory table in bytes. Each column family has one.
+/// The size of each column family's memtable.
 const MEMTABLE_BYTES: usize = 4 << 20;
 
-/// The maximum number of open tables. RocksDB opens others when it reads them.
+/// The maximum number of table files that RocksDB keeps open. It reopens the others on demand.
 pub const OPEN_TABLES_MAX: u16 = 64;
 
-/// A RocksDB, its sync thread and the snapshot beside it.
 #[derive(Debug)]
 struct RocksDatabase {
-    // Dropped first: the thread ends before the database is closed.
+    // Declared first, so that the thread is joined before the database is closed.
     sync_thread: Worker<(Batch, Completion)>,
     connection: Arc<Connection>,
     snapshot: SnapshotFile,
 }
 
-/// An open RocksDB.
+/// The part of the database that is shared with the sync thread.
 #[derive(Debug)]
 struct Connection {
     db: DB,
@@ -61,25 +61,26 @@ struct Connection {
 /// Creates an empty database, durably.
 pub fn create(path: &Path) -> Result<(), StoreError> {
     disk::create_dir(path)?;
+
     let mut options = options();
     options.set_error_if_exists(true);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
+
     let db = DB::open_cf_descriptors(&options, path, families())
-        .map_err(|error| StoreError::opening(path, &error))?;
+        .map_err(|error| StoreError::from_rocksdb(path, &error))?;
     db.flush_wal(true)
-        .map_err(|error| StoreError::opening(path, &error))?;
+        .map_err(|error| StoreError::from_rocksdb(path, &error))?;
     drop(db);
+
     disk::sync_ancestors(path)?;
     Ok(())
 }
 
-/// Opens a database, and checks and syncs everything in it. `snapshot` is the path of the published
-/// snapshot. If the rollback guard allows it, an unreadable end of the write-ahead log is first cut
-/// off.
+/// Opens an existing database and its snapshot file, checks them and makes their contents durable.
 ///
-/// RocksDB writes what it reads from the write-ahead logs into synced tables; this function then
-/// syncs the new log and the snapshot.
+/// If the WAL has an unreadable tail that is newer than `guard`, the tail is discarded first.
+/// RocksDB then replays the WAL into synced tables and starts a new WAL file.
 pub fn open(
     path: &Path,
     snapshot: &Path,
@@ -88,42 +89,46 @@ pub fn open(
     if !path.join("CURRENT").exists() {
         return Err(StoreError::damaged(path, "the database is missing"));
     }
-    let logs = guard
-        .map(|guard| torn::truncate_torn_tail(path, snapshot, guard))
-        .transpose()?
-        .unwrap_or_default();
-    let (database, mut found) = load(path, snapshot)?;
-    found.written = logs.written.or(found.written);
-    found.torn = logs.torn;
-    // The new log must start with the number that the guard will have. Otherwise a log that is torn
-    // from its start could have had any number of writes.
+
+    let wal_end = match guard {
+        Some(guard) => torn::truncate_torn_tail(path, snapshot, guard)?,
+        None => LogEnd::default(),
+    };
+    let (database, mut inventory) = load(path, snapshot)?;
+    inventory.sequence = wal_end.sequence.or(inventory.sequence);
+    inventory.torn = wal_end.torn;
+
+    // Start the new WAL file with a synced, empty record that carries the current sequence number.
+    // Without it, we couldn't tell how many writes were lost if the first real record is torn.
     database.write(Batch::default(), None)?;
-    let log = Log::new(database, found);
+    let log = Log::new(database, inventory);
     log.sync()?;
     Ok(log)
 }
 
 fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Inventory), StoreError> {
     let db = DB::open_cf_descriptors(&options(), path, families())
-        .map_err(|error| StoreError::opening(path, &error))?;
+        .map_err(|error| StoreError::from_rocksdb(path, &error))?;
     let connection = Arc::new(Connection {
         db,
         path: path.to_owned(),
         progress: Progress::default(),
     });
     disk::sync_dir(path)?;
+
     let snapshot = SnapshotFile::open(snapshot.to_owned())
         .map_err(|error| StoreError::from_read(snapshot, error))?;
     let shared = Arc::clone(&connection);
     let database = RocksDatabase {
-        sync_thread: Worker::start("wal-sync", move |jobs| shared.run_sync_loop(&jobs))?,
+        sync_thread: Worker::start("wal-sync", move |queue| shared.run_sync_loop(&queue))?,
         connection,
         snapshot,
     };
-    let mut found = Inventory::read(&database)?;
-    found.check(&database)?;
-    found.written = Some(database.connection.written());
-    Ok((database, found))
+
+    let mut inventory = Inventory::read(&database)?;
+    inventory.check(&database)?;
+    inventory.sequence = Some(database.connection.db.latest_sequence_number());
+    Ok((database, inventory))
 }
 
 impl Connection {
@@ -136,61 +141,62 @@ impl Connection {
         })
     }
 
-    /// Writes a batch without a sync. It survives the end of the process, but not a power cut.
+    /// Writes a batch without syncing it, so it survives a process crash but not a power cut.
     fn write(&self, Batch(writes): Batch) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         for write in writes {
             match write {
-                Write::Put(family, key, value) => batch.put_cf(self.family(family)?, key, value),
-                Write::Delete(family, from, to) => {
+                Write::Put { family, key, value } => batch.put_cf(self.family(family)?, key, value),
+                Write::Delete { family, from, to } => {
                     batch.delete_range_cf(self.family(family)?, from, to);
                 }
             }
         }
+
         if let Err(error) = self.db.write(batch) {
             disk::exit_on_io_error("write", &self.path, &error);
         }
         Ok(())
     }
 
-    /// Returns the number of the last write. RocksDB also counts across restarts.
-    fn written(&self) -> u64 {
-        self.db.latest_sequence_number()
-    }
-
-    /// Syncs everything that was written, and returns the number of the last write that is
-    /// certainly synced.
+    /// Syncs everything written so far, and returns the last sequence number known to be durable.
     fn sync(&self) -> u64 {
-        let written = self.written();
+        // Read the number first, because the sync might not cover a concurrent write.
+        let sequence = self.db.latest_sequence_number();
         if let Err(error) = self.db.flush_wal(true) {
             disk::exit_on_io_error("fsync of the write-ahead log", &self.path, &error);
         }
-        written
+        sequence
     }
 
-    /// Writes and syncs queued batches, in a thread. One sync covers all that were queued before it starts.
+    /// Writes and syncs batches until the queue is closed. Batches that arrive during one sync
+    /// share the next one (group commit).
     ///
-    /// **Invariant:** waiters are notified in the order in which they were queued, because for
-    /// openraft a later append includes all earlier ones.
-    fn run_sync_loop(&self, jobs: &mpsc::Receiver<(Batch, Completion)>) {
+    /// **Invariant:** waiters are notified in queue order, because openraft takes the completion of
+    /// an append to mean that all earlier appends are durable too.
+    fn run_sync_loop(&self, queue: &mpsc::Receiver<(Batch, Completion)>) {
         let mut preallocator = Preallocator::default();
-        while let Ok(first) = jobs.recv() {
-            let (mut all, mut group) = (Batch::default(), Vec::new());
-            for (Batch(writes), completion) in std::iter::once(first).chain(jobs.try_iter()) {
-                all.0.extend(writes);
-                group.push(completion);
+        while let Ok(first) = queue.recv() {
+            let mut combined = Batch::default();
+            let mut completions = Vec::new();
+            for (Batch(writes), completion) in std::iter::once(first).chain(queue.try_iter()) {
+                combined.0.extend(writes);
+                completions.push(completion);
             }
-            if let Err(error) = self.write(all) {
+
+            if let Err(error) = self.write(combined) {
                 disk::exit_on_io_error("write", &self.path, &error);
             }
+
             let started = Instant::now();
-            let written = preallocator.sync_and_extend(&self.path, || self.sync());
+            let sequence = preallocator.sync_and_extend(&self.path, || self.sync());
             {
                 let mut extent = self.progress.extent();
                 extent.fsync_time = started.elapsed();
-                extent.written = extent.written.max(Some(written));
+                extent.sequence = extent.sequence.max(Some(sequence));
             }
-            self.progress.complete(group);
+
+            self.progress.complete(completions);
         }
     }
 }
@@ -206,8 +212,10 @@ impl Database for RocksDatabase {
 
     fn value(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let family = self.connection.family(family)?;
-        let value = self.connection.db.get_cf(family, key);
-        value.map_err(|error| StoreError::opening(self.path(), &error))
+        self.connection
+            .db
+            .get_cf(family, key)
+            .map_err(|error| StoreError::from_rocksdb(self.path(), &error))
     }
 
     fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError> {
@@ -216,7 +224,7 @@ impl Database for RocksDatabase {
         let rows = self.connection.db.iterator_cf(family, mode);
         Ok(Box::new(rows.map(|row| match row {
             Ok((key, value)) => Ok((key.into_vec(), value.into_vec())),
-            Err(error) => Err(StoreError::opening(self.path(), &error)),
+            Err(error) => Err(StoreError::from_rocksdb(self.path(), &error)),
         })))
     }
 
@@ -245,24 +253,28 @@ fn families() -> [ColumnFamilyDescriptor; 3] {
     Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), options()))
 }
 
-/// `tests/store/wal_matrix.rs` checks the options for recovery.
+/// Returns the database options. `tests/store/wal_matrix.rs` tests those that affect recovery.
 fn options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(false);
-    // RocksDB may drop a torn end of the log, and refuses any other damage. The default drops
-    // synced records after a flipped bit. `torn.rs` handles what this mode cannot tell from damage.
+
+    // Tolerate a torn WAL tail, but no other corruption. The default mode would silently drop every
+    // synced record after a flipped bit. `torn.rs` handles the torn tails that this mode rejects.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    // Notice a missing or short log.
+    // Detect a WAL file that is missing or too short.
     options.set_track_and_verify_wals_in_manifest(true);
-    // A recycled log ends with old records, which look like a torn end.
+    // A recycled WAL file ends with stale records, which would look like a torn tail.
     options.set_recycle_log_file_num(0);
     options.set_paranoid_checks(true);
-    // Pass every write to the kernel immediately, so that it survives the end of the process.
+    // Pass every write to the kernel immediately, so that it survives a process crash.
     options.set_manual_wal_flush(false);
-    // The process also needs files for its connections.
+
+    // Leave enough file descriptors for network connections.
     options.set_max_open_files(OPEN_TABLES_MAX.into());
-    // The default starts 16 threads for each family, which takes longer than opening its few tables.
+    // The default starts 16 threads for each family, which takes longer than opening its few
+    // tables.
     options.set_max_file_opening_threads(1);
+
     // Limit the size of the directory: logs, manifests and RocksDB's own text log.
     options.set_max_total_wal_size(WAL_LIMIT);
     options.set_write_buffer_size(MEMTABLE_BYTES);

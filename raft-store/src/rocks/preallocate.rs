@@ -1,13 +1,14 @@
 //! Extends the current write-ahead log with zeros ahead of RocksDB's writes.
 //!
-//! RocksDB reserves blocks for a log but doesn't set its length, so every append changes the inode and
-//! every fdatasync commits the file system's journal. A write within the file's length avoids that.
+//! RocksDB reserves blocks for a log but doesn't set its length, so every append changes the inode
+//! and every fdatasync commits the file system's journal. A write within the file's length avoids
+//! that.
 //!
 //! **Invariant:** a log is extended only after its first record is synced. A long log without a
 //! readable record is therefore still evidence of damage (see [`torn`](super::torn)).
 //!
-//! **Invariant:** this uses `fallocate`, which can neither shorten a file nor change its data, because
-//! RocksDB can write to the log or close it at any time.
+//! **Invariant:** this uses `fallocate`, which can neither shorten a file nor change its data,
+//! because RocksDB can write to the log or close it at any time.
 
 use std::fs::File;
 use std::path::Path;
@@ -30,7 +31,8 @@ pub(super) struct Preallocator {
 }
 
 impl Preallocator {
-    /// Calls `sync`, which must sync all logs in `dir`, and then extends the newest one if necessary.
+    /// Calls `sync`, which must sync all logs in `dir`, and then extends the newest one if
+    /// necessary.
     pub(super) fn sync_and_extend<T>(&mut self, dir: &Path, sync: impl FnOnce() -> T) -> T {
         if let Some(remaining) = self.syncs_until_check.checked_sub(1) {
             self.syncs_until_check = remaining;

@@ -1,45 +1,46 @@
-//! Handles a write-ahead log with an unreadable end, which a power cut can leave.
+//! Recovers from a write-ahead log with an unreadable tail, which a power cut can leave.
 //!
-//! Any part of the unsynced data may survive: one sector is lost and a later one is not. RocksDB
-//! cannot tell that from a damaged synced record, and refuses to open. The rollback guard has the
-//! number of a synced write. If all writes up to that one are readable, the rest was written at
-//! most [`INTERVAL`](crate::rollback_guard::INTERVAL) before the power cut, and is dropped.
-//! Otherwise the database is refused.
+//! Unsynced sectors reach the disk in any order, so a power cut can leave a hole followed by valid
+//! data. RocksDB can't distinguish that from a corrupt synced record, and refuses to open. We can,
+//! because the rollback guard stores the sequence number of a synced write. If everything up to
+//! that write is readable, the rest dates from about the last
+//! [`INTERVAL`](crate::rollback_guard::INTERVAL) before the power cut, and we discard it.
+//! Otherwise, we refuse to open the database.
 //!
-//! A log can also end with [preallocated](super::preallocate) zeros. Lost writes look the same, so the
-//! zeros are trimmed before RocksDB opens the database, and every check that detects a short log
-//! still applies: the guard, [`check_gaps`], and the synced lengths in RocksDB's manifest.
+//! A log can also end with [preallocated](super::preallocate) zeros. Lost writes look the same, so
+//! the zeros are trimmed before RocksDB opens the database, and every check that detects a short
+//! log still applies: the guard, [`check_gaps`], and the synced lengths in RocksDB's manifest.
 //!
-//! **Invariant:** the check works on a copy. A database that it refuses is not changed.
+//! **Invariant:** the truncation is tried on a copy first, so a database that fails the check is
+//! left unchanged.
 //!
-//! **Invariant:** only the newest log loses more than zeros. No table has anything of it, so the rest
-//! is a prefix of all writes, in every column family.
+//! **Invariant:** only the newest log loses anything but zeros. None of its writes have been
+//! flushed to a table, so what remains is a prefix of all writes in every column family.
 //!
-//! **Invariant:** the last write is read from the logs. RocksDB's own number may come from the
-//! manifest, which may be ahead of the logs.
+//! **Invariant:** the last sequence number is read from the logs. The number that RocksDB reports
+//! can come from its manifest, which can be ahead of the logs.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::wal::{self, Wal};
-use crate::database::{StoreError, TornTail, check};
+use crate::database::{Database, StoreError, TornTail};
 use crate::disk;
 use crate::rollback_guard::RollbackGuard;
 
-/// The size of the empty record at the start of each log, see [`open`](super::open).
+/// The size of the empty record that [`open`](super::open) writes at the start of a new log.
 const FIRST_RECORD_LEN: usize = 19;
 
-/// The content of all write-ahead logs.
+/// How the newest write-ahead log ends.
 #[derive(Debug, Default)]
 pub(super) struct LogEnd {
-    /// The newest log, if its end is unreadable.
     pub(super) torn: Option<TornTail>,
-    /// The number of the last write in the newest log, if it has one.
-    pub(super) written: Option<u64>,
+    /// The sequence number of the log's last readable write, if it has any.
+    pub(super) sequence: Option<u64>,
 }
 
-/// Cuts off the unreadable end of the newest log, if everything up to the guard is readable.
-/// Nothing is cut if the guard has no number of a write.
+/// Discards the unreadable tail of the newest log, provided that everything the guard covers is
+/// readable. Leaves the logs alone if the guard has no sequence number.
 pub(super) fn truncate_torn_tail(
     dir: &Path,
     snapshot: &Path,
@@ -47,8 +48,10 @@ pub(super) fn truncate_torn_tail(
 ) -> Result<LogEnd, StoreError> {
     let copy = copy_path(dir);
     disk::remove(&copy)?;
+
     let logs = wal::read_all(dir)?;
     check_gaps(&logs)?;
+
     let Some(synced) = guard.synced else {
         return Ok(LogEnd::default());
     };
@@ -57,9 +60,11 @@ pub(super) fn truncate_torn_tail(
         trim_zeros(&logs, dir)?;
         return Ok(end);
     };
-    let result = torn.check(&logs, dir, &copy, snapshot, guard);
+
+    let result = try_truncation_on_copy(torn, &logs, dir, snapshot, guard);
     disk::remove(&copy)?;
     result?;
+
     trim_zeros(&logs, dir)?;
     disk::truncate(&torn.path, torn.readable)?;
     tracing::warn!(
@@ -73,7 +78,8 @@ pub(super) fn truncate_torn_tail(
     Ok(end)
 }
 
-/// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the database.
+/// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the
+/// database.
 fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
     for log in logs.iter().filter(|log| log.used < log.length) {
         let path = dir.join(log.path.file_name().unwrap_or_default());
@@ -88,13 +94,16 @@ fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
 /// Intact logs have no such gap, because each start deletes the old logs before it writes a new
 /// one.
 fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
-    let mut next = None;
+    let mut expected = None;
     for pair in logs.windows(2) {
         let [older, newer] = pair else { continue };
-        let last = older.readable.last;
-        next = last.and_then(|last| last.checked_add(1)).or(next);
-        if newer.readable.first.is_some() && newer.readable.first != next {
-            let (end, length) = (older.readable.end, older.length);
+        if let Some(next) = older.readable.last.and_then(|last| last.checked_add(1)) {
+            expected = Some(next);
+        }
+
+        if newer.readable.first.is_some() && newer.readable.first != expected {
+            let end = older.readable.end;
+            let length = older.length;
             let newer = newer.path.display();
             let reason = format!(
                 "writes are missing after byte {end} of {length}: {newer} starts with a later one"
@@ -105,75 +114,90 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the content of the logs, and whether the newest one has an unreadable end. Zeros count
-/// as unused space only if the records before them include write number `synced`.
+/// Determines whether the newest log has a torn tail. Trailing zeros count as unused space only if
+/// the records before them reach the guard's sequence number, `synced`.
 fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     let Some((newest, older)) = logs.split_last() else {
         return Ok(LogEnd::default());
     };
-    let written = newest.readable.last;
-    if newest.used == newest.readable.end && written >= Some(synced) {
-        return Ok(LogEnd {
-            torn: None,
-            written,
-        });
+
+    let sequence = newest.readable.last;
+    let not_torn = LogEnd {
+        torn: None,
+        sequence,
+    };
+    if newest.used == newest.readable.end && sequence >= Some(synced) {
+        return Ok(not_torn);
     }
 
-    // If it is unreadable from its first record on, the last write is in the log before it.
-    let whole = older.iter().all(|log| log.readable.end == log.used);
-    let before = older.last().and_then(|log| log.readable.last);
+    // If even the first record is unreadable, the last write is in the previous log.
+    let previous_sequence = older.last().and_then(|log| log.readable.last);
     let dropped = newest.length.saturating_sub(newest.readable.end);
-    let torn = match written.or(before) {
-        Some(written) if dropped > 0 && whole => Some(TornTail {
-            path: newest.path.clone(),
-            readable: u64::try_from(newest.readable.end).map_err(io::Error::other)?,
-            dropped: u64::try_from(dropped).map_err(io::Error::other)?,
-            written,
-        }),
-        // Each start writes one synced record before the guard. A shorter log is from a start that
-        // ended before that, and has nothing that counts.
-        None if dropped > FIRST_RECORD_LEN => {
-            let reason = "it is unreadable from its first record on, and there is no log before it";
-            return Err(StoreError::damaged(&newest.path, reason));
+    let Some(last_readable) = sequence.or(previous_sequence) else {
+        // A starting node syncs one empty record before anything else. A log that is no longer than
+        // that record is from an interrupted start, and can't have lost any data.
+        if dropped <= FIRST_RECORD_LEN {
+            return Ok(not_torn);
         }
-        Some(_) | None => None,
+        let reason = "it is unreadable from its first record on, and there is no log before it";
+        return Err(StoreError::damaged(&newest.path, reason));
     };
-    Ok(LogEnd { torn, written })
+
+    // Damage to an older log isn't a torn tail, so we leave it for RocksDB to judge.
+    let older_logs_are_intact = older.iter().all(|log| log.readable.end == log.used);
+    if dropped == 0 || !older_logs_are_intact {
+        return Ok(not_torn);
+    }
+
+    let torn = TornTail {
+        path: newest.path.clone(),
+        readable: u64::try_from(newest.readable.end).map_err(io::Error::other)?,
+        dropped: u64::try_from(dropped).map_err(io::Error::other)?,
+        sequence: last_readable,
+    };
+    Ok(LogEnd {
+        torn: Some(torn),
+        sequence,
+    })
 }
 
-impl TornTail {
-    /// Cuts the log in a copy of the database, opens that, and compares it with the guard.
-    fn check(
-        &self,
-        logs: &[Wal],
-        dir: &Path,
-        copy: &Path,
-        snapshot: &Path,
-        guard: &RollbackGuard,
-    ) -> Result<(), StoreError> {
-        disk::copy_files(dir, copy)?;
-        trim_zeros(logs, copy)?;
-        let name = self.path.file_name().unwrap_or_default();
-        disk::truncate(&copy.join(name), self.readable)?;
-        let (database, mut found) =
-            super::load(copy, snapshot).map_err(|error| error.with_path(copy, dir))?;
-        found.written = Some(self.written);
-        let committed = match guard.committed {
-            Some(committed) => check::id_at(&database, committed.index)?,
-            None => None,
-        };
-        guard.check(&found.extent(), committed).map_err(|error| {
-            let length = self.readable.saturating_add(self.dropped);
+/// Discards the torn tail in a copy of the database, and checks the result against the guard. The
+/// caller must remove the copy.
+fn try_truncation_on_copy(
+    torn: &TornTail,
+    logs: &[Wal],
+    dir: &Path,
+    snapshot: &Path,
+    guard: &RollbackGuard,
+) -> Result<(), StoreError> {
+    let copy = copy_path(dir);
+    disk::copy_files(dir, &copy)?;
+    trim_zeros(logs, &copy)?;
+    let name = torn.path.file_name().unwrap_or_default();
+    disk::truncate(&copy.join(name), torn.readable)?;
+
+    let (database, mut inventory) =
+        super::load(&copy, snapshot).map_err(|error| error.with_path(&copy, dir))?;
+    inventory.sequence = Some(torn.sequence);
+    let database: &dyn Database = &database;
+    let committed = match guard.committed {
+        Some(committed) => database.log_id_at(committed.index)?,
+        None => None,
+    };
+
+    guard
+        .check(&inventory.extent(), committed)
+        .map_err(|error| {
+            let length = torn.readable.saturating_add(torn.dropped);
             let reason = format!(
                 "it is unreadable from byte {} of {length} on; without the rest, {error}",
-                self.readable
+                torn.readable
             );
-            StoreError::damaged(&self.path, reason)
+            StoreError::damaged(&torn.path, reason)
         })
-    }
 }
 
-/// Returns the path of the copy. A power cut may leave one, which is never read.
+/// Returns the path of the temporary copy. One left over from a crash is deleted unread.
 fn copy_path(dir: &Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_os_string();
     name.push(".checked");

@@ -1,13 +1,17 @@
 //! Reads RocksDB's write-ahead logs, to find out how much of each is readable.
 //!
-//! RocksDB does not report where a log is damaged. It also takes a header of zeros (a sector that
-//! was never written) for the end of a 32 KiB block, and continues with the next block without an
-//! error.
+//! We parse the logs ourselves because RocksDB doesn't report where one is corrupt. It also treats
+//! a header of zeros, such as a sector that was never written, as padding, and silently skips to
+//! the next block.
 //!
-//! A log is a sequence of 32 KiB blocks of fragments: `CRC32C (4, masked) of kind and payload |
-//! length of the payload (2) | kind (1) | payload`, integers little-endian. A record is one
-//! fragment or several. It starts with the number of its first write (8) and the number of writes
-//! (4).
+//! A log is a sequence of 32 KiB blocks, each of which contains fragments:
+//!
+//! ```text
+//! masked CRC32C of the kind and payload (4) | payload length (2) | kind (1) | payload
+//! ```
+//!
+//! The payloads of one or more fragments form a record, which starts with the sequence number of
+//! its first write (8) and the number of writes in it (4). Integers are little-endian.
 
 use std::{
     fs, io,
@@ -16,33 +20,61 @@ use std::{
 
 use crate::disk;
 
-const BLOCK: usize = 32 << 10;
-const HEADER: usize = 7;
+const BLOCK_LEN: usize = 32 << 10;
+const HEADER_LEN: usize = 7;
+/// RocksDB masks a checksum by rotating it and adding this constant.
+const CRC_MASK_DELTA: u32 = 0xa282_ead8;
+
+// A fragment's kind says which part of a record it holds.
 const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
+/// Kinds from this one up hold RocksDB's own metadata instead of writes.
+const METADATA: u8 = 9;
 
-/// A log file.
+/// The result of scanning one log file.
 #[derive(Debug)]
 pub(super) struct Wal {
     pub(super) path: PathBuf,
     /// The size in bytes.
     pub(super) length: usize,
-    /// The size without any zeros that follow the last record, whether or not that record is readable.
+    /// The size without any zeros that follow the last record, whether or not that record is
+    /// readable.
     pub(super) used: usize,
     pub(super) readable: Readable,
 }
 
-/// The records before the first unreadable one.
+/// The prefix of a log that precedes its first unreadable record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Readable {
-    /// Their size in bytes.
+    /// The offset just past the last readable record.
     pub(super) end: usize,
-    /// The number of the first write.
+    /// The sequence number of the first write.
     pub(super) first: Option<u64>,
-    /// The number of the last write.
+    /// The sequence number of the last write.
     pub(super) last: Option<u64>,
+}
+
+impl Readable {
+    /// Extends the range of sequence numbers with a record. Returns `None` if the record is
+    /// malformed or doesn't directly follow the previous one.
+    fn accept_record(&mut self, record: &[u8]) -> Option<()> {
+        let (sequence, rest) = record.split_first_chunk::<8>()?;
+        let (count, _writes) = rest.split_first_chunk::<4>()?;
+        let sequence = u64::from_le_bytes(*sequence);
+        let next = sequence.checked_add(u64::from(u32::from_le_bytes(*count)))?;
+
+        if let Some(last) = self.last
+            && last.checked_add(1) != Some(sequence)
+        {
+            return None;
+        }
+
+        self.first.get_or_insert(sequence);
+        self.last = Some(next.checked_sub(1)?);
+        Some(())
+    }
 }
 
 /// Reads all write-ahead logs in a directory, starting with the oldest.
@@ -61,6 +93,7 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
             logs.push((number, path));
         }
     }
+
     logs.sort();
     Ok(logs.into_iter().map(|(_number, path)| path).collect())
 }
@@ -72,6 +105,7 @@ fn read(path: PathBuf) -> io::Result<Wal> {
         .iter()
         .rposition(|byte| *byte != 0)
         .map_or(0, |last| last.saturating_add(1));
+
     Ok(Wal {
         path,
         length: bytes.len(),
@@ -82,85 +116,70 @@ fn read(path: PathBuf) -> io::Result<Wal> {
 
 fn scan(bytes: &[u8]) -> Readable {
     let mut readable = Readable::default();
-    let mut begun: Option<Vec<u8>> = None;
-    let mut start = 0_usize;
-    for block in bytes.chunks(BLOCK) {
+    let mut partial_record: Option<Vec<u8>> = None;
+    let mut block_end = 0_usize;
+
+    for block in bytes.chunks(BLOCK_LEN) {
+        block_end = block_end.saturating_add(block.len());
         let mut rest = block;
-        // The end of a block that is shorter than a header is padding.
-        while rest.len() >= HEADER {
-            let Some((kind, payload, behind)) = fragment(rest) else {
+
+        // Any space at the end of a block that is too small for a header is padding.
+        while rest.len() >= HEADER_LEN {
+            let Some((Fragment { kind, payload }, remaining)) = split_fragment(rest) else {
                 return readable;
             };
-            rest = behind;
-            let whole = match (kind, begun.take()) {
-                (FULL, None) => Some(payload.to_vec()),
-                (FIRST, None) => {
-                    begun = Some(payload.to_vec());
-                    None
-                }
-                (MIDDLE, Some(mut record)) => {
-                    record.extend_from_slice(payload);
-                    begun = Some(record);
-                    None
-                }
-                (LAST, Some(mut record)) => {
-                    record.extend_from_slice(payload);
-                    Some(record)
-                }
-                // RocksDB's own records have no writes.
-                (9.., None) => Some(Vec::new()),
+            rest = remaining;
+
+            let mut record = match (kind, partial_record.take()) {
+                (FULL | FIRST | METADATA.., None) => Vec::new(),
+                (MIDDLE | LAST, Some(record)) => record,
                 _ => return readable,
             };
-            if let Some(record) = whole {
-                if kind <= LAST && readable.accept_record(&record).is_none() {
-                    return readable;
-                }
-                readable.end = start.saturating_add(block.len().saturating_sub(rest.len()));
+            record.extend_from_slice(payload);
+            if matches!(kind, FIRST | MIDDLE) {
+                partial_record = Some(record);
+                continue;
             }
+
+            if kind < METADATA {
+                let Some(()) = readable.accept_record(&record) else {
+                    return readable;
+                };
+            }
+            readable.end = block_end.saturating_sub(rest.len());
         }
-        start = start.saturating_add(block.len());
     }
     readable
 }
 
-/// Splits off a complete fragment, and returns its kind, its payload and the remaining bytes.
-fn fragment(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (sum, covered) = bytes.split_first_chunk::<4>()?;
-    let (length, covered) = covered.split_first_chunk::<2>()?;
-    let length = usize::from(u16::from_le_bytes(*length));
-    // The checksum of zeros is not zero, so an empty sector is not a fragment.
-    let (checked, behind) = covered.split_at_checked(length.checked_add(1)?)?;
-    let (&kind, payload) = checked.split_first()?;
-    let sum = u32::from_le_bytes(*sum)
-        .wrapping_sub(0xa282_ead8)
-        .rotate_left(15);
-    (crc32c::crc32c(checked) == sum).then_some((kind, payload, behind))
+struct Fragment<'a> {
+    kind: u8,
+    payload: &'a [u8],
 }
 
-impl Readable {
-    /// Adds a record. Its number must follow the last one.
-    fn accept_record(&mut self, record: &[u8]) -> Option<()> {
-        let (number, rest) = record.split_first_chunk::<8>()?;
-        let (count, _writes) = rest.split_first_chunk::<4>()?;
-        let number = u64::from_le_bytes(*number);
-        let next = number.checked_add(u64::from(u32::from_le_bytes(*count)))?;
-        if self
-            .last
-            .is_some_and(|last| last.checked_add(1) != Some(number))
-        {
-            return None;
-        }
-        self.first.get_or_insert(number);
-        self.last = Some(next.checked_sub(1)?);
-        Some(())
+/// Returns the first fragment and the bytes after it, or `None` if it is incomplete or corrupt.
+fn split_fragment(bytes: &[u8]) -> Option<(Fragment<'_>, &[u8])> {
+    let (masked_crc, rest) = bytes.split_first_chunk::<4>()?;
+    let (length, rest) = rest.split_first_chunk::<2>()?;
+    let length = usize::from(u16::from_le_bytes(*length));
+    let (body, rest) = rest.split_at_checked(length.checked_add(1)?)?;
+    let (&kind, payload) = body.split_first()?;
+
+    // This also rejects a sector that was never written, because zeros have a nonzero checksum.
+    let crc = u32::from_le_bytes(*masked_crc)
+        .wrapping_sub(CRC_MASK_DELTA)
+        .rotate_left(15);
+    if crc32c::crc32c(body) != crc {
+        return None;
     }
+    Some((Fragment { kind, payload }, rest))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn put(log: &mut Vec<u8>, kind: u8, payload: &[u8]) {
+    fn push_fragment(log: &mut Vec<u8>, kind: u8, payload: &[u8]) {
         let sum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload)
             .rotate_right(15)
             .wrapping_add(0xa282_ead8);
@@ -180,27 +199,28 @@ mod tests {
     /// Returns three records. The second one continues in the next block.
     fn log() -> Vec<u8> {
         let mut log = Vec::new();
-        put(&mut log, FULL, &record(5, 1, 100));
+        push_fragment(&mut log, FULL, &record(5, 1, 100));
         let long = record(6, 3, 40_000);
-        let (start, end) = long.split_at(BLOCK - 107 - HEADER);
-        put(&mut log, FIRST, start);
-        put(&mut log, LAST, end);
-        put(&mut log, FULL, &record(9, 1, 100));
+        let (start, end) = long.split_at(BLOCK_LEN - 107 - HEADER_LEN);
+        push_fragment(&mut log, FIRST, start);
+        push_fragment(&mut log, LAST, end);
+        push_fragment(&mut log, FULL, &record(9, 1, 100));
         log
     }
 
     #[test]
     fn a_torn_log_is_read_to_its_last_complete_record_r8() {
-        let whole = log();
-        let all = Readable {
-            end: whole.len(),
+        let intact = log();
+        let everything = Readable {
+            end: intact.len(),
             first: Some(5),
             last: Some(9),
         };
-        assert_eq!(scan(&whole), all);
-        let third = whole.len() - 107;
-        for length in (0..whole.len()).step_by(53) {
-            let found = scan(&whole[..length]);
+        assert_eq!(scan(&intact), everything);
+
+        let third = intact.len() - 107;
+        for length in (0..intact.len()).step_by(53) {
+            let found = scan(&intact[..length]);
             let expected = match length {
                 0..107 => (0, None),
                 _ if length < third => (107, Some(5)),
@@ -212,25 +232,27 @@ mod tests {
 
     #[test]
     fn a_log_is_readable_up_to_the_first_damage_r8() {
-        let whole = log();
-        for at in (0..whole.len()).step_by(97) {
-            let mut flipped = whole.clone();
-            flipped[at] ^= 1;
-            assert!(scan(&flipped).end <= at, "byte {at}");
+        let intact = log();
+        for offset in (0..intact.len()).step_by(97) {
+            let mut flipped = intact.clone();
+            flipped[offset] ^= 1;
+            assert!(scan(&flipped).end <= offset, "byte {offset}");
         }
-        // RocksDB takes this for the end of the first block, and reads the third record.
-        let mut emptied = whole;
-        emptied[107..BLOCK].fill(0);
+
+        // RocksDB would treat these zeros as padding, and go on to read the third record.
+        let mut emptied = intact;
+        emptied[107..BLOCK_LEN].fill(0);
         assert_eq!(scan(&emptied).last, Some(5));
     }
 
     #[test]
     fn a_log_is_readable_up_to_the_first_missing_write_r8() {
         let mut log = Vec::new();
-        put(&mut log, FULL, &record(5, 2, 50));
-        put(&mut log, FULL, &record(7, 0, 50));
-        put(&mut log, FULL, &record(7, 1, 50));
-        put(&mut log, FULL, &record(9, 1, 50));
+        push_fragment(&mut log, FULL, &record(5, 2, 50));
+        push_fragment(&mut log, FULL, &record(7, 0, 50));
+        push_fragment(&mut log, FULL, &record(7, 1, 50));
+        push_fragment(&mut log, FULL, &record(9, 1, 50));
+
         assert_eq!((scan(&log).end, scan(&log).last), (3 * 57, Some(7)));
     }
 }

@@ -1,9 +1,10 @@
-//! The async runtime of openraft and of every task of a node: tokio, with two parts replaced.
+//! A thin layer over tokio that lets the simulator control a node's tasks.
 //!
-//! A simulation runs several nodes in one thread on virtual time, and repeats a run from its seed.
-//! So random numbers come from that [`seed`], and each task knows its node, so that a node can be
-//! paused and killed ([`Process`]). Outside a simulation, neither has an effect.
+//! The simulator runs several nodes on one thread with virtual time. To make its runs reproducible,
+//! openraft's random numbers are derived from a [`seed`]. To let it pause and kill nodes, every
+//! task belongs to a [`Process`]. Neither has any effect in production.
 
+mod blocking;
 mod openraft;
 mod process;
 mod random;
@@ -12,11 +13,13 @@ use std::future::Future;
 
 use tokio::task::JoinHandle;
 
+pub use self::blocking::{lock_blocking, run_blocking};
 pub use self::openraft::Runtime;
 pub use self::process::{Process, within};
 pub use self::random::{Seeded, seed};
 
-/// Spawns a task that belongs to the process of the current task.
+/// Spawns a task in the current [`Process`]. Use this instead of `tokio::spawn`, whose tasks would
+/// keep running after their simulated node is killed.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,

@@ -11,7 +11,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{random, spawn};
 
-/// The runtime in [`Types`](crate::types::Types).
+/// openraft's tokio runtime, except that it spawns tasks in the current
+/// [`Process`](super::Process) and uses [seeded](super::seed) random numbers.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 

@@ -14,10 +14,10 @@ thread_local! {
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
 }
 
-/// The tasks of one start of a simulated node. Clones are the same process.
+/// The tasks of one run of a simulated node. Clones refer to the same process.
 ///
-/// It has the futures that [`Self::run`] gets and everything that they spawn with
-/// [`spawn`](super::spawn) or [`within`]. They are polled only while the process runs.
+/// A process owns the futures passed to [`Self::run`], and everything that they start through
+/// [`spawn`](super::spawn) or [`within`]. They're polled only while the process is running.
 #[derive(Clone, Debug, Default)]
 pub struct Process(Arc<Mutex<Shared>>);
 
@@ -37,7 +37,7 @@ enum State {
 }
 
 impl Process {
-    /// Creates a process that runs and has no task.
+    /// Creates a running process without any tasks.
     pub fn new() -> Self {
         Self::default()
     }
@@ -48,19 +48,21 @@ impl Process {
         future: F,
     ) -> impl Future<Output = F::Output> + Send + use<F> {
         let process = self.clone();
-        let mut held = Some(Box::pin(future));
+        let mut slot = Some(Box::pin(future));
+
         poll_fn(move |context| {
-            let Some(future) = held.as_mut() else {
+            let Some(future) = slot.as_mut() else {
                 return Poll::Pending;
             };
-            match process.state(context.waker()) {
+            match process.poll_state(context.waker()) {
                 State::Running => {
                     let _current = Current::enter(&process);
                     future.as_mut().poll(context)
                 }
                 State::Paused => Poll::Pending,
                 State::Ended => {
-                    held = None;
+                    // Drop the future to release whatever it owns, as the kernel would.
+                    slot = None;
                     Poll::Pending
                 }
             }
@@ -78,9 +80,9 @@ impl Process {
 
     /// Stops polling, like `SIGSTOP`. Time does not stop.
     pub fn pause(&self) {
-        let mut run = self.0.lock();
-        if run.state == State::Running {
-            run.state = State::Paused;
+        let mut shared = self.0.lock();
+        if shared.state == State::Running {
+            shared.state = State::Paused;
         }
     }
 
@@ -91,13 +93,12 @@ impl Process {
         }
     }
 
-    /// Ends the process, like `SIGKILL`: its tasks are dropped. Let its disk crash in the same
-    /// moment, so that nothing writes while it is dropped.
+    /// Kills the process, like `SIGKILL`. Each task is dropped the next time that it wakes up.
+    /// Crash the node's disk at the same time, so that destructors can't write to it.
     pub fn end(&self) {
         self.set_state(State::Ended);
     }
 
-    /// Returns whether the process has ended.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.0.lock().state == State::Ended
@@ -105,26 +106,26 @@ impl Process {
 
     fn set_state(&self, state: State) {
         let waiting = {
-            let mut run = self.0.lock();
-            run.state = state;
-            std::mem::take(&mut run.waiting)
+            let mut shared = self.0.lock();
+            shared.state = state;
+            std::mem::take(&mut shared.waiting)
         };
         for waker in waiting {
             waker.wake();
         }
     }
 
-    /// Returns the state, and wakes a paused task when it changes.
-    fn state(&self, waker: &Waker) -> State {
-        let mut run = self.0.lock();
-        if run.state == State::Paused {
-            run.waiting.push(waker.clone());
+    /// Returns the state. If the process is paused, `waker` is woken when that changes.
+    fn poll_state(&self, waker: &Waker) -> State {
+        let mut shared = self.0.lock();
+        if shared.state == State::Paused {
+            shared.waiting.push(waker.clone());
         }
-        run.state
+        shared.state
     }
 }
 
-/// Restores the previous process when this is dropped, also after a panic.
+/// Makes a process current, and restores the previous one on drop, even during a panic.
 struct Current(Option<Process>);
 
 impl Current {
@@ -139,9 +140,10 @@ impl Drop for Current {
     }
 }
 
-/// Runs `future` as a part of the current process, for code that spawns tasks itself, like a
-/// `JoinSet`. Outside a simulation this is `future` itself.
+/// Attaches `future` to the current process, for use with another spawner such as a `JoinSet`.
+/// Outside the simulator, this simply runs `future`.
 pub fn within<F: Future + Send>(future: F) -> impl Future<Output = F::Output> + Send + use<F> {
+    // Look the process up now, because the future is first polled from a different task.
     let process = CURRENT.with_borrow(Clone::clone);
     async move {
         match process {
@@ -178,23 +180,27 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_process_continues_after_it_is_resumed() {
-        let (process, other) = (Process::new(), Process::new());
-        let (count, others) = (spawn_counter(&process), spawn_counter(&other));
+        let process = Process::new();
+        let other = Process::new();
+        let count = spawn_counter(&process);
+        let other_count = spawn_counter(&other);
         sleep(Duration::from_millis(450)).await;
+
         process.pause();
         sleep(Duration::from_secs(10)).await;
         assert_eq!(count.load(Ordering::Relaxed), 4);
         assert_eq!(
-            others.load(Ordering::Relaxed),
+            other_count.load(Ordering::Relaxed),
             104,
-            "only that one is paused"
+            "the other process should keep running"
         );
+
         process.resume();
         sleep(Duration::from_millis(450)).await;
         assert_eq!(
             count.load(Ordering::Relaxed),
             9,
-            "one that was due, four in time"
+            "expected one overdue tick and four regular ones"
         );
     }
 
@@ -203,13 +209,15 @@ mod tests {
         let process = Process::new();
         let count = spawn_counter(&process);
         sleep(Duration::from_millis(450)).await;
+
         process.end();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(count.load(Ordering::Relaxed), 4);
         assert_eq!(Arc::strong_count(&count), 1, "its tasks are dropped");
         assert!(process.has_ended());
+
         process.resume();
-        assert!(process.has_ended(), "for ever");
+        assert!(process.has_ended(), "an ended process can't be resumed");
     }
 
     #[tokio::test(start_paused = true)]
@@ -219,6 +227,7 @@ mod tests {
         sleep(Duration::from_millis(450)).await;
         process.pause();
         sleep(Duration::from_secs(1)).await;
+
         process.end();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(count.load(Ordering::Relaxed), 4);

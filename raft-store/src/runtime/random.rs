@@ -1,4 +1,4 @@
-//! The random numbers of openraft. In a simulation they follow from its seed.
+//! Provides openraft's random numbers, which the simulator derives from its seed.
 
 use std::cell::Cell;
 
@@ -12,7 +12,7 @@ thread_local! {
     static NEXT_SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Keeps the seed of this thread until it is dropped.
+/// Keeps this thread's seed in effect until it is dropped.
 #[derive(Debug)]
 #[must_use = "the seed is in force until this is dropped"]
 pub struct Seeded {
@@ -42,6 +42,7 @@ pub(super) fn generator() -> ChaCha8Rng {
     let Some(seed) = NEXT_SEED.get() else {
         return ChaCha8Rng::from_rng(&mut TokioRuntime::thread_rng());
     };
+
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     NEXT_SEED.set(Some(random.next_u64()));
     random
@@ -57,24 +58,14 @@ mod tests {
 
     #[test]
     fn a_seed_determines_the_random_numbers() {
-        let (first, again, other) = {
-            let first = {
-                let _seeded = seed(7);
-                draws()
-            };
-            let again = {
-                let _seeded = seed(7);
-                draws()
-            };
-            let other = {
-                let _seeded = seed(8);
-                draws()
-            };
-            (first, again, other)
-        };
+        let [first, again, other] = [7, 7, 8].map(|value| {
+            let _seeded = seed(value);
+            draws()
+        });
+
         assert_eq!(first, again);
         assert_ne!(first, other);
-        assert_ne!(first[0], first[1], "a sequence, not one number");
+        assert_ne!(first[0], first[1], "consecutive draws should differ");
     }
 
     #[test]

@@ -1,4 +1,7 @@
-//! Applies committed entries, and keeps the hash of the state current.
+//! Applies a committed entry to the in-memory state.
+//!
+//! [`rules::apply`] makes every decision. This module adds the bookkeeping around it: the state
+//! hash, the last applied entry and the audit events.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -9,56 +12,33 @@ use rules::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, Proposal};
 use rules::mutant::{self, Mutant};
 use rules::state::State;
 
-use super::{Applied, GRANTED_LEVELS_MAX, rows};
+use super::applied::{self, Applied};
+use super::rows;
 use crate::audit::{AuditEvent, AuditedWatermark, Auditor};
 use crate::database::Row;
-use crate::types::{Entry, EntryPayload, LogId, StoredMembership};
+use crate::types::{Entry, EntryPayload, LogId, Membership, StoredMembership};
 
-/// How many entries back the hash of the state is known.
-const HASHES_MAX: usize = 4096;
-
-/// Applies one entry. Nothing is written: the entry is on the disks of a majority.
-pub(super) fn apply(
+/// Applies one entry. This writes nothing to disk, because a committed entry is already durable on
+/// a quorum and can be replayed.
+pub(super) fn apply_entry(
     shared: &RwLock<Applied>,
     auditor: &Auditor,
     entry: &Entry,
 ) -> io::Result<ApplyOutcome> {
-    let mut applied = shared.write().map_err(|_poisoned| poisoned())?;
-    let changed = |state: &State| match &entry.payload {
-        EntryPayload::Blank => Vec::new(),
-        EntryPayload::Normal(proposal) => rows::changed_by(state, &proposal.action),
-        EntryPayload::Membership(_) => rows::node_rows(state),
-    };
-    let rows_before = rows::write(&applied.state, changed(&applied.state))?;
-    let outcome = match &entry.payload {
-        EntryPayload::Blank => ApplyOutcome::Internal,
-        EntryPayload::Normal(proposal) => {
-            check_format(proposal, entry.log_id)?;
-            let mut proposal = Cow::Borrowed(proposal);
-            if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(2) {
-                let later = proposal.at_s.saturating_add(1);
-                proposal.to_mut().at_s = later;
-            }
-            let outcome = rules::apply(&mut applied.state, &proposal);
-            applied.record_grant(&proposal, &outcome);
-            outcome
-        }
-        EntryPayload::Membership(membership) => {
-            self::membership(&mut applied.state, membership);
-            applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-            ApplyOutcome::Internal
-        }
-    };
-    let rows_after = rows::write(&applied.state, changed(&applied.state))?;
-    let changed_rows = rows_before.iter().chain(&rows_after);
-    changed_rows.for_each(|row| applied.hash.toggle(row));
-    applied.last = Some(entry.log_id);
-    let hash = applied.hash;
-    applied.hashes.push_back((entry.log_id.index, hash));
-    if applied.hashes.len() > HASHES_MAX {
-        applied.hashes.pop_front();
+    let mut applied = applied::lock_for_writing(shared)?;
+
+    let rows_before = affected_rows(&applied.state, entry)?;
+    let outcome = apply_payload(&mut applied, auditor, entry)?;
+    let rows_after = affected_rows(&applied.state, entry)?;
+
+    // Toggling removes the old rows from the hash and adds the new ones. Unchanged rows cancel out.
+    for row in rows_before.iter().chain(&rows_after) {
+        applied.hash.toggle(row);
     }
-    drop(applied); // an auditor may read the state
+    applied.finish_entry(entry.log_id);
+
+    // Release the lock first, because an audit sink is allowed to read the state.
+    drop(applied);
     emit_changes(auditor, entry.log_id, &rows_before, &rows_after);
     if let EntryPayload::Membership(membership) = &entry.payload {
         auditor.emit(|| AuditEvent::Membership {
@@ -70,73 +50,85 @@ pub(super) fn apply(
                 .collect(),
         });
     }
+
     Ok(outcome)
 }
 
-impl Applied {
-    /// Remembers the time and the level of a grant.
-    fn record_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
-        if let (Some(granted), ApplyOutcome::Granted { .. }) = (proposal.action.advance(), outcome)
-        {
-            let watermark = (granted.key, granted.chain, granted.kind);
-            let grants = self.grants.entry(watermark).or_default();
-            grants.at_s = proposal.at_s;
-            if grants.levels.back() != Some(&granted.level_round.level) {
-                grants.levels.push_back(granted.level_round.level);
+fn apply_payload(
+    applied: &mut Applied,
+    auditor: &Auditor,
+    entry: &Entry,
+) -> io::Result<ApplyOutcome> {
+    match &entry.payload {
+        EntryPayload::Blank => Ok(ApplyOutcome::Internal),
+        EntryPayload::Normal(proposal) => {
+            check_format(proposal, entry.log_id)?;
+
+            let mut proposal = Cow::Borrowed(proposal);
+            if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(2) {
+                let later = proposal.at_s.saturating_add(1);
+                proposal.to_mut().at_s = later;
             }
-            if grants.levels.len() > GRANTED_LEVELS_MAX.into() {
-                grants.levels.pop_front();
-            }
+
+            let outcome = rules::apply(&mut applied.state, &proposal);
+            applied.record_grant(&proposal, &outcome);
+            Ok(outcome)
+        }
+        EntryPayload::Membership(membership) => {
+            apply_membership(&mut applied.state, membership);
+            applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+            Ok(ApplyOutcome::Internal)
         }
     }
 }
 
-/// Emits an event for each watermark that has changed with the entry at `at`.
-pub(super) fn emit_changes(auditor: &Auditor, at: LogId, before: &[Row], after: &[Row]) {
+/// Updates the state's node records to match a Raft membership.
+pub(super) fn apply_membership(state: &mut State, membership: &Membership) {
+    let members = membership
+        .nodes()
+        .map(|(id, member)| (*id, member.clone()))
+        .collect();
+    rules::apply_membership(state, membership.get_joint_config(), &members);
+}
+
+/// Encodes the rows of `state` that `entry` can change.
+fn affected_rows(state: &State, entry: &Entry) -> io::Result<Vec<Row>> {
+    let names = match &entry.payload {
+        EntryPayload::Blank => Vec::new(),
+        EntryPayload::Normal(proposal) => rows::changed_by(state, &proposal.action),
+        EntryPayload::Membership(_) => rows::node_rows(state),
+    };
+    rows::write(state, names)
+}
+
+/// Emits an audit event for each high watermark that differs between `before` and `after`.
+pub(super) fn emit_changes(auditor: &Auditor, log_id: LogId, before: &[Row], after: &[Row]) {
     if !auditor.is_enabled() {
         return;
     }
+
     let before: BTreeSet<_> = before.iter().collect();
     let changed = after.iter().filter(|row| !before.contains(row));
-    for (name, watermark) in changed.filter_map(rows::watermark) {
+    for (name, watermark) in changed.filter_map(rows::decode_watermark) {
         let (digest, recorded) = watermark.granted();
         auditor.emit(|| AuditEvent::Applied {
-            entry: at.into(),
+            entry: log_id.into(),
             watermark: AuditedWatermark::new(name, watermark.level_round, digest),
             recorded,
         });
     }
 }
 
-/// Refuses an entry that allows a format which this version cannot read (R36). The entries of that
-/// format themselves cannot even be decoded.
-fn check_format(proposal: &Proposal, at: LogId) -> io::Result<()> {
-    match proposal.action {
-        Action::Command(OperatorCommand::Format { format }) if format > FORMAT => {
-            Err(io::Error::other(format!(
-                "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
-                 install the version of Quorate that the other nodes run"
-            )))
-        }
-        Action::Command(_)
-        | Action::Advance(_)
-        | Action::AdvanceFor { .. }
-        | Action::AdvanceDeterministic { .. }
-        | Action::Record(_)
-        | Action::Permit(_) => Ok(()),
+/// Fails if the proposal activates a log format that this version can't read (R36). This stops the
+/// node with a clear error, whereas the entries that follow might not even decode.
+fn check_format(proposal: &Proposal, log_id: LogId) -> io::Result<()> {
+    if let Action::Command(OperatorCommand::Format { format }) = proposal.action
+        && format > FORMAT
+    {
+        return Err(io::Error::other(format!(
+            "log entry {log_id} allows format {format}, and this version reads up to {FORMAT}; \
+             install the version of Quorate that the other nodes run"
+        )));
     }
-}
-
-/// A panic during `apply` may have left a half-changed state in memory.
-pub(super) fn poisoned() -> io::Error {
-    io::Error::other("applying an entry panicked; restart this node")
-}
-
-/// Applies a membership of Raft to the records of the nodes.
-pub(super) fn membership(state: &mut State, membership: &crate::types::Membership) {
-    let members = membership
-        .nodes()
-        .map(|(id, member)| (*id, member.clone()))
-        .collect();
-    rules::apply_membership(state, membership.get_joint_config(), &members);
+    Ok(())
 }

@@ -1,14 +1,15 @@
-//! A hash of the applied state. Nodes compare it with each other, and with a snapshot when they read it.
+//! A hash of the applied state, used to detect diverging nodes and incomplete snapshots.
 
 use serde::{Deserialize, Serialize};
 
 use crate::database::Row;
 
-/// The layout of the rows. Hashes of different layouts cannot be compared.
+/// The version of the row encoding. Hashes with different layouts can't be compared.
 const LAYOUT: u8 = 1;
 const LEN: usize = 16;
 
-/// The XOR of the hashes of all rows. So a changed row costs two hashes, however many there are.
+/// The XOR of the truncated SHA-256 hashes of all rows. XOR makes updates incremental: changing a
+/// row takes two hash computations, however large the state is.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct StateHash {
     layout: u8,
@@ -16,31 +17,36 @@ pub struct StateHash {
 }
 
 impl StateHash {
-    /// Returns the hash of these rows.
     pub(super) fn of(rows: &[Row]) -> Self {
         let mut hash = Self {
             layout: LAYOUT,
             sum: [0; LEN],
         };
-        rows.iter().for_each(|row| hash.toggle(row));
+        for row in rows {
+            hash.toggle(row);
+        }
         hash
     }
 
-    /// Adds a row, or removes one that was added.
-    pub(super) fn toggle(&mut self, (key, value): &Row) {
+    /// Adds a row to the hash, or removes it if it is already included.
+    pub(super) fn toggle(&mut self, (name, value): &Row) {
+        // No separator is needed, because no row name is a prefix of another.
         let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-        // No name of a row is the beginning of another one.
-        context.update(key);
+        context.update(name);
         context.update(value);
         let digest = context.finish();
+
         for (sum, byte) in self.sum.iter_mut().zip(digest.as_ref()) {
             *sum ^= byte;
         }
     }
 
-    /// Returns whether the states are the same, if the hashes can be compared.
+    /// Returns whether two states are equal, or `None` if their hashes have different layouts.
     #[must_use]
     pub fn same(self, other: Self) -> Option<bool> {
-        (self.layout == other.layout).then_some(self.sum == other.sum)
+        if self.layout != other.layout {
+            return None;
+        }
+        Some(self.sum == other.sum)
     }
 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::entries::{self, id};
 use futures_util::FutureExt as _;
 use openraft::RaftSnapshotBuilder as _;
 use openraft::entry::RaftEntry as _;
@@ -19,9 +18,11 @@ use rules::command::{Action, Advance, Enrollment, OperatorCommand, Proposal, Rec
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, Round, SecretKey};
 
+use crate::entries::{self, id};
+
 const CHAIN: ChainId = ChainId([1, 2, 3, 4]);
 
-/// Writes one line for each event.
+/// Records each event as a line of text.
 #[derive(Debug, Default)]
 struct RecordingSink(Mutex<Vec<String>>);
 
@@ -37,12 +38,11 @@ impl AuditSink for RecordingSink {
             AuditEvent::Boot { counter } => format!("boot {counter}"),
             AuditEvent::Vote { term, candidate } => format!("vote {term} for {candidate}"),
             AuditEvent::BecameLeader { term } => format!("leads {term}"),
-            AuditEvent::Durable { entry, watermark } => {
-                let level_round =
-                    watermark.map_or_else(String::new, |it| format!(" {}", it.level_round));
-                format!("durable {entry}{level_round}")
-            }
-            AuditEvent::Truncated { from } => format!("undone from {from}"),
+            AuditEvent::Durable { entry, watermark } => match watermark {
+                Some(watermark) => format!("durable {entry} {}", watermark.level_round),
+                None => format!("durable {entry}"),
+            },
+            AuditEvent::Truncated { from } => format!("truncated from {from}"),
             AuditEvent::Applied {
                 entry,
                 watermark,
@@ -69,8 +69,8 @@ impl AuditSink for RecordingSink {
 
 fn recording_auditor() -> (Arc<RecordingSink>, Auditor) {
     let events = Arc::new(RecordingSink::default());
-    let auditor: Arc<dyn AuditSink> = Arc::<RecordingSink>::clone(&events);
-    (events, Auditor::new(2, Some(auditor)))
+    let sink: Arc<dyn AuditSink> = Arc::<RecordingSink>::clone(&events);
+    (events, Auditor::new(2, Some(sink)))
 }
 
 fn dir() -> (tempfile::TempDir, PathBuf) {
@@ -130,13 +130,17 @@ async fn a_vote_is_reported_once_it_is_durable() {
     let (events, auditor) = recording_auditor();
     let mut log = open(&path).open_store(&auditor).unwrap();
     events.take();
+
     log.save_vote(&vote(3, 1)).await.unwrap();
     assert!(
         events.take().is_empty(),
-        "a vote for another is seen when its reply leaves"
+        "a vote for another node is only reported when the response is sent"
     );
+
     log.save_vote(&vote(4, 2)).await.unwrap();
     assert_eq!(events.take(), ["2: vote 4 for 2"]);
+
+    // An election win is reported on the first poll, without waiting for the sync.
     let lead = Vote::new_committed(4, 2);
     let mut saving = Box::pin(log.save_vote(&lead));
     let first = saving.as_mut().now_or_never();
@@ -150,6 +154,7 @@ async fn durable_and_truncated_entries_are_reported_in_order() {
     let key = SecretKey::generate(Curve::Ed25519).unwrap();
     let mut log = open(&path).open_store(&auditor).unwrap();
     events.take();
+
     let asked = Action::Advance(advance(key.public_key(), 7));
     log.blocking_append([entries::entry(1, 0), entry(1, asked)])
         .await
@@ -161,25 +166,26 @@ async fn durable_and_truncated_entries_are_reported_in_order() {
             "2: durable 1/0".to_owned(),
             format!("2: durable 1/1 {level_round}")
         ],
-        "before the append is acknowledged"
+        "entries must be reported before the append is acknowledged"
     );
+
     log.truncate_after(Some(id(1, 0))).await.unwrap();
-    assert_eq!(events.take(), ["2: undone from 1"]);
+    assert_eq!(events.take(), ["2: truncated from 1"]);
 }
 
-/// R3: a process may have been killed between its write and its sync. The next process finds the
-/// entries and syncs them. From then on they are durable, and the auditor sees that too.
+/// A process can be killed between a write and its sync. The next process makes those entries
+/// durable, so it must report them (R3).
 #[tokio::test]
 async fn startup_reports_entries_newer_than_the_rollback_guard() {
     let (_temp, path) = dir();
-    let nobody = Auditor::default();
     {
         let dir = open(&path);
-        let mut log = dir.open_store(&nobody).unwrap();
+        let mut log = dir.open_store(&Auditor::default()).unwrap();
         log.save_vote(&entries::vote(1, 1)).await.unwrap();
         entries::append(&mut log, 1, 0, 4).await;
         log.save_committed(Some(id(1, 1))).await.unwrap();
     }
+
     let (events, auditor) = recording_auditor();
     let dir = open(&path);
     let _store = dir.open_store(&auditor).unwrap();
@@ -187,7 +193,7 @@ async fn startup_reports_entries_newer_than_the_rollback_guard() {
         events.take(),
         [
             format!("2: boot {}", dir.boot().counter),
-            "2: undone from 4".to_owned(),
+            "2: truncated from 4".to_owned(),
             "2: durable 1/2".to_owned(),
             "2: durable 1/3".to_owned(),
         ]
@@ -213,6 +219,7 @@ fn only_changed_watermarks_are_reported() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
     let key = secret.public_key();
     let mut machine = machine(&auditor);
+
     let record = Record {
         advance: advance(key, 5),
         signature: secret.sign(b"whatever"),
@@ -233,14 +240,14 @@ fn only_changed_watermarks_are_reported() {
         Action::Record(record),
         Action::Command(raise),
     ];
+
     let entries = (1..)
         .zip(actions)
         .map(|(index, action)| entry(index, action));
     apply(&mut machine, entries.collect());
-    let (five, nine) = (
-        level_round(5),
-        LevelRound::new(Level::new(9).unwrap(), Round::MAX),
-    );
+
+    let five = level_round(5);
+    let nine = LevelRound::new(Level::new(9).unwrap(), Round::MAX);
     assert_eq!(
         events.take(),
         [
@@ -267,7 +274,8 @@ fn the_watermarks_of_a_snapshot_are_reported() {
 
     let (events, auditor) = recording_auditor();
     let mut late = machine(&auditor);
-    for _twice in 0..2 {
+    // The second installation changes nothing, so it must report nothing.
+    for _ in 0..2 {
         let installed = late.install_snapshot(&snapshot.meta, snapshot.snapshot.clone());
         installed.now_or_never().unwrap().unwrap();
     }

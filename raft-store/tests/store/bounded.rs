@@ -2,8 +2,9 @@
 
 use std::{fs, path::Path};
 
-use crate::entries::{TestDir, entry, id, meta, vote};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+
+use crate::entries::{TestDir, entry, id, meta, vote};
 
 const ADVANCES: u64 = 1_000_000;
 /// Entries in one append, as on a busy node with group commit.
@@ -13,13 +14,14 @@ const SNAPSHOT_EVERY: u64 = 10_000;
 const LIMIT: u64 = 48 << 20;
 
 fn size(path: &Path) -> u64 {
-    let entries = fs::read_dir(path).unwrap();
-    entries
+    fs::read_dir(path)
+        .unwrap()
         .filter_map(Result::ok)
         .map(|entry| match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => size(&entry.path()),
             Ok(metadata) => metadata.len(),
-            Err(_) => 0, // RocksDB deleted it in between
+            // RocksDB has deleted the file since we listed the directory.
+            Err(_) => 0,
         })
         .sum()
 }
@@ -29,6 +31,7 @@ async fn disk_usage_stays_bounded_over_a_million_entries() {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
+
     let mut largest = 0;
     for start in (0..ADVANCES).step_by(usize::try_from(GROUP).unwrap()) {
         let last = start + GROUP - 1;
@@ -42,8 +45,10 @@ async fn disk_usage_stays_bounded_over_a_million_entries() {
             largest = largest.max(size(test_dir.db().parent().unwrap()));
         }
     }
+
     println!("{ADVANCES} advances: at most {} MiB on disk", largest >> 20);
     assert!(largest < LIMIT, "{largest} bytes");
+
     drop(log);
     let mut log = test_dir.open().unwrap();
     let found = crate::entries::indexes(&mut log).await;

@@ -1,4 +1,5 @@
-//! Fixes the bytes on disk and between nodes. A change of one of them needs a new format.
+//! Tests the codec, and pins the encodings used on disk and between nodes. Changing any of them
+//! requires a new format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +51,7 @@ fn blank(term: u64, index: u64) -> Entry {
 }
 
 fn requests() -> Vec<Request> {
-    let ask = VoteRequest {
+    let vote_request = VoteRequest {
         vote: Vote::new(5, 2),
         last_log_id: Some(id(4, 40)),
         leadership_transfer: true,
@@ -62,8 +63,8 @@ fn requests() -> Vec<Request> {
             entries: vec![blank(3, 7), entry(3, 8)],
             leader_commit: Some(id(3, 7)),
         }),
-        Request::Vote(ask.clone()),
-        Request::PreVote(ask),
+        Request::Vote(vote_request.clone()),
+        Request::PreVote(vote_request),
         Request::Snapshot {
             vote: vote(3, 1),
             meta: meta(),
@@ -95,8 +96,7 @@ fn responses() -> Vec<Response> {
     ]
 }
 
-/// Checks that a value is encoded to bytes that decode to the same value and encode to the same
-/// bytes.
+/// Checks that a value survives a round trip, and returns its line for the golden file.
 fn golden<T: SerdeForm + std::fmt::Debug>(name: &str, value: &T) -> String {
     let frame = codec::encode_form(value).unwrap();
     let back: T = codec::decode_form(&frame).unwrap();
@@ -131,19 +131,21 @@ fn the_bytes_of_stored_types_never_change_r34() {
     };
     text += &golden("entry membership", &change);
     text += &golden("snapshot meta", &meta());
+
     for (number, request) in requests().iter().enumerate() {
         text += &golden(&format!("request {number}"), request);
     }
     for (number, response) in responses().iter().enumerate() {
         text += &golden(&format!("response {number}"), response);
     }
+
     let frame = codec::encode(&guard()).unwrap();
     assert_eq!(codec::decode::<RollbackGuard>(&frame), Ok(guard()));
     text += &format!("guard {}\n", hex::encode(frame));
-    let held = include_str!("codec.golden");
+
     assert!(
-        text == held,
-        "the bytes changed; if that is meant, change FORMAT too\n{text}"
+        text == include_str!("codec.golden"),
+        "the encoding has changed, which requires a new FORMAT\n{text}"
     );
 }
 
@@ -152,12 +154,13 @@ fn a_vote_and_a_pre_vote_have_different_bytes() {
     let requests = requests();
     let senders: Vec<u64> = requests.iter().map(Request::sender).collect();
     assert_eq!(senders, [1, 2, 2, 1, 1]);
-    let [_, ask, pre, ..] = &requests[..] else {
+
+    let [_, vote_request, pre_vote, ..] = &requests[..] else {
         panic!("five requests")
     };
     assert_ne!(
-        codec::encode_form(ask).unwrap(),
-        codec::encode_form(pre).unwrap()
+        codec::encode_form(vote_request).unwrap(),
+        codec::encode_form(pre_vote).unwrap()
     );
 }
 
@@ -168,6 +171,7 @@ fn a_damaged_frame_is_refused_r8() {
         codec::decode_form::<Entry>(&frame[..cut]).unwrap_err();
     }
     codec::decode_form::<Entry>(&[&frame[..], &[0]].concat()).unwrap_err();
+
     for bit in 0..frame.len() * 8 {
         let mut flipped = frame.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
@@ -188,6 +192,7 @@ fn the_size_of_a_frame_is_limited() {
         codec::encode(&large),
         Err(CodecError::TooLarge(_))
     ));
+
     let frame = vec![codec::FORMAT; MAX_FRAME + 1];
     assert_eq!(
         codec::decode::<u8>(&frame),
@@ -195,12 +200,17 @@ fn the_size_of_a_frame_is_limited() {
     );
 }
 
+/// Wraps arbitrary bytes in a valid header, so that they reach the decoder.
+fn frame_with_body(body: &[u8]) -> Vec<u8> {
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&[codec::FORMAT]), body).to_le_bytes();
+    [&[codec::FORMAT][..], &checksum, body].concat()
+}
+
 #[test]
 fn a_huge_length_prefix_is_rejected_without_allocating() {
-    // A vector of 2^60 elements, with a correct checksum.
+    // The length prefix of a vector with 2^60 elements.
     let body = [&[253][..], &(1u64 << 60).to_le_bytes()].concat();
-    let sum = crc32c::crc32c_append(crc32c::crc32c(&[codec::FORMAT]), &body).to_le_bytes();
-    let frame = [&[codec::FORMAT][..], &sum, &body].concat();
+    let frame = frame_with_body(&body);
     assert!(matches!(
         codec::decode::<Vec<u64>>(&frame),
         Err(CodecError::Body(_))
@@ -209,10 +219,8 @@ fn a_huge_length_prefix_is_rejected_without_allocating() {
 
 proptest! {
     #[test]
-    fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        // The header is correct, so that the decoder itself is reached.
-        let sum = crc32c::crc32c_append(crc32c::crc32c(&[codec::FORMAT]), &bytes).to_le_bytes();
-        let frame = [&[codec::FORMAT][..], &sum, &bytes].concat();
+    fn decoding_arbitrary_bytes_never_panics(body in prop::collection::vec(any::<u8>(), 0..200)) {
+        let frame = frame_with_body(&body);
         drop(codec::decode_form::<Request>(&frame));
         drop(codec::decode_form::<Response>(&frame));
         drop(codec::decode_form::<Entry>(&frame));
@@ -221,8 +229,10 @@ proptest! {
 
     #[test]
     fn log_ids_and_votes_round_trip(term: u64, index: u64, node: u64, committed: bool) {
-        let at = id(term, index);
-        prop_assert_eq!(codec::decode_form::<LogId>(&codec::encode_form(&at).unwrap()).unwrap(), at);
+        let log_id = id(term, index);
+        let frame = codec::encode_form(&log_id).unwrap();
+        prop_assert_eq!(codec::decode_form::<LogId>(&frame).unwrap(), log_id);
+
         let vote = if committed { Vote::new_committed(term, node) } else { Vote::new(term, node) };
         let frame = codec::encode_form(&vote).unwrap();
         prop_assert_eq!(codec::decode_form::<Vote>(&frame).unwrap(), vote);

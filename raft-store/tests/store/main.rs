@@ -1,4 +1,4 @@
-//! Tests the store on disk and in memory. They are one program, because linking it takes long.
+//! Tests the real and simulated stores. The tests share one executable because linking is slow.
 
 #![allow(
     clippy::arithmetic_side_effects,
@@ -8,7 +8,7 @@
     clippy::panic,
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a test fails by panicking, and writes what a test must damage"
+    reason = "tests fail by panicking, and corrupt files by writing to them directly"
 )]
 
 mod archive;

@@ -1,4 +1,4 @@
-//! Tests the store in memory: a power cut removes exactly what was not synced.
+//! Tests that the simulated disk loses exactly the unsynced writes in a power cut.
 
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
@@ -18,16 +18,19 @@ async fn a_power_cut_drops_unsynced_writes() {
     let mut log = disk.open_store().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     drop(start_append(&mut log, 0).await);
+
     disk.hold_syncs(true);
     let waiting = start_append(&mut log, 1).await;
     assert_eq!(
         read(&mut log).await,
         [0, 1],
-        "readable before it is durable"
+        "an entry should be readable before it is durable"
     );
+
     disk.power_cut(0);
     disk.hold_syncs(false);
     waiting.await.unwrap_err();
+
     let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
@@ -41,13 +44,15 @@ async fn startup_syncs_writes_left_by_a_crash() {
     let waiting = start_append(&mut log, 0).await;
     disk.crash();
     waiting.await.unwrap_err();
+
     let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
     assert_eq!(
         disk.unsynced(),
         0,
-        "nothing read at open may count before it is synced"
+        "opening the store should sync everything that it reads"
     );
+
     disk.power_cut(0);
     let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
@@ -62,6 +67,7 @@ async fn a_partial_power_cut_leaves_a_prefix() {
         for index in 0..3 {
             drop(start_append(&mut log, index).await);
         }
+
         disk.power_cut(survivors);
         let mut log = disk.open_store().unwrap();
         assert_eq!(read(&mut log).await.len(), survivors);
@@ -71,10 +77,11 @@ async fn a_partial_power_cut_leaves_a_prefix() {
 #[tokio::test]
 async fn a_crashed_process_cannot_write() {
     let disk = MemoryDisk::new();
-    let mut ghost = disk.open_store().unwrap();
+    let mut crashed = disk.open_store().unwrap();
     disk.crash();
+
     let mut log = disk.open_store().unwrap();
-    ghost.save_vote(&vote(9, 9)).await.unwrap_err();
+    crashed.save_vote(&vote(9, 9)).await.unwrap_err();
     assert_eq!(log.read_vote().await.unwrap(), None);
 }
 
@@ -103,10 +110,12 @@ async fn cached_entries_match_the_stored_entries() {
     append(&mut log, 1, 0, 6).await;
     log.truncate_after(Some(id(1, 2))).await.unwrap();
     assert_eq!(indexes(&mut log).await, [0, 1, 2]);
+
     append(&mut log, 2, 3, 5).await;
     log.purge(id(1, 0)).await.unwrap();
     let running = log.try_get_log_entries(0..).await.unwrap();
     let last = log.try_get_log_entries(4..9).await.unwrap();
+
     drop(log);
     let mut log = disk.open_store().unwrap();
     let stored = log.try_get_log_entries(0..).await.unwrap();

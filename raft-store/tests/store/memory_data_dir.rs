@@ -1,10 +1,9 @@
-//! Tests that the data directory in memory behaves as the simulation of its disk demands.
+//! Tests data directories on the simulated disk, including the faults that the simulator injects.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::entries::{id, start_append, vote};
 use openraft::storage::RaftLogStorage as _;
 use raft_store::audit::Auditor;
 use raft_store::data_dir::{DataDir, DataDirError};
@@ -14,7 +13,9 @@ use raft_store::memory::{Driver, MemoryDisk, Synced};
 use raft_store::rollback_guard;
 use tokio::time::sleep;
 
-/// Keeps what it receives, and syncs nothing.
+use crate::entries::{id, start_append, vote};
+
+/// Records the disk's callbacks, and leaves it to the test to perform syncs.
 #[derive(Debug, Default)]
 struct RecordingDriver {
     sync_requests: AtomicUsize,
@@ -57,9 +58,11 @@ async fn a_node_must_be_created_before_it_is_opened() {
     let disk = MemoryDisk::new();
     let empty = disk.open_node([1; 16]).unwrap_err();
     assert!(matches!(empty, DataDirError::Empty { .. }), "{empty}");
+
     let disk = disk_with_node();
     let exists = disk.create_node(key(), ClusterState::None).unwrap_err();
     assert!(matches!(exists, DataDirError::Exists { .. }), "{exists}");
+
     disk.wipe();
     let empty = disk.open_node([1; 16]).unwrap_err();
     assert!(matches!(empty, DataDirError::Empty { .. }), "{empty}");
@@ -72,25 +75,30 @@ async fn a_disk_is_used_by_one_process() {
     assert_eq!(first.boot().counter, 1);
     let locked = disk.open_node([2; 16]).unwrap_err();
     assert!(matches!(locked, DataDirError::Locked { .. }), "{locked}");
+
     drop(first);
     let (second, _log) = open(&disk);
     assert_eq!(second.boot().counter, 2);
+
     disk.crash();
     let (third, _log) = open(&disk);
     assert_eq!(third.boot().counter, 3);
+
     drop(second);
     let locked = disk.open_node([2; 16]).unwrap_err();
     assert!(
         matches!(locked, DataDirError::Locked { .. }),
-        "the dead hold nothing"
+        "dropping a crashed process's handle must not release its successor's lock"
     );
 }
 
 #[tokio::test]
 async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
-    let (disk, driver) = (disk_with_node(), Arc::new(RecordingDriver::default()));
+    let disk = disk_with_node();
+    let driver = Arc::new(RecordingDriver::default());
     disk.set_driver(Arc::<RecordingDriver>::clone(&driver));
     let (_dir, mut log) = open(&disk);
+
     let saving = tokio::spawn({
         let mut log = log.clone();
         async move { log.save_vote(&vote(1, 1)).await }
@@ -100,6 +108,7 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
     let begun = disk.begin_sync();
     let mut second = start_append(&mut log, 1).await;
     assert_eq!(driver.sync_requests.load(Ordering::Relaxed), 3);
+
     assert!(disk.finish_sync(begun));
     saving.await.unwrap().unwrap();
     first.await.unwrap().unwrap();
@@ -110,25 +119,30 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
     );
     assert_eq!(disk.durable_log(), [id(1, 0)]);
     assert_eq!(driver.durable.lock().unwrap().len(), 2);
+
     let late = disk.begin_sync();
     disk.crash();
-    assert!(!disk.finish_sync(late), "nobody is left to ask for it");
+    assert!(!disk.finish_sync(late), "a crash should cancel the sync");
     assert_eq!(disk.unsynced(), 1);
 }
 
 #[tokio::test]
 async fn a_failed_sync_stops_the_process() {
-    let (disk, driver) = (disk_with_node(), Arc::new(RecordingDriver::default()));
+    let disk = disk_with_node();
+    let driver = Arc::new(RecordingDriver::default());
     disk.set_driver(Arc::<RecordingDriver>::clone(&driver));
     let (_dir, mut log) = open(&disk);
     let waiting = start_append(&mut log, 0).await;
+
     let begun = disk.begin_sync();
     assert!(disk.fail_sync(begun));
     waiting.await.unwrap_err();
+
     let stopped = driver.stopped.lock().unwrap().clone().unwrap();
     assert!(stopped.contains("os error 5"), "{stopped}");
     let error = log.save_vote(&vote(1, 1)).await.unwrap_err();
     assert_eq!(error.to_string(), stopped);
+
     let (_dir, log) = open(&disk);
     assert_eq!(log.durable().last, None);
 }
@@ -139,6 +153,7 @@ async fn a_log_older_than_its_guard_is_refused() {
     let (dir, mut log) = open(&disk);
     log.save_vote(&vote(1, 1)).await.unwrap();
     let before = disk.image();
+
     drop(start_append(&mut log, 0).await);
     log.save_committed(Some(id(1, 0))).await.unwrap();
     sleep(rollback_guard::INTERVAL * 2).await;
@@ -146,12 +161,14 @@ async fn a_log_older_than_its_guard_is_refused() {
     drop(dir);
     let newer = disk.image();
     assert_ne!(before, newer);
-    // The whole disk is restored. It is intact in itself, so only its peers can notice.
+
+    // A fully restored disk is self-consistent, so only the node's peers can detect it.
     let older = MemoryDisk::new();
     older.set_image(before.clone());
     let (restored, log) = open(&older);
     assert_eq!((restored.boot().counter, log.durable().last), (2, None));
-    // Only the log is restored, and the rollback guard is the current one.
+
+    // If only the database is restored, the rollback guard detects it.
     let disk = MemoryDisk::new();
     disk.set_image(before.with_files_of(&newer));
     let dir = disk.open_node([2; 16]).unwrap();

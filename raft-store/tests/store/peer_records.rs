@@ -1,20 +1,13 @@
-//! Tests what nodes remember of each other (R10, R11): which changes show a restored or copied
-//! disk, and which do not.
+//! Tests which changes in a peer's status messages reveal a restored or cloned disk (R10, R11).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_store::hello::{Boot, Hello, PeerCheckError, PeerRecord};
-use raft_store::types::{LogId, Vote};
-use rules::member::Fingerprint;
-use rules::member::{DiskHealth, Power};
+use raft_store::types::Vote;
+use rules::member::{DiskHealth, Fingerprint, Power};
 
-fn id(term: u64, index: u64) -> LogId {
-    LogId {
-        leader_id: term.into(),
-        index,
-    }
-}
+use crate::entries::id;
 
 fn hello() -> Hello {
     Hello {
@@ -48,14 +41,17 @@ fn hello() -> Hello {
 fn check(change: impl FnOnce(&mut Hello)) -> Result<(), PeerCheckError> {
     let mut record = PeerRecord::default();
     record.check(&hello()).unwrap();
+
     let mut changed = hello();
     change(&mut changed);
     let result = record.check(&changed);
     if result.is_err() {
         record
             .check(&changed)
-            .expect_err("a suspect does not become credible by repetition");
-        record.check(&hello()).expect("the record stays");
+            .expect_err("repeating a rejected message must not make it trusted");
+        record
+            .check(&hello())
+            .expect("a rejected message must not change the record");
     }
     result
 }
@@ -124,8 +120,8 @@ fn a_peer_with_an_older_vote_is_not_trusted_r11() {
 
 #[test]
 fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
-    // The last node continued in a later term after it was restored: its log id is higher, but its
-    // log is shorter.
+    // In the last case, the node continued in a later term after it was restored, so its log ID is
+    // higher although its log is shorter.
     for durable in [None, Some(id(2, 99)), Some(id(1, 200)), Some(id(7, 60))] {
         let result = check(|hello| hello.durable = durable);
         assert!(

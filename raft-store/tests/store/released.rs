@@ -1,4 +1,4 @@
-//! Opens the data directories that nodes of each released version have left (R34).
+//! Tests that the data directories written by every released version can be opened (R34).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,12 +11,12 @@ use raft_store::data_dir::DataDir;
 use raft_store::rollback_guard::RollbackGuard;
 use rules::state::NodeStatus;
 use tempfile::TempDir;
+use test_kit::releases::{releases, unpack};
 use tezos::{Ballot, ChainId, Curve, Level};
 
 use crate::archive::state;
-use test_kit::releases::{releases, unpack};
 
-/// The nodes were killed with -9 while four keys signed attestations for this chain.
+/// The archived nodes were killed with SIGKILL while four keys were attesting on this chain.
 const CHAIN: ChainId = ChainId(*b"test");
 
 #[test]
@@ -26,8 +26,12 @@ fn data_from_every_released_version_opens_intact_r34() {
         unpack(&release, root.path());
         for id in 1..=3 {
             let data_dir = root.path().join(format!("node{id}/data"));
-            let (state, converted) = (state(&data_dir), state(&data_dir));
+
+            // The first open converts the directory, and the second reads the result.
+            let converted = state(&data_dir);
+            let state = state(&data_dir);
             assert_eq!(state, converted);
+
             let place = format!("{}, node {id}", release.display());
             let voters = state.nodes.values().map(|node| node.status);
             assert_eq!(
@@ -35,6 +39,7 @@ fn data_from_every_released_version_opens_intact_r34() {
                 [NodeStatus::Voter; 3],
                 "{place}"
             );
+
             let curves: BTreeSet<_> = state.keys.keys().map(|key| key.curve()).collect();
             assert_eq!(
                 curves,
@@ -54,10 +59,12 @@ fn data_from_every_released_version_opens_intact_r34() {
                     "{place}: {key:?}"
                 );
             }
+
             let is_oldest = release.ends_with("5d0fd31");
             let pins = data_dir.join("rejected-pins/1d4feb09176aeaa88dd62848.json");
             assert_eq!(pins.exists(), is_oldest && id == 3, "{place}");
-            // Nothing is left of a conversion.
+
+            // The conversion must clean up after itself.
             for name in ["guard", "refused-pins", "converting"] {
                 assert!(!fs::exists(data_dir.join(name)).unwrap(), "{place}: {name}");
             }
@@ -65,21 +72,23 @@ fn data_from_every_released_version_opens_intact_r34() {
     }
 }
 
-/// Unpacks the data directory of a node of 5d0fd31.
+/// Unpacks a data directory written by the oldest supported build, 5d0fd31.
 fn oldest() -> (PathBuf, TempDir) {
     let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut releases = releases().into_iter();
-    let release = releases.find(|release| release.ends_with("5d0fd31"));
+    let release = releases()
+        .into_iter()
+        .find(|release| release.ends_with("5d0fd31"));
     unpack(&release.unwrap(), root.path());
     (root.path().join("node1/data"), root)
 }
 
-/// A new node would apply the old entries without their limit.
+/// The old build enforced a different limit on these entries, so a new node must not replay them.
 #[tokio::test]
 async fn a_converted_node_has_a_snapshot_instead_of_old_entries_r34() {
     let (path, _root) = oldest();
     let node = DataDir::open(&path, None).unwrap();
     let mut log = node.open_store(&Auditor::default()).unwrap();
+
     let applied = log.snapshot().unwrap().unwrap().0.last_log_id;
     assert!(applied.is_some());
     assert_eq!(
@@ -95,6 +104,7 @@ fn an_old_directory_that_lost_writes_is_not_converted_r11() {
     guard.synced = guard.synced.map(|number| number + 1_000_000);
     guard.write(&path.join("guard")).unwrap();
     let identity = fs::read(path.join("identity")).unwrap();
+
     let error = DataDir::open(&path, None).unwrap_err();
     assert!(
         error.to_string().contains("its last write is number"),

@@ -20,12 +20,13 @@ async fn populated_store() -> TestDir {
     test_dir
 }
 
-/// Returns the error of `open` after the database was changed directly.
+/// Modifies a database behind the store's back, and returns the error from opening it.
 async fn open_error_after(change: impl FnOnce(&DB)) -> String {
     let test_dir = populated_store().await;
     let db = DB::open_cf(&Options::default(), test_dir.db(), FAMILIES).unwrap();
     change(&db);
     drop(db);
+
     let error = test_dir.open().unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
     let text = error.to_string();
@@ -61,13 +62,14 @@ async fn open_creates_no_database() {
         "{error}"
     );
     assert!(!dir.path().join("db").exists());
+
     rocks::create(&dir.path().join("db")).unwrap();
     let again = rocks::create(&dir.path().join("db")).unwrap_err();
     assert!(again.to_string().contains("exists"), "{again}");
 }
 
-/// One flipped bit in CURRENT names a manifest that does not exist. That is damage, not a failing
-/// disk: a supervisor must not start the node again and again.
+/// A flipped bit in `CURRENT` can name a nonexistent manifest. If that counted as an I/O error, the
+/// supervisor would keep restarting the node.
 #[tokio::test]
 async fn a_missing_manifest_counts_as_corruption_r8() {
     let test_dir = populated_store().await;
@@ -82,8 +84,9 @@ async fn a_gap_in_the_log_is_reported_with_its_index() {
     let text = open_error_after(|db| {
         db.delete_cf(db.cf_handle("log").unwrap(), 4u64.to_be_bytes())
             .unwrap()
-    });
-    assert!(text.await.contains("log entry 5"));
+    })
+    .await;
+    assert!(text.contains("log entry 5"), "{text}");
 }
 
 #[tokio::test]
@@ -131,7 +134,8 @@ async fn a_state_ahead_of_the_log_needs_a_snapshot() {
     let test_dir = populated_store().await;
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 20), b"state at 20").unwrap();
-    drop(log); // killed before the log was purged
+    // Simulate a crash before the log is purged.
+    drop(log);
     let log = test_dir.open().unwrap();
     assert_eq!(log.snapshot().unwrap().unwrap().0, meta(1, 20));
 }
@@ -141,6 +145,7 @@ async fn a_purged_log_without_its_snapshot_is_refused_r8() {
     let test_dir = populated_store().await;
     test_dir.open().unwrap().purge(id(1, 3)).await.unwrap();
     std::fs::remove_file(test_dir.snapshot()).unwrap();
+
     let error = test_dir.open().unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
     assert!(
@@ -151,7 +156,7 @@ async fn a_purged_log_without_its_snapshot_is_refused_r8() {
     );
 }
 
-/// More than the log keeps in memory, so each read has to join two parts.
+/// The entries outgrow the cache, so later reads have to combine it with the database.
 #[tokio::test]
 async fn entries_can_be_read_while_they_are_written() {
     let test_dir = TestDir::new();
@@ -177,9 +182,11 @@ async fn a_committed_entry_is_never_truncated() {
     log.save_committed(Some(id(1, 7))).await.unwrap();
     log.truncate_after(Some(id(1, 6))).await.unwrap_err();
     assert_eq!(indexes(&mut log).await.len(), 10);
+
     log.truncate_after(Some(id(1, 7))).await.unwrap();
     assert_eq!(log.durable().last, Some(id(1, 7)));
     assert_eq!(indexes(&mut log).await, (0..8).collect::<Vec<_>>());
+
     drop(log);
     let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, (0..8).collect::<Vec<_>>());
@@ -194,19 +201,23 @@ async fn purged_entries_cannot_be_read() {
         .await
         .unwrap();
     log.publish_snapshot(&meta(1, 2999), b"the state").unwrap();
+
     for upto in [10, 500, 1500, 1600] {
         log.purge(id(1, upto)).await.unwrap();
         assert_eq!(indexes(&mut log).await.first(), Some(&(upto + 1)));
     }
+
     drop(log);
     let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, (1601..3000).collect::<Vec<_>>());
+
     log.purge(id(1, 2999)).await.unwrap();
     assert_eq!(
         log.get_log_state().await.unwrap().last_log_id,
         Some(id(1, 2999))
     );
     append(&mut log, 1, 3000, 3002).await;
+
     drop(log);
     let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, [3000, 3001]);
@@ -220,6 +231,7 @@ async fn a_read_for_replication_fits_in_one_frame() {
     log.blocking_append((0..count).map(|index| entry(1, index)))
         .await
         .unwrap();
+
     let read = log.limited_get_log_entries(5, count).await.unwrap();
     let bytes = codec::encode_form(&read).unwrap().len();
     assert!(
@@ -238,15 +250,17 @@ async fn a_log_reports_only_durable_committed_entries() {
     assert_eq!(
         log.durable().committed,
         None,
-        "durable, and not known to be committed"
+        "the entries are durable, but not known to be committed"
     );
+
     log.save_committed(Some(id(1, 4))).await.unwrap();
     assert_eq!(log.durable().committed, Some(id(1, 4)));
+
     log.save_committed(Some(id(1, 15))).await.unwrap();
     assert_eq!(
         log.durable().committed,
         Some(id(1, 9)),
-        "committed by others, and not durable here"
+        "entries 10 to 15 are committed, but not durable on this node"
     );
 }
 
@@ -257,6 +271,7 @@ async fn a_snapshot_is_never_replaced_by_an_older_one() {
     log.publish_snapshot(&meta(1, 8), b"newer").unwrap();
     log.publish_snapshot(&meta(1, 5), b"older, built late")
         .unwrap();
+
     let (found, bytes) = log.snapshot().unwrap().unwrap();
     assert_eq!(
         (found.last_log_id, bytes.as_slice()),
@@ -270,16 +285,18 @@ async fn a_corrupt_snapshot_file_is_named_in_the_error_r8() {
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 8), b"the state").unwrap();
     drop(log);
+
     let intact = std::fs::read(test_dir.snapshot()).unwrap();
     let mut damaged: Vec<Vec<u8>> = (0..intact.len())
         .map(|cut| intact[..cut].to_vec())
         .collect();
     damaged.push([&intact[..], b"x"].concat());
-    for at in 0..intact.len() {
+    for offset in 0..intact.len() {
         let mut flipped = intact.clone();
-        flipped[at] ^= 0x10;
+        flipped[offset] ^= 0x10;
         damaged.push(flipped);
     }
+
     for bytes in damaged {
         std::fs::write(test_dir.snapshot(), &bytes).unwrap();
         let text = test_dir.open().unwrap_err().to_string();
@@ -288,6 +305,7 @@ async fn a_corrupt_snapshot_file_is_named_in_the_error_r8() {
             "{text}"
         );
     }
+
     std::fs::write(test_dir.snapshot(), &intact).unwrap();
     test_dir.open().unwrap();
 }

@@ -1,4 +1,4 @@
-//! Runs the test suite of openraft on both stores, with the real state machine.
+//! Runs openraft's storage test suite against both stores, with the real state machine.
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};

@@ -1,8 +1,9 @@
-//! Damages the write-ahead log and every file of the database in many ways. After each, a start
-//! must find exactly the old state, or refuse and name a file. There is one exception: damage at
-//! the end of the newest log, where everything is newer than the rollback guard, is read as a
-//! shorter log. The test checks and prints these cases, and nothing that the guard covers is
-//! missing.
+//! Corrupts the write-ahead log (WAL) and the other files of a data directory in many ways.
+//!
+//! In each case, the node must either recover its exact state or refuse to start and name a file.
+//! The only exception is damage to the part of the newest WAL file that was written after the
+//! rollback guard's last update. That yields a shorter log, which must still contain everything
+//! that the guard covers.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,14 +15,14 @@ use raft_store::audit::Auditor;
 use raft_store::codec;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::rollback_guard::RollbackGuard;
-
-use crate::entries::{append, id, indexes, large_entry, meta, vote};
 use test_kit::{copy, wait_for_blocking, wal};
 
-/// The number of places in each file that are damaged, if not 3.
+use crate::entries::{append, id, indexes, large_entry, meta, vote};
+
+/// The environment variable that sets how many offsets to corrupt in each file. The default is 3.
 const PLACES: &str = "QUORATE_TEST_PLACES";
 const ENTRIES: u64 = 200;
-/// The last entry that the guard of the copy covers.
+/// The last entry that the image's rollback guard covers.
 const GUARDED: u64 = 150;
 /// The last entry in the snapshot, if there is one.
 const APPLIED: u64 = 98;
@@ -31,7 +32,7 @@ const PURGED: u64 = 40;
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Exact,
-    /// All entries up to the guard or later are there, in order. The rest is gone.
+    /// The log ends before this index, but still contains everything that the guard covers.
     Cut(u64),
     Refused(String),
 }
@@ -50,41 +51,58 @@ fn logs(dir: &Path) -> Vec<PathBuf> {
     files(&dir.join("db"), |name| name.ends_with(".log"))
 }
 
-/// Returns the data directory of a killed node with 200 synced entries and a vote. With `two_logs`
-/// some are so large that RocksDB starts a second write-ahead log half way. Otherwise the start of
-/// the log is purged after a snapshot.
-async fn image(temp: &Path, two_logs: bool) -> PathBuf {
+#[derive(Clone, Copy)]
+enum Layout {
+    /// Some entries are so large that RocksDB starts a second WAL file halfway through.
+    TwoWalFiles,
+    /// A snapshot has replaced the start of the log.
+    Purged,
+}
+
+/// Returns the data directory of a node that was killed after syncing about 200 entries.
+async fn crash_image(temp: &Path, layout: Layout) -> PathBuf {
     let path = temp.join("node");
     DataDir::create(&path).unwrap();
     let dir = DataDir::open(&path, None).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
+
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, APPLIED - 6).await;
-    let size = if two_logs { 700 << 10 } else { 100 };
+    let size = match layout {
+        Layout::TwoWalFiles => 700 << 10,
+        Layout::Purged => 100,
+    };
     let large = (APPLIED - 6..APPLIED + 2).map(|index| large_entry(1, index, size));
     log.blocking_append(large).await.unwrap();
     log.save_committed(Some(id(1, APPLIED))).await.unwrap();
+
     append(&mut log, 1, APPLIED + 2, GUARDED + 1).await;
-    let synced = log.durable().written;
+    let synced = log.durable().sequence;
     append(&mut log, 1, GUARDED + 1, ENTRIES).await;
-    if two_logs {
-        wait_for_flush(&path);
-    }
-    if !two_logs {
-        log.publish_snapshot(&meta(1, APPLIED), b"the rows")
-            .unwrap();
-        log.purge(id(1, PURGED)).await.unwrap();
+
+    match layout {
+        Layout::TwoWalFiles => wait_for_flush(&path),
+        Layout::Purged => {
+            log.publish_snapshot(&meta(1, APPLIED), b"the rows")
+                .unwrap();
+            log.purge(id(1, PURGED)).await.unwrap();
+        }
     }
     log.save_vote(&vote(2, 3)).await.unwrap();
     append(&mut log, 2, ENTRIES, ENTRIES + 1).await;
-    let (fingerprint, boot) = (dir.identity().fingerprint(), dir.boot().counter);
-    drop(dir); // stops writing the rollback guard, so that it can be copied
+
+    let fingerprint = dir.fingerprint();
+    let boot = dir.boot().counter;
+    // Stop the guard's writer, so that the directory can be copied.
+    drop(dir);
     let image = temp.join("image");
     copy(&path, &image);
+
     // Damage is placed relative to a log's length, and must hit records rather than unused space.
     for log in logs(&image) {
         fs::write(&log, wal::records(&log)).unwrap();
     }
+
     let guard = RollbackGuard {
         fingerprint,
         boot,
@@ -97,15 +115,17 @@ async fn image(temp: &Path, two_logs: bool) -> PathBuf {
     image
 }
 
-/// Waits for a background thread of RocksDB, which sends no notice.
+/// Polls until RocksDB's background thread has flushed a memtable.
 fn wait_for_flush(dir: &Path) {
     let db = dir.join("db");
     let check = || {
         let is_flushed =
             logs(dir).len() == 2 && !files(&db, |name| name.ends_with(".sst")).is_empty();
-        is_flushed
-            .then_some(())
-            .ok_or_else(|| format!("{:?}", files(&db, |_| true)))
+        if is_flushed {
+            Ok(())
+        } else {
+            Err(format!("{:?}", files(&db, |_| true)))
+        }
     };
     wait_for_blocking("RocksDB to flush", Duration::from_secs(5), check).unwrap();
 }
@@ -121,6 +141,7 @@ async fn outcome(path: &Path) -> Outcome {
             return Outcome::Refused(error.to_string());
         }
     };
+
     let indexes = indexes(&mut log).await;
     let first = if log.snapshot().unwrap().is_some() {
         PURGED + 1
@@ -133,11 +154,13 @@ async fn outcome(path: &Path) -> Outcome {
         let term = if entry.log_id.index < ENTRIES { 1 } else { 2 };
         assert_eq!(entry.log_id.leader_id.term, term);
     }
+
     let vote = log.read_vote().await.unwrap();
     if count == ENTRIES + 1 {
         assert_eq!(vote, Some(crate::entries::vote(2, 3)));
         return Outcome::Exact;
     }
+
     assert!(
         count > GUARDED,
         "{count} entries are left, the guard covers {GUARDED}"
@@ -155,8 +178,8 @@ fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-fn flip(path: &Path, at: usize) {
-    edit(path, |bytes| bytes[at] ^= 0x04);
+fn flip(path: &Path, offset: usize) {
+    edit(path, |bytes| bytes[offset] ^= 0x04);
 }
 
 fn cut(path: &Path, bytes: usize) {
@@ -201,7 +224,7 @@ enum WalFile {
 enum Expect {
     Exact,
     Refused,
-    /// From some entry on, everything newer than the guard is missing.
+    /// The log loses a suffix that is newer than the guard.
     Cut,
 }
 
@@ -227,7 +250,7 @@ const MATRIX: [(WalFile, Damage, Expect); 19] = [
     (WalFile::Older, Damage::Delete, Expect::Refused),
 ];
 
-fn harm(dir: &Path, log: WalFile, harm: Damage) {
+fn inflict(dir: &Path, log: WalFile, damage: Damage) {
     let logs = logs(dir);
     assert_eq!(logs.len(), 2, "two live logs");
     let path = match log {
@@ -235,16 +258,17 @@ fn harm(dir: &Path, log: WalFile, harm: Damage) {
         WalFile::Newest => &logs[1],
     };
     let length = usize::try_from(fs::metadata(path).unwrap().len()).unwrap();
-    match harm {
+
+    match damage {
         Damage::Nothing => {}
         Damage::Cut(bytes) => cut(path, bytes),
         Damage::CutToQuarter => cut(path, length * 3 / 4),
-        Damage::FlipAt(at) => flip(path, at),
+        Damage::FlipAt(offset) => flip(path, offset),
         Damage::FlipMiddle => flip(path, length / 2),
         Damage::FlipEighth(eighths) => flip(path, length * eighths / 8),
         Damage::HoleAtEighth(eighths) => {
-            let at = length * eighths / 8 / 512 * 512;
-            edit(path, |content| content[at..at + 512].fill(0));
+            let offset = length * eighths / 8 / 512 * 512;
+            edit(path, |content| content[offset..offset + 512].fill(0));
         }
         Damage::FlipBeforeEnd(bytes) => flip(path, length - bytes),
         Damage::ZeroLast(bytes) => edit(path, |content| content[length - bytes..].fill(0)),
@@ -254,73 +278,75 @@ fn harm(dir: &Path, log: WalFile, harm: Damage) {
     }
 }
 
-/// Entries that no node knows to be committed were acknowledged too. The results are the same if
-/// the guard has only the number of a synced write, as long as one record of the log is left.
+/// Entries that aren't known to be committed have been acknowledged too, so they must not be lost.
+/// The guard's sequence number alone protects them, as long as one record of the WAL file remains.
 #[tokio::test]
 async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
     let temp = tempfile::tempdir().unwrap();
-    let image = image(temp.path(), true).await;
+    let image = crash_image(temp.path(), Layout::TwoWalFiles).await;
     let guard: RollbackGuard =
         codec::decode(&fs::read(image.join("rollback-guard")).unwrap()).unwrap();
-    let (vote, reached) = (None, None);
     let guard = RollbackGuard {
-        vote,
-        committed: reached,
+        vote: None,
+        committed: None,
         ..guard
     };
     guard.write(&image.join("rollback-guard")).unwrap();
 
     let cases = MATRIX
         .into_iter()
-        .filter(|(_, what, _)| !matches!(what, Damage::Empty | Damage::Delete));
+        .filter(|(_, damage, _)| !matches!(damage, Damage::Empty | Damage::Delete));
     check_matrix(&image, cases).await;
 }
 
 #[tokio::test]
 async fn damage_gives_the_exact_state_or_a_refusal_r8() {
     let temp = tempfile::tempdir().unwrap();
-    let image = image(temp.path(), true).await;
+    let image = crash_image(temp.path(), Layout::TwoWalFiles).await;
     check_matrix(&image, MATRIX).await;
 }
 
-/// Checks each case with and without preallocation, which makes lost writes read as zeros instead of shortening the log.
+/// Checks each case with and without preallocation, which makes lost writes read as zeros instead
+/// of shortening the log.
 async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (WalFile, Damage, Expect)>) {
-    for (number, (log, what, expect)) in cases.into_iter().enumerate() {
+    for (number, (log, damage, expect)) in cases.into_iter().enumerate() {
         for zeros in [0, 1 << 20] {
             let dir = image.with_file_name(format!("case {number} with {zeros} zeros"));
             copy(image, &dir);
-            harm(&dir, log, what);
+            inflict(&dir, log, damage);
             for path in logs(&dir) {
                 edit(&path, |bytes| bytes.extend_from_slice(&vec![0; zeros]));
             }
 
             let outcome = outcome(&dir).await;
-            println!("{log:?} {what:?} with {zeros} zeros: {outcome:?}");
+            println!("{log:?} {damage:?} with {zeros} zeros: {outcome:?}");
             match (expect, &outcome) {
                 (Expect::Exact, Outcome::Exact) => {}
                 (Expect::Cut, Outcome::Cut(count)) => println!(
-                    "  tolerated: {} of {} synced entries are gone, all of them after entry {GUARDED} of the guard",
+                    "  tolerated: lost {} of {} synced entries, all after guarded entry {GUARDED}",
                     ENTRIES + 1 - count,
                     ENTRIES + 1,
                 ),
                 (Expect::Refused, Outcome::Refused(text)) => assert_names_path(text, &dir),
-                other => panic!("{log:?} {what:?} with {zeros} zeros: {other:?}"),
+                other => panic!("{log:?} {damage:?} with {zeros} zeros: {other:?}"),
             }
         }
     }
 }
 
-/// Flips a bit and cuts off the end at many places of every file, not only of the write-ahead log.
+/// Flips a bit in every file, and truncates every file, at several offsets each.
 #[tokio::test]
 async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
     let temp = tempfile::tempdir().unwrap();
-    let killed = image(temp.path(), false).await;
+    let killed = crash_image(temp.path(), Layout::Purged).await;
+    // Opening the store flushes the WAL, which gives us table files to corrupt as well.
     drop(
         DataDir::open(&killed, None)
             .unwrap()
             .open_store(&Auditor::default())
             .unwrap(),
-    ); // so that there are tables too
+    );
+
     let names = files(&killed, |name| name != "db")
         .into_iter()
         .chain(files(&killed.join("db"), |_| true));
@@ -332,25 +358,29 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
             .iter()
             .any(|name| name.extension().is_some_and(|end| end == "sst"))
     );
-    let (mut cuts, mut exact, mut refused) = (0, 0, 0);
+
+    let mut cuts = 0;
+    let mut exact = 0;
+    let mut refused = 0;
     let damaged = temp.path().join("damaged");
     let places = env::var(PLACES).map_or(3, |places| places.parse().unwrap());
     for name in relative {
         let length = usize::try_from(fs::metadata(killed.join(&name)).unwrap().len()).unwrap();
-        for at in (0..length).step_by((length / places).max(1)) {
+        for offset in (0..length).step_by((length / places).max(1)) {
             for flipped in [true, false] {
                 copy(&killed, &damaged);
                 let file = damaged.join(&name);
                 if flipped {
-                    flip(&file, at)
+                    flip(&file, offset)
                 } else {
-                    cut(&file, length - at)
+                    cut(&file, length - offset)
                 }
+
                 match outcome(&damaged).await {
                     Outcome::Exact => exact += 1,
                     Outcome::Cut(count) => {
                         cuts += 1;
-                        println!("{} at {at}: cut to {count} entries", name.display());
+                        println!("{} at {offset}: cut to {count} entries", name.display());
                     }
                     Outcome::Refused(text) => {
                         refused += 1;
@@ -361,6 +391,7 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
             }
         }
     }
+
     println!("{exact} exact, {refused} refused, {cuts} cut above the guard");
     assert!(exact > 0 && refused > 0);
 }
@@ -368,8 +399,9 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
 #[tokio::test]
 async fn a_refused_database_stays_refused() {
     let temp = tempfile::tempdir().unwrap();
-    let image = image(temp.path(), true).await;
+    let image = crash_image(temp.path(), Layout::TwoWalFiles).await;
     fs::remove_file(logs(&image).last().unwrap()).unwrap();
+
     for _attempt in 0..3 {
         let dir = DataDir::open(&image, None).unwrap();
         let error = dir.open_store(&Auditor::default()).unwrap_err();

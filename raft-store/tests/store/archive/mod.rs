@@ -1,4 +1,4 @@
-//! Opens what the released versions have stored.
+//! Reads the state from an archived data directory. `chaos/tests/store_power` includes this too.
 
 use std::path::Path;
 

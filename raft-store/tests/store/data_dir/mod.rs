@@ -1,11 +1,12 @@
-//! Tests how a data directory is created and opened (R9, R10, R40). Each one that must not be
-//! opened is refused with its exit code and the next command, and opening never creates anything.
+//! Tests creating and opening data directories (R9, R10, R40). An unusable directory must be
+//! refused with the right exit code and advice, and opening it must not initialize it.
 
 mod guard;
 mod slots;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,14 +16,13 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::hello::{Hello, PeerCheckError};
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::rollback_guard::{RollbackError, RollbackGuard};
-use rules::member::{DiskHealth, Power};
-use rules::member::{Fingerprint, Member};
-
-use crate::entries::{append, id, vote};
+use rules::member::{DiskHealth, Fingerprint, Member, Power};
 use test_kit::copy;
 
+use crate::entries::{append, id, vote};
+
 struct TestDir {
-    _temp: tempfile::TempDir,
+    temp: tempfile::TempDir,
     path: PathBuf,
 }
 
@@ -30,7 +30,7 @@ impl TestDir {
     fn empty() -> Self {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("data");
-        Self { _temp: temp, path }
+        Self { temp, path }
     }
 
     fn initialized() -> Self {
@@ -44,7 +44,7 @@ impl TestDir {
     }
 
     fn sibling(&self, name: &str) -> PathBuf {
-        self._temp.path().join(name)
+        self.temp.path().join(name)
     }
 
     fn open(&self) -> Result<DataDir, DataDirError> {
@@ -61,13 +61,16 @@ impl TestDir {
     }
 }
 
-/// Returns the data directory of a node that voted, committed ten entries and was stopped.
-async fn commit_entries(test_dir: &TestDir, mirror: Option<&Path>, term: u64, from: u64, to: u64) {
+/// Starts the node, votes and commits the entries with these indexes in term 1, and stops it again.
+async fn commit_entries(test_dir: &TestDir, mirror: Option<&Path>, indexes: Range<u64>) {
     let dir = DataDir::open(&test_dir.path, mirror).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
-    log.save_vote(&vote(term, 1)).await.unwrap();
-    append(&mut log, term, from, to).await;
-    log.save_committed(Some(id(term, to - 1))).await.unwrap();
+
+    log.save_vote(&vote(1, 1)).await.unwrap();
+    append(&mut log, 1, indexes.start, indexes.end).await;
+    log.save_committed(Some(id(1, indexes.end - 1)))
+        .await
+        .unwrap();
 }
 
 fn assert_refused(result: Result<DataDir, DataDirError>, code: u8, texts: &[&str]) {
@@ -127,6 +130,7 @@ fn every_start_increments_the_boot_counter() {
     assert_eq!(first.identity().fingerprint(), fingerprint);
     let boot = first.boot();
     drop(first);
+
     let second = test_dir.open().unwrap();
     assert_eq!(second.boot().counter, boot.counter + 1);
     assert_ne!(second.boot().nonce, boot.nonce);
@@ -137,6 +141,7 @@ fn a_missing_or_empty_directory_is_refused_r9() {
     let test_dir = TestDir::empty();
     assert_refused(test_dir.open(), 66, &["quorate init", "data"]);
     assert!(!test_dir.path.exists());
+
     fs::create_dir(&test_dir.path).unwrap();
     assert_refused(test_dir.open(), 66, &["quorate init", "mounted"]);
     assert_eq!(fs::read_dir(&test_dir.path).unwrap().count(), 0);
@@ -148,6 +153,7 @@ fn a_directory_with_other_files_is_refused_r9() {
     fs::create_dir(&test_dir.path).unwrap();
     fs::write(test_dir.file("notes.txt"), "mine").unwrap();
     assert_refused(test_dir.open(), 66, &["notes.txt"]);
+
     let error = DataDir::create(&test_dir.path).unwrap_err();
     assert_eq!(error.exit_code(), 66, "{error}");
     assert_eq!(fs::read_dir(&test_dir.path).unwrap().count(), 1);
@@ -174,19 +180,19 @@ fn a_second_init_leaves_the_first_node_alone() {
 #[test]
 fn an_incomplete_directory_is_completed_by_init() {
     let order = ["db", "boot", "rollback-guard", "peers", "identity"];
-    for initialized in 0..=order.len() {
+    for completed in 0..=order.len() {
         let test_dir = TestDir::initialized();
-        for name in &order[initialized..] {
+        for name in &order[completed..] {
             let path = test_dir.file(name);
             if path.is_dir() {
-                fs::remove_dir_all(path)
+                fs::remove_dir_all(path).unwrap();
             } else {
-                fs::remove_file(path)
+                fs::remove_file(path).unwrap();
             }
-            .unwrap();
         }
         fs::write(test_dir.file("creating"), "").unwrap();
         assert_refused(test_dir.open(), 66, &["interrupted", "quorate init"]);
+
         DataDir::create(&test_dir.path).unwrap();
         test_dir
             .open()
@@ -211,6 +217,7 @@ fn a_directory_is_used_by_one_process_r40() {
     assert_refused(test_dir.open(), 74, &["another process"]);
     let error = DataDir::create(&test_dir.path).unwrap_err();
     assert!(matches!(error, DataDirError::Locked { .. }), "{error}");
+
     drop(first);
     test_dir.open().unwrap();
 }
@@ -221,10 +228,13 @@ fn a_node_is_bound_to_one_cluster() {
     let dir = test_dir.open().unwrap();
     let own = dir.identity().fingerprint();
     assert_eq!(dir.cluster(), ClusterState::None);
+
     let wrong = dir.bind(binding(1, Fingerprint([8; 32]))).unwrap_err();
     assert!(matches!(wrong, DataDirError::NotAMember { .. }), "{wrong}");
+
     dir.bind(binding(1, own)).unwrap();
     dir.bind(binding(1, own)).unwrap();
+
     for other in [
         ClusterBinding {
             cluster_id: [9; 16],
@@ -238,6 +248,7 @@ fn a_node_is_bound_to_one_cluster() {
             "{error}"
         );
     }
+
     drop(dir);
     assert_eq!(
         test_dir.open().unwrap().cluster(),
@@ -251,6 +262,7 @@ fn a_retired_node_does_not_start() {
     let retire = |test_dir: &TestDir, state| test_dir.open().unwrap().retire(state).unwrap();
     retire(&test_dir, ClusterState::Removed);
     assert_refused(test_dir.open(), 66, &["removed from its cluster"]);
+
     let test_dir = TestDir::initialized();
     retire(&test_dir, ClusterState::Outdated);
     assert_refused(test_dir.open(), 65, &["seen newer data", "init --again"]);
@@ -267,6 +279,7 @@ fn a_missing_file_is_refused_r8() {
             &[test_dir.file(name).to_str().unwrap(), "missing"],
         );
     }
+
     let test_dir = TestDir::initialized();
     fs::remove_dir_all(test_dir.file("db")).unwrap();
     let dir = test_dir.open().unwrap();
@@ -280,30 +293,35 @@ fn a_missing_file_is_refused_r8() {
 fn a_corrupt_file_is_named_in_the_error_r8() {
     let test_dir = TestDir::initialized();
     drop(test_dir.open().unwrap());
+
     for name in ["identity", "boot", "rollback-guard", "peers"] {
         let path = test_dir.file(name);
         let intact = fs::read(&path).unwrap();
         let mut damaged: Vec<Vec<u8>> = (0..intact.len())
             .map(|cut| intact[..cut].to_vec())
             .collect();
-        for at in 0..intact.len() {
+        for offset in 0..intact.len() {
             let mut flipped = intact.clone();
-            flipped[at] ^= 0x01;
+            flipped[offset] ^= 0x01;
             damaged.push(flipped);
         }
+
         for bytes in damaged {
             fs::write(&path, bytes).unwrap();
             assert_refused(test_dir.open(), 65, &[path.to_str().unwrap()]);
         }
         fs::write(&path, &intact).unwrap();
     }
+
     test_dir.open().unwrap();
 }
 
 #[tokio::test]
 async fn peer_records_survive_a_restart_r11() {
-    let (test_dir, peer) = (TestDir::initialized(), TestDir::initialized());
+    let test_dir = TestDir::initialized();
+    let peer = TestDir::initialized();
     copy(&peer.path, &peer.sibling("old"));
+
     let dir = test_dir.open().unwrap();
     let store = dir.open_store(&Auditor::default()).unwrap();
     drop(peer.open().unwrap());

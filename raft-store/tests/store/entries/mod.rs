@@ -1,5 +1,5 @@
-//! Entries to write into a log, and functions that open and close a log as a process does.
-#![allow(dead_code, reason = "each test program uses its part of this")]
+//! Builds log entries and temporary stores. `chaos/tests/store_power` includes this module too.
+#![allow(dead_code, reason = "each test executable uses a different subset")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -38,10 +38,11 @@ pub(crate) fn entry(term: u64, index: u64) -> Entry {
     )
 }
 
+/// The approximate encoded size of each member in a [`large_entry`].
 const MEMBER_BYTES: usize = 256;
 
-/// Returns an entry with more than this number of bytes. A few megabytes make RocksDB start a new
-/// write-ahead log.
+/// Returns an entry that is larger than `bytes`. Writing a few megabytes of these makes RocksDB
+/// start a new write-ahead log.
 pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
     let member = Member {
         address: format!("{}:1", "x".repeat(MEMBER_BYTES - 36))
@@ -59,7 +60,7 @@ pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
     )
 }
 
-/// Returns the description of a snapshot up to an entry.
+/// Returns the metadata of a snapshot that ends at the given entry.
 pub(crate) fn meta(term: u64, index: u64) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: Some(id(term, index)),
@@ -109,7 +110,8 @@ pub(crate) async fn append(log: &mut Log, term: u64, from: u64, to: u64) {
 pub(crate) async fn indexes(log: &mut Log) -> Vec<u64> {
     let entries = log.try_get_log_entries(0..).await.unwrap();
     for found in &entries {
-        let (term, index) = (found.log_id.leader_id.term, found.log_id.index);
+        let term = found.log_id.leader_id.term;
+        let index = found.log_id.index;
         let written = match &found.payload {
             EntryPayload::Membership(large) => {
                 large_entry(term, index, large.nodes().count() * MEMBER_BYTES)
@@ -118,6 +120,7 @@ pub(crate) async fn indexes(log: &mut Log) -> Vec<u64> {
         };
         assert!(found.payload == written.payload, "entry {index}");
     }
+
     entries.iter().map(|entry| entry.log_id.index).collect()
 }
 

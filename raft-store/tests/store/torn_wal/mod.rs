@@ -1,6 +1,5 @@
-//! Tests a write-ahead log with a missing part, as a power cut leaves it. If the part is newer than
-//! the rollback guard, the node starts with everything that the guard covers. If it is older, the
-//! node always refuses to start.
+//! Tests write-ahead logs (WAL) that a power cut has torn. If the damage is newer than the rollback
+//! guard, the node must start with everything that the guard covers. Otherwise, it must refuse.
 
 mod preallocated;
 mod two_logs;
@@ -15,50 +14,55 @@ use raft_store::audit::Auditor;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::database::Log;
 use raft_store::rollback_guard::RollbackGuard;
-
-use crate::entries::{append, indexes, large_entry, vote};
 use test_kit::{copy, wal};
 
+use crate::entries::{append, indexes, large_entry, vote};
+
 const SECTOR: usize = 512;
-/// The size of one write to the log, before RocksDB starts another block.
+/// The size of a block in RocksDB's WAL format.
 const BLOCK: usize = 32 << 10;
 /// The number of entries that the guard covers.
 const GUARDED: u64 = 60;
 
 type Store = (DataDir, Log);
 
-/// A node that was killed, and the position in its log where the guard ends.
+/// The data directory of a node that was killed.
 struct KilledNode {
-    _temp: tempfile::TempDir,
+    temp: tempfile::TempDir,
     path: PathBuf,
+    /// The offset in the newest WAL file up to which the guard covers the writes.
     guarded: usize,
-    /// The number of the last write that the guard covers.
+    /// The sequence number of the last write that the guard covers.
     synced: u64,
 }
 
 impl KilledNode {
-    /// Writes and syncs `entries` entries and commits none. The guard covers only the first
-    /// [`GUARDED`], because it is written a last time when the data directory is dropped.
+    /// Syncs `entries` entries without committing any. The guard covers only the first [`GUARDED`],
+    /// because dropping the data directory stops its updates.
     async fn with_entries(entries: u64) -> Self {
         let temp = tempfile::tempdir().unwrap();
-        let whole = temp.path().join("whole");
-        DataDir::create(&whole).unwrap();
-        // This creates tables, so that the log is not the first one.
-        let (dir, mut log) = open(&whole).unwrap();
+        let running = temp.path().join("running");
+        DataDir::create(&running).unwrap();
+
+        // Restart once, so that the database has table files as well as a WAL.
+        let (dir, mut log) = open(&running).unwrap();
         log.save_vote(&vote(1, 1)).await.unwrap();
         append(&mut log, 1, 0, 10).await;
         drop((log, dir));
-        let (dir, mut log) = open(&whole).unwrap();
+
+        let (dir, mut log) = open(&running).unwrap();
         log.save_vote(&vote(2, 1)).await.unwrap();
         append(&mut log, 1, 10, GUARDED).await;
         drop(dir);
-        let synced = log.durable().written.unwrap();
-        let guarded = wal::records(&newest_log(&whole)).len();
+
+        let synced = log.durable().sequence.unwrap();
+        let guarded = wal::records(&newest_log(&running)).len();
         append(&mut log, 1, GUARDED, entries).await;
+
         let path = temp.path().join("node");
-        copy(&whole, &path);
+        copy(&running, &path);
         Self {
-            _temp: temp,
+            temp,
             path,
             guarded,
             synced,
@@ -69,20 +73,21 @@ impl KilledNode {
         wal::records(&newest_log(&self.path)).len()
     }
 
-    /// Clears a sector that never reached the disk, although later ones did.
-    fn zero_sector(&self, at: usize) {
+    /// Simulates a sector that never reached the disk, although later ones did.
+    fn zero_sector(&self, offset: usize) {
         let log = newest_log(&self.path);
         let mut bytes = fs::read(&log).unwrap();
-        assert!(at + SECTOR < self.length(), "something is behind the hole");
-        bytes[at..at + SECTOR].fill(0);
+        assert!(
+            offset + SECTOR < self.length(),
+            "records must follow the hole"
+        );
+        bytes[offset..offset + SECTOR].fill(0);
         fs::write(log, bytes).unwrap();
     }
 
-    /// Returns every byte of the database and the guard, without the log messages of RocksDB.
+    /// Reads the guard and the database's files, except for RocksDB's diagnostic logs.
     fn bytes(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let names = fs::read_dir(self.path.join("db")).unwrap();
-        let names = names.map(|entry| entry.unwrap().path());
-        names
+        database_files(&self.path)
             .filter(|path| !path.file_name().unwrap().to_string_lossy().contains("LOG"))
             .chain([self.path.join("rollback-guard")])
             .map(|path| (path.clone(), fs::read(path).unwrap()))
@@ -96,26 +101,33 @@ fn open(path: &Path) -> Result<Store, DataDirError> {
     Ok((dir, log))
 }
 
-/// Appends an entry with more than this number of bytes.
+/// Appends an entry that is larger than `bytes`.
 async fn append_large(log: &mut Log, bytes: usize) {
     let last = log.durable().last.unwrap();
     let entry = large_entry(last.leader_id.term, last.index + 1, bytes);
     log.blocking_append([entry]).await.unwrap();
 }
 
+fn database_files(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(data_dir.join("db"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+}
+
 fn newest_log(path: &Path) -> PathBuf {
-    let names = fs::read_dir(path.join("db")).unwrap();
-    let logs = names.map(|entry| entry.unwrap().path());
-    logs.filter(|path| path.extension().is_some_and(|end| end == "log"))
+    database_files(path)
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
         .max()
         .unwrap()
 }
 
-/// Checks that opening fails twice with exit code 65 and the name of the log, and changes no byte.
+/// Checks that repeated attempts to open the directory fail identically, with exit code 65 and an
+/// error that names the WAL file, and that they don't modify the data.
 fn assert_refused_and_unchanged(killed: &KilledNode, texts: &[&str]) {
     let before = killed.bytes();
     let name = newest_log(&killed.path);
     let name = name.to_str().unwrap();
+
     let mut errors = Vec::new();
     for _attempt in 0..3 {
         let error = open(&killed.path).map(drop).unwrap_err();
@@ -131,6 +143,7 @@ fn assert_refused_and_unchanged(killed: &KilledNode, texts: &[&str]) {
         );
         assert!(!killed.path.join("db.checked").exists());
     }
+
     errors.dedup();
     assert_eq!(errors.len(), 1, "{errors:?}");
 }
@@ -138,27 +151,31 @@ fn assert_refused_and_unchanged(killed: &KilledNode, texts: &[&str]) {
 #[tokio::test]
 async fn a_hole_after_the_guard_is_cut_off_r8() {
     let killed = KilledNode::with_entries(120).await;
-    let (guarded, length) = (killed.guarded, killed.length());
+    let guarded = killed.guarded;
+    let length = killed.length();
     assert!(length > guarded + 4 * SECTOR, "{guarded} of {length}");
-    for at in (guarded..length - SECTOR).step_by(101) {
+
+    for offset in (guarded..length - SECTOR).step_by(101) {
         let other = KilledNode {
-            path: killed._temp.path().join(format!("hole at {at}")),
-            _temp: tempfile::tempdir().unwrap(),
+            path: killed.temp.path().join(format!("hole at {offset}")),
+            temp: tempfile::tempdir().unwrap(),
             guarded,
             synced: killed.synced,
         };
         copy(&killed.path, &other.path);
-        other.zero_sector(at);
+        other.zero_sector(offset);
+
         let (dir, mut log) = open(&other.path).unwrap();
         let torn = log.torn().unwrap().clone();
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
         let readable = usize::try_from(torn.readable).unwrap();
-        assert!((guarded..=at).contains(&readable), "{torn:?}");
+        assert!((guarded..=offset).contains(&readable), "{torn:?}");
         assert_eq!(
             torn.readable + torn.dropped,
             fs::metadata(newest_log(&killed.path)).unwrap().len()
         );
-        assert!(torn.written >= killed.synced, "{torn:?}");
+        assert!(torn.sequence >= killed.synced, "{torn:?}");
+
         let left = indexes(&mut log).await;
         let count = u64::try_from(left.len()).unwrap();
         assert_eq!(left, (0..count).collect::<Vec<_>>(), "a prefix");
@@ -181,18 +198,19 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
 async fn a_hole_before_the_guard_is_refused_r8() {
     let killed = KilledNode::with_entries(120).await;
     let intact = fs::read(newest_log(&killed.path)).unwrap();
-    for at in [0, 1, 700, killed.guarded - SECTOR, killed.guarded - 1] {
-        killed.zero_sector(at);
-        let texts = ["unreadable from byte", "the guard has"];
-        let texts = if at < 19 {
-            &["unreadable from its first record"][..]
+    for offset in [0, 1, 700, killed.guarded - SECTOR, killed.guarded - 1] {
+        killed.zero_sector(offset);
+        // The first record is 19 bytes long.
+        let texts: &[&str] = if offset < 19 {
+            &["unreadable from its first record"]
         } else {
-            &texts
+            &["unreadable from byte", "the guard has"]
         };
         assert_refused_and_unchanged(&killed, texts);
         fs::write(newest_log(&killed.path), &intact).unwrap();
     }
-    // No entry was committed, so only the number of the last synced write shows the loss.
+
+    // No entry was committed, so only the guard's sequence number can have revealed the losses.
     let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(log.durable().committed, None);
     assert_eq!(indexes(&mut log).await.len(), 120);
@@ -209,7 +227,7 @@ async fn a_log_cut_before_the_guard_is_refused_r8() {
 
 #[tokio::test]
 async fn the_wal_is_never_truncated_after_a_clean_shutdown_r8() {
-    for held in [false, true] {
+    for copy_while_open in [false, true] {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("node");
         DataDir::create(&path).unwrap();
@@ -218,33 +236,36 @@ async fn the_wal_is_never_truncated_after_a_clean_shutdown_r8() {
         append(&mut log, 1, 0, 20).await;
         append_large(&mut log, 4 * SECTOR).await;
         dir.close();
+
         let killed = KilledNode {
             guarded: wal::records(&newest_log(&path)).len(),
             path: temp.path().join("killed"),
-            _temp: temp,
+            temp,
             synced: 0,
         };
-        if held {
+        if copy_while_open {
             copy(&path, &killed.path);
             drop((dir, log));
         } else {
             drop((dir, log));
             copy(&path, &killed.path);
         }
+
         let intact = fs::read(newest_log(&killed.path)).unwrap();
-        for at in (0..killed.guarded).step_by(killed.guarded / 7) {
+        for offset in (0..killed.guarded).step_by(killed.guarded / 7) {
             let mut flipped = intact.clone();
-            flipped[at] ^= 0x10;
+            flipped[offset] ^= 0x10;
             fs::write(newest_log(&killed.path), flipped).unwrap();
             assert_refused_and_unchanged(&killed, &["unreadable from"]);
         }
+
         fs::write(newest_log(&killed.path), intact).unwrap();
         assert_eq!(open(&killed.path).unwrap().1.torn(), None);
     }
 }
 
-/// RocksDB takes an empty header for the end of a block, and continues in the next one. The node must notice
-/// the writes that are missing in between.
+/// RocksDB treats a header of zeros as padding and skips to the next block, so the store has to
+/// detect the missing writes itself.
 #[tokio::test]
 async fn zeros_at_the_end_of_a_block_are_not_skipped_r8() {
     let temp = tempfile::tempdir().unwrap();
@@ -254,6 +275,7 @@ async fn zeros_at_the_end_of_a_block_are_not_skipped_r8() {
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, 1).await;
     drop(dir); // stops writing the rollback guard
+
     let mut write = async |bytes: usize| {
         append_large(&mut log, bytes).await;
         wal::records(&newest_log(&path)).len()
@@ -264,17 +286,20 @@ async fn zeros_at_the_end_of_a_block_are_not_skipped_r8() {
     write(BLOCK - from).await;
     write(100).await;
     log.save_vote(&vote(2, 1)).await.unwrap();
+
     let killed = KilledNode {
         path: temp.path().join("killed"),
-        _temp: temp,
+        temp,
         guarded,
         synced: 0,
     };
     copy(&path, &killed.path);
+
     let emptied = newest_log(&killed.path);
     let mut bytes = fs::read(&emptied).unwrap();
     bytes[guarded..BLOCK].fill(0);
     fs::write(&emptied, bytes).unwrap();
+
     let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await, [0, 1]);
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
@@ -285,20 +310,21 @@ async fn zeros_at_the_end_of_a_block_are_not_skipped_r8() {
 async fn other_damage_beside_a_torn_log_is_refused_r8() {
     let killed = KilledNode::with_entries(120).await;
     killed.zero_sector(killed.guarded + 100);
-    let names = fs::read_dir(killed.path.join("db")).unwrap();
-    let names = names.map(|entry| entry.unwrap().path());
-    let wanted: Vec<PathBuf> = names
+
+    let targets: Vec<PathBuf> = database_files(&killed.path)
         .filter(|path| {
             let name = path.file_name().unwrap().to_string_lossy();
             name.ends_with(".sst") || name.starts_with("MANIFEST") || name == "CURRENT"
         })
         .collect();
-    assert!(wanted.len() >= 3, "{wanted:?}");
-    for path in wanted {
+    assert!(targets.len() >= 3, "{targets:?}");
+
+    for path in targets {
         let intact = fs::read(&path).unwrap();
         let mut flipped = intact.clone();
         flipped[intact.len() / 3] ^= 0x10;
         fs::write(&path, flipped).unwrap();
+
         let before = killed.bytes();
         for _attempt in 0..2 {
             let error = open(&killed.path).map(drop).unwrap_err();
@@ -313,6 +339,7 @@ async fn other_damage_beside_a_torn_log_is_refused_r8() {
         }
         fs::write(&path, intact).unwrap();
     }
+
     assert!(open(&killed.path).unwrap().1.torn().is_some());
 }
 
@@ -328,6 +355,7 @@ async fn the_wal_is_not_truncated_if_the_guard_has_no_sequence_number_r8() {
         synced: None,
     };
     guard.write(&killed.path.join("rollback-guard")).unwrap();
+
     let intact = fs::read(newest_log(&killed.path)).unwrap();
     killed.zero_sector(killed.guarded + 100);
     let before = killed.bytes();
@@ -335,6 +363,7 @@ async fn the_wal_is_not_truncated_if_the_guard_has_no_sequence_number_r8() {
     assert_eq!(error.exit_code(), 65, "{error}");
     let log = newest_log(&killed.path);
     assert_eq!(killed.bytes().get(&log), before.get(&log));
+
     fs::write(&log, intact).unwrap();
     let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await.len(), 120);

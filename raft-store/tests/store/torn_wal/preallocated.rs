@@ -64,7 +64,8 @@ async fn zeros_in_place_of_guarded_records_are_refused_r8() {
     }
 }
 
-/// With an empty newest log and an old guard, only the length in RocksDB's manifest reveals this loss.
+/// With an empty newest log and an old guard, only the length in RocksDB's manifest reveals this
+/// loss.
 #[tokio::test]
 async fn zeros_in_place_of_an_older_logs_synced_records_are_refused_r8() {
     let temp = tempfile::tempdir().unwrap();

@@ -13,6 +13,7 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, 10).await;
     drop(dir); // stops writing the rollback guard
+
     let killed = temp.path().join("killed");
     copy(&path, &killed);
     let older = newest_log(&path);
@@ -21,19 +22,22 @@ async fn a_hole_between_two_logs_is_refused_r8() {
         ends.push(wal::records(&older).len());
         append_large(&mut log, 1 << 20).await;
     }
+
     let in_killed = |log: &Path| killed.join("db").join(log.file_name().unwrap());
     let newer = newest_log(&path);
     fs::copy(&newer, in_killed(&newer)).unwrap();
     let killed = KilledNode {
         path: killed.clone(),
-        _temp: temp,
+        temp,
         guarded: 0,
         synced: 0,
     };
+
     let written = wal::records(&older);
     let entries = 10 + ends.len();
-    let whole = ends.pop().unwrap();
-    assert!(ends.len() > 1 && whole == written.len());
+    let full_length = ends.pop().unwrap();
+    assert!(ends.len() > 1 && full_length == written.len());
+
     for end in ends {
         fs::write(in_killed(&older), &written[..end]).unwrap();
         let missing = format!(
@@ -46,27 +50,31 @@ async fn a_hole_between_two_logs_is_refused_r8() {
         fs::write(in_killed(&older), [&written[..end], &[0; BLOCK]].concat()).unwrap();
         assert_refused_and_unchanged(&killed, &[&missing]);
     }
+
     fs::write(in_killed(&older), written).unwrap();
     let (_dir, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await.len(), entries);
 }
 
-/// The reverse: the logs that RocksDB leaves when it is closed (here) or killed (`kill_store.rs`)
-/// have no missing part.
+/// The gap check must accept the WAL files that RocksDB leaves after a clean shutdown.
+/// `tests/kill_store` covers those left by a killed process.
 #[tokio::test]
 async fn a_node_that_closed_with_two_logs_starts_again_r8() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("node");
     DataDir::create(&path).unwrap();
+
     for term in 1..5 {
         let (dir, mut log) = open(&path).unwrap();
         log.save_vote(&vote(term, 1)).await.unwrap();
         let next = log.durable().last.map_or(0, |last| last.index + 1);
         append(&mut log, term, next, next + 10).await;
+
         let older = newest_log(&path);
         while newest_log(&path) == older {
             append_large(&mut log, 1 << 20).await;
         }
+
         drop((dir, log));
         assert!(older.exists(), "two logs are left");
     }

@@ -1,0 +1,35 @@
+//! The names of the files in a data directory, and queries that work without opening it. The
+//! [parent module](super) describes each file.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+pub(super) const CREATING: &str = "creating";
+pub(crate) const IDENTITY: &str = "identity";
+pub(super) const BOOT: &str = "boot";
+pub(super) const GUARD: &str = "rollback-guard";
+pub(super) const PEERS: &str = "peers";
+pub(super) const SNAPSHOT: &str = "snapshot";
+pub(super) const LAST_SIGNED: &str = "last-signed.json";
+pub(super) const RESERVE: &str = "reserve";
+pub(super) const DATABASE: &str = "db";
+pub(super) const CONVERTING: &str = "converting";
+/// The name of the rollback guard in the pre-release build 5d0fd31.
+pub(super) const LEGACY_GUARD: &str = "guard";
+
+/// The device and inode numbers of a file or directory.
+pub type FileId = (u64, u64);
+
+/// Identifies whatever is currently at `path`. The result changes when a volume is mounted there.
+#[must_use]
+pub fn file_id(path: &Path) -> Option<FileId> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+/// Returns the ID of the user who owns the node in `dir`, if there is a node.
+pub(super) fn owner(dir: &Path) -> Option<u32> {
+    let identity = fs::metadata(dir.join(IDENTITY)).ok()?;
+    Some(identity.uid())
+}

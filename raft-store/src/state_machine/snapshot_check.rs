@@ -1,0 +1,132 @@
+//! Checks that a snapshot from the leader doesn't roll this node's state back.
+//!
+//! Raft already guarantees this as long as no node loses committed entries. A snapshot that fails
+//! the check therefore comes from a different history, and installing it could lead to double
+//! signing (R2).
+
+use std::io;
+
+use rules::state::{EnrolledKey, HighWatermark, State, WatermarkState};
+use tezos::PublicKeyHash;
+
+use super::rows::damaged;
+
+/// Fails if `incoming` lacks or lowers anything that can only grow in `current`.
+pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Result<()> {
+    for (hash, old) in &current.keys {
+        let Some(new) = incoming.keys.get(hash) else {
+            return Err(damaged(format_args!("a snapshot has no key {hash}")));
+        };
+        check_key(hash, old, new)?;
+    }
+
+    for (id, old) in &current.nodes {
+        let new = incoming.nodes.get(id);
+        let is_preserved = new.is_some_and(|new| {
+            new.member.fingerprint == old.member.fingerprint && new.status >= old.status
+        });
+        if !is_preserved {
+            return Err(damaged(format_args!(
+                "a snapshot has another record of node {id}: {new:?} instead of {old:?}"
+            )));
+        }
+    }
+
+    for (id, old) in &current.lost_clusters {
+        // The new record includes the old one if merging the two adds nothing.
+        let new = incoming.lost_clusters.get(id);
+        let mut merged = new.cloned().unwrap_or_default();
+        merged.merge(old);
+        if new != Some(&merged) {
+            return Err(damaged(format_args!(
+                "a snapshot has forgotten what is known of the lost cluster {}",
+                hex::encode(id)
+            )));
+        }
+    }
+
+    // A state converted from the oldest pre-release build has format 0, which counts as format 1.
+    if incoming.format.max(1) < current.format {
+        return Err(damaged(format_args!(
+            "a snapshot moves the cluster from format {} back to {}",
+            current.format, incoming.format
+        )));
+    }
+    Ok(())
+}
+
+fn check_key(
+    hash: &PublicKeyHash,
+    current: &EnrolledKey,
+    incoming: &EnrolledKey,
+) -> io::Result<()> {
+    if incoming.generation < current.generation {
+        return Err(damaged(format_args!(
+            "a snapshot moves key {hash} from generation {} back to {}",
+            current.generation, incoming.generation
+        )));
+    }
+
+    // An operator's command can remove a baker's record, but it also increments the generation.
+    if incoming.generation == current.generation {
+        check_bakers(hash, current, incoming)?;
+    }
+
+    for (&(chain, kind), old) in &current.watermarks {
+        let regressed_to = match incoming.watermarks.get(&(chain, kind)) {
+            Some(new) if forbids_at_least(new, old) => continue,
+            Some(new) => new.level_round.to_string(),
+            None => "nothing".to_owned(),
+        };
+        return Err(damaged(format_args!(
+            "a snapshot lowers or changes the watermark of key {hash} on chain {chain} for {kind} \
+             from {} to {regressed_to}; delete nothing: the node that sent it has lost entries",
+            old.level_round
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that the snapshot remembers which signatures each redundant baker has received.
+fn check_bakers(
+    hash: &PublicKeyHash,
+    current: &EnrolledKey,
+    incoming: &EnrolledKey,
+) -> io::Result<()> {
+    for (&(chain, baker), old_record) in &current.bakers {
+        let new_record = incoming.bakers.get(&(chain, baker));
+        for (kind, old) in &old_record.given {
+            let new = new_record.and_then(|record| record.given.get(kind));
+            if new < Some(old) {
+                return Err(damaged(format_args!(
+                    "a snapshot has forgotten what baker {baker} of key {hash} got"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `new` forbids everything that `old` does. If both allow the same message, `new`
+/// must also keep any signature that `old` has recorded.
+fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
+    if new.level_round != old.level_round {
+        return new.level_round > old.level_round;
+    }
+
+    match (&new.state, &old.state) {
+        (WatermarkState::Closed, _) => true,
+        (WatermarkState::GrantedDeterministic { .. }, _) => new.state == old.state,
+        (
+            WatermarkState::Granted { .. },
+            WatermarkState::Closed | WatermarkState::GrantedDeterministic { .. },
+        ) => false,
+        (
+            WatermarkState::Granted { digest, signature },
+            WatermarkState::Granted {
+                digest: old_digest,
+                signature: old_signature,
+            },
+        ) => digest == old_digest && (old_signature.is_none() || signature == old_signature),
+    }
+}
