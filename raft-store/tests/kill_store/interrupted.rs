@@ -7,16 +7,17 @@ use std::path::{Path, PathBuf};
 
 use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
+use test_kit::releases::{releases, unpack};
 
 use crate::archive::state;
 use crate::{SERIAL, require_strace, start_with_fault};
-use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
 #[ignore = "needs strace"]
 async fn an_interrupted_init_is_refused_and_then_completed_r9() {
     let _serial = SERIAL.lock().await;
     require_strace();
+
     let mut kills = 0;
     for call in ["fsync", "rename", "unlink"] {
         for when in 1.. {
@@ -33,10 +34,11 @@ async fn an_interrupted_init_is_refused_and_then_completed_r9() {
             }
             assert_eq!(status.signal(), Some(9), "{call} {when}");
             kills += 1;
+
             match DataDir::open(&path, None) {
                 Ok(_) => assert!(
                     !path.join("creating").exists(),
-                    "{call} {when}: opened half made"
+                    "{call} {when}: an incomplete directory was opened"
                 ),
                 Err(error) => {
                     assert_eq!(error.exit_code(), 66, "{call} {when}: {error}");
@@ -49,10 +51,11 @@ async fn an_interrupted_init_is_refused_and_then_completed_r9() {
                 .unwrap();
         }
     }
+
     println!("init killed at {kills} places");
 }
 
-/// Returns the content of all files of a node, but not those of a conversion.
+/// Reads all of a node's files, excluding those staged by a conversion.
 fn node_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let names = [
         "boot",
@@ -64,12 +67,14 @@ fn node_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     ];
     let files = names.map(|name| dir.join(name)).into_iter();
     let database = fs::read_dir(dir.join("db")).into_iter().flatten();
-    let all = files.chain(database.map(|entry| entry.unwrap().path()));
-    let read = |file: PathBuf| {
-        let name = file.strip_prefix(dir).unwrap().to_owned();
-        Some((name, fs::read(file).ok()?))
-    };
-    all.filter_map(read).collect()
+
+    let mut contents = BTreeMap::new();
+    for file in files.chain(database.map(|entry| entry.unwrap().path())) {
+        if let Ok(bytes) = fs::read(&file) {
+            contents.insert(file.strip_prefix(dir).unwrap().to_owned(), bytes);
+        }
+    }
+    contents
 }
 
 #[tokio::test]
@@ -78,17 +83,22 @@ async fn an_interrupted_conversion_resumes_r34() {
     let _serial = SERIAL.lock().await;
     require_strace();
     let temp = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+
     for release in releases() {
         if !release.ends_with("5d0fd31") && !release.ends_with("27e3e53") {
-            continue; // the layout is today's
+            // Later releases need no conversion.
+            continue;
         }
+
         let fresh = || {
             let root = tempfile::tempdir_in(temp.path()).unwrap();
             unpack(&release, root.path());
             (root.path().join("node1/data"), root)
         };
         let (path, _root) = fresh();
-        let (old, wanted) = (node_files(&path), state(&path));
+        let old = node_files(&path);
+        let expected = state(&path);
+
         for (call, step) in [("fsync", 7), ("rename", 1), ("unlink", 1), ("unlinkat", 5)] {
             for when in (1..).step_by(step) {
                 let (path, _root) = fresh();
@@ -100,12 +110,15 @@ async fn an_interrupted_conversion_resumes_r34() {
                     break;
                 }
                 assert_eq!(status.signal(), Some(9), "{call} {when}");
-                // While the old identity is there, the old version can start, so it must find all its files.
-                let (now, identity) = (node_files(&path), Path::new("identity"));
+
+                // The old version can start as long as its identity exists, so all of its files
+                // must still be intact.
+                let now = node_files(&path);
+                let identity = Path::new("identity");
                 if now.get(identity) == old.get(identity) {
                     assert!(now == old, "{call} {when}: an old file has changed");
                 }
-                assert_eq!(state(&path), wanted, "{call} {when}");
+                assert_eq!(state(&path), expected, "{call} {when}");
             }
         }
     }

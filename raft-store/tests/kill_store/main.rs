@@ -1,5 +1,5 @@
-//! Tests that a killed process loses nothing that it acknowledged, and that a failed fsync ends it
-//! (R5, R6, R40). The process is this test program, started again as [`child`].
+//! Tests that a killed process loses no acknowledged write, and that it exits after a failed fsync
+//! (R5, R6, R40). The process is another instance of this program, running [`subprocess_main`].
 #![allow(
     clippy::unwrap_used,
     clippy::arithmetic_side_effects,
@@ -8,7 +8,7 @@
     clippy::exit,
     clippy::expect_used,
     clippy::indexing_slicing,
-    reason = "a test fails by panicking, and writes what a test must damage"
+    reason = "tests fail by panicking, and the child reports through its output and exit code"
 )]
 
 #[path = "../store/archive/mod.rs"]
@@ -38,8 +38,8 @@ const JOB: &str = "QUORATE_TEST_JOB";
 /// lock of a data directory that is open here.
 static SERIAL: Mutex<()> = Mutex::const_new(());
 
-/// The process that the tests below start and kill. It prints each entry after it was acknowledged,
-/// and does nothing in a normal test run.
+/// The child process that the tests start and kill. It prints each vote and entry once the store
+/// has acknowledged it.
 #[tokio::test]
 #[ignore = "only runs as a child of other tests"]
 async fn subprocess_main() {
@@ -55,13 +55,15 @@ async fn subprocess_main() {
         }
         _ => {}
     }
+
     let opened = DataDir::open(Path::new(&dir), None)
-        .and_then(|it| Ok((it.open_store(&Auditor::default())?, it)));
+        .and_then(|dir| Ok((dir.open_store(&Auditor::default())?, dir)));
     let (mut log, _dir) = opened.unwrap_or_else(|error| {
         eprintln!("fsync at open: {error}");
         std::process::exit(error.exit_code().into())
     });
     println!("opened");
+
     let last = log.get_log_state().await.unwrap().last_log_id;
     let start = last.map_or(0, |last| last.index + 1);
     let term = log
@@ -71,8 +73,9 @@ async fn subprocess_main() {
         .map_or(1, |vote| vote.leader_id.term + 1);
     log.save_vote(&vote(term, 1)).await.unwrap();
     println!("vote {term}");
+
     for index in start.. {
-        // So large that RocksDB starts a new write-ahead log every few dozen entries.
+        // Large entries make RocksDB start a new write-ahead log every few dozen appends.
         let entry = large_entry(term, index, 64 << 10);
         log.blocking_append([entry]).await.unwrap();
         println!("entry {index}");
@@ -84,7 +87,7 @@ async fn subprocess_main() {
     }
 }
 
-/// Returns the command that starts this program as a child, under a tracer if one is given.
+/// Starts the child process, under the command line `tracer` unless that is empty.
 fn start(dir: &Path, tracer: &[&str], job: &str) -> Child {
     let program = env::current_exe().unwrap();
     let mut command = match tracer {
@@ -95,6 +98,7 @@ fn start(dir: &Path, tracer: &[&str], job: &str) -> Child {
             command
         }
     };
+
     command.args([
         "--exact",
         "--ignored",
@@ -110,6 +114,7 @@ fn start(dir: &Path, tracer: &[&str], job: &str) -> Child {
     command.spawn().unwrap()
 }
 
+/// The last vote and entry that the child has reported as durable.
 #[derive(Debug, Default, Clone, Copy)]
 struct Acknowledged {
     vote: u64,
@@ -117,7 +122,7 @@ struct Acknowledged {
     lines: usize,
 }
 
-/// Starts this program as a child, in which strace makes a system call fail.
+/// Starts the child process under strace, which injects `fault` into the system call `call`.
 fn start_with_fault(dir: &Path, call: &str, fault: &str, job: &str) -> Child {
     let trace = format!("trace={call}");
     let inject = format!("inject={call}:{fault}");
@@ -135,38 +140,39 @@ fn start_with_fault(dir: &Path, call: &str, fault: &str, job: &str) -> Child {
     start(dir, &tracer, job)
 }
 
-/// Reads acknowledgements until there are `enough`, or the child has ended.
+/// Reads the child's acknowledgments until there are `enough` or the child exits.
 fn read_acknowledgments(child: &mut Child, enough: usize) -> Acknowledged {
-    let mut heard = Acknowledged::default();
+    let mut acknowledged = Acknowledged::default();
     let stdout = child.stdout.as_mut().unwrap();
     for line in BufReader::new(stdout).lines().map_while(Result::ok) {
         match line.split_once(' ') {
-            Some(("vote", term)) => heard.vote = term.parse().unwrap(),
-            Some(("entry", index)) => heard.entry = Some(index.parse().unwrap()),
+            Some(("vote", term)) => acknowledged.vote = term.parse().unwrap(),
+            Some(("entry", index)) => acknowledged.entry = Some(index.parse().unwrap()),
             _ => continue,
         }
-        heard.lines += 1;
-        if heard.lines >= enough {
+        acknowledged.lines += 1;
+        if acknowledged.lines >= enough {
             break;
         }
     }
-    heard
+    acknowledged
 }
 
 /// Opens the data directory after its process has ended, and checks that every acknowledged entry
 /// is there.
-async fn assert_nothing_lost(path: &Path, heard: Acknowledged) {
+async fn assert_nothing_lost(path: &Path, acknowledged: Acknowledged) {
     let dir = DataDir::open(path, None).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
     let vote = log.read_vote().await.unwrap();
     assert!(
-        vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote,
-        "{vote:?}, {heard:?}"
+        vote.map_or(0, |vote| vote.leader_id.term) >= acknowledged.vote,
+        "{vote:?}, {acknowledged:?}"
     );
+
     let last = log.get_log_state().await.unwrap().last_log_id;
     assert!(
-        last.map(|last| last.index) >= heard.entry,
-        "{last:?}, {heard:?}"
+        last.map(|last| last.index) >= acknowledged.entry,
+        "{last:?}, {acknowledged:?}"
     );
     entries::indexes(&mut log).await;
 }
@@ -177,25 +183,30 @@ async fn kill_9_at_any_moment_loses_nothing_acknowledged_r5() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("data");
     DataDir::create(&path).unwrap();
-    let (mut acknowledged, mut most_logs) = (0, 0);
+
+    let mut total = 0;
+    let mut most_logs = 0;
     for round in 0..15 {
         let mut child = start(&path, &[], "use");
-        // Each round has a different number of acknowledgements, and some end during a purge.
-        let heard = read_acknowledgments(&mut child, 1 + round * 37 % 211);
+        // Vary the moment of the kill, so that some rounds are interrupted during a purge.
+        let acknowledged = read_acknowledgments(&mut child, 1 + round * 37 % 211);
         child.kill().unwrap();
         let status = child.wait().unwrap();
-        assert_eq!(status.signal(), Some(9), "{heard:?}");
+        assert_eq!(status.signal(), Some(9), "{acknowledged:?}");
+
         let names = fs::read_dir(path.join("db")).unwrap();
         let logs =
             names.filter(|name| name.as_ref().unwrap().path().extension() == Some("log".as_ref()));
         most_logs = most_logs.max(logs.count());
-        assert_nothing_lost(&path, heard).await;
-        acknowledged += heard.lines;
+        assert_nothing_lost(&path, acknowledged).await;
+        total += acknowledged.lines;
     }
-    assert!(most_logs > 1, "no kill met several write-ahead logs");
-    println!(
-        "{acknowledged} acknowledgements over 15 kills, none lost, with up to {most_logs} logs"
+
+    assert!(
+        most_logs > 1,
+        "the child was never killed with more than one write-ahead log"
     );
+    println!("{total} acknowledgments over 15 kills, none lost, with up to {most_logs} logs");
 }
 
 #[tokio::test]
@@ -204,13 +215,15 @@ async fn a_second_process_is_refused_until_the_first_is_killed_r40() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("data");
     DataDir::create(&path).unwrap();
+
     let mut child = start(&path, &[], "use");
-    let heard = read_acknowledgments(&mut child, 3);
+    let acknowledged = read_acknowledgments(&mut child, 3);
     let error = DataDir::open(&path, None).unwrap_err();
     assert_eq!(error.exit_code(), 74, "{error}");
+
     child.kill().unwrap();
     child.wait().unwrap();
-    assert_nothing_lost(&path, heard).await;
+    assert_nothing_lost(&path, acknowledged).await;
 }
 
 /// Runs strace once, because a container can have it installed but forbid tracing.
@@ -228,7 +241,8 @@ fn require_strace() {
 async fn the_process_exits_without_retrying_a_failed_fsync_r6() {
     let _serial = SERIAL.lock().await;
     require_strace();
-    // The process must not try again: a second fsync would report success.
+
+    // Only one call fails, so a process that retried would succeed and keep running.
     for (call, when) in [
         ("fdatasync", 1),
         ("fdatasync", 2),
@@ -239,13 +253,15 @@ async fn the_process_exits_without_retrying_a_failed_fsync_r6() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("data");
         DataDir::create(&path).unwrap();
+
         let fault = format!("error=EIO:when={when}");
         let mut child = start_with_fault(&path, call, &fault, "use");
-        let heard = read_acknowledgments(&mut child, 5000);
+        let acknowledged = read_acknowledgments(&mut child, 5000);
         assert!(
-            heard.lines < 5000,
-            "{call} {when}: it went on after a failed fsync"
+            acknowledged.lines < 5000,
+            "{call} {when}: the child kept running after a failed fsync"
         );
+
         let output = child.wait_with_output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(74), "{call} {when}: {text}");
@@ -253,16 +269,17 @@ async fn the_process_exits_without_retrying_a_failed_fsync_r6() {
             text.contains("fsync") && text.contains(path.to_str().unwrap()),
             "{text}"
         );
+
         println!(
-            "{call} {when}: ended with 74 after {} acknowledgements",
-            heard.lines
+            "{call} {when}: exited with code 74 after {} acknowledgments",
+            acknowledged.lines
         );
-        assert_nothing_lost(&path, heard).await;
+        assert_nothing_lost(&path, acknowledged).await;
     }
 }
 
 /// A killed process leaves unsynced bytes in the page cache. The next process reads them, and must
-/// sync them before it uses them in an answer.
+/// sync them before it relies on them.
 #[tokio::test]
 #[ignore = "needs strace"]
 async fn opening_syncs_what_it_reads_r5() {
@@ -282,9 +299,9 @@ async fn opening_syncs_what_it_reads_r5() {
     tracer.extend(options.split(' '));
     tracer.push(trace.to_str().unwrap());
     let mut second = start(&path, &tracer, "use");
-    let heard = read_acknowledgments(&mut second, 5);
-    assert_eq!(heard.lines, 5);
-    // The traced process is a grandchild. It ends when its pipe has no reader.
+    let acknowledged = read_acknowledgments(&mut second, 5);
+    assert_eq!(acknowledged.lines, 5);
+    // Killing strace would leave the traced process running, so close its output pipe instead.
     drop(second.stdout.take());
     second.wait().unwrap();
 
@@ -293,9 +310,11 @@ async fn opening_syncs_what_it_reads_r5() {
         .split_once(r#""opened\n"#)
         .expect("the child opened the store");
     let synced = |name: &str| {
-        let mut syncs = before.lines().filter(|line| line.contains("sync("));
-        syncs.any(|line| line.contains(&format!("{name}>")))
+        before
+            .lines()
+            .any(|line| line.contains("sync(") && line.contains(&format!("{name}>")))
     };
+
     for name in [
         "data/identity",
         "data/rollback-guard",
@@ -307,28 +326,33 @@ async fn opening_syncs_what_it_reads_r5() {
     ] {
         assert!(
             synced(name),
-            "{name} was not synced before the first answer:\n{before}"
+            "{name} was not synced before the store was opened:\n{before}"
         );
     }
     assert_renames_are_synced(before);
 }
 
-/// Each rename by our code comes after an fsync of the file and before one of its directory.
+/// Checks that each atomic write syncs the file before its rename, and the directory afterward.
 fn assert_renames_are_synced(trace: &str) {
-    let ours = |line: &&str| line.contains("rename(") && line.contains(".new\",");
     let calls: Vec<&str> = trace.lines().collect();
     let mut seen = 0;
-    for (at, line) in calls.iter().enumerate().filter(|(_at, line)| ours(line)) {
-        let process = line.split(' ').next().unwrap();
-        let of_process = |line: &&&str| line.starts_with(process) && line.contains("sync(");
-        let before = calls[..at].iter().rfind(of_process).expect("a sync before");
-        let after = calls[at..].iter().find(of_process).expect("a sync after");
+    for (position, line) in calls.iter().enumerate() {
+        if !line.contains("rename(") || !line.contains(".new\",") {
+            continue;
+        }
+
+        let thread = line.split(' ').next().unwrap();
+        let is_own_sync = |call: &&&str| call.starts_with(thread) && call.contains("sync(");
+        let (earlier, later) = calls.split_at(position);
+        let before = earlier.iter().rfind(is_own_sync).expect("a sync before");
+        let after = later.iter().find(is_own_sync).expect("a sync after");
         assert!(
             before.contains(".new>") && after.contains("data>"),
             "{before}\n{line}\n{after}"
         );
         seen += 1;
     }
+
     assert!(
         seen >= 2,
         "boot and guard are replaced at each open:\n{trace}"

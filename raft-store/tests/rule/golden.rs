@@ -1,4 +1,4 @@
-//! The bytes of a proposal never change: they are in the logs of every running cluster.
+//! Pins the encoding of proposals, which must not change because existing logs contain them.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +17,14 @@ use crate::requests::{
     CHAIN, block, enrollment, hash, import, key, level, level_round, message, signature,
 };
 
+/// Returns the actions in `golden.txt`, with their labels.
 pub(crate) fn golden_actions() -> Vec<(&'static str, Action)> {
-    let (key_hash, generation) = (hash(), 300);
-    let permit = |what| PermitRequest {
+    let key_hash = hash();
+    let generation = 300;
+    let permit = |subject| PermitRequest {
         key: key_hash,
         digest: message(4),
-        subject: what,
+        subject,
     };
     let edit = Box::new(Edit {
         role: Some(KeyRole::Consensus),
@@ -40,6 +42,7 @@ pub(crate) fn golden_actions() -> Vec<(&'static str, Action)> {
         ..enrollment()
     };
     let advance = block(level_round(1_000_000, 2), message(3));
+
     vec![
         ("advance", Action::Advance(advance.clone())),
         (
@@ -132,28 +135,21 @@ pub(crate) fn golden_actions() -> Vec<(&'static str, Action)> {
     ]
 }
 
-/// R34: bytes that another version wrote are read with their original meaning. These lines never
-/// change, also when `command::FORMAT` rises. A new format adds lines.
+/// A new log format can add golden lines, but must never change the existing ones.
 #[test]
 fn the_bytes_of_a_proposal_never_change_r34() {
     let golden = include_str!("golden.txt");
     let mut found = String::new();
     for (name, action) in golden_actions() {
-        let bytes = codec::encode(&Proposal {
+        let proposal = Proposal {
             at_s: 1_700_000_000,
-            action: action.clone(),
-        })
-        .unwrap();
+            action,
+        };
+        let bytes = codec::encode(&proposal).unwrap();
         found.push_str(&format!("{name}: {}\n", hex::encode(&bytes)));
-        let read: Proposal = codec::decode(&bytes).unwrap();
-        assert_eq!(
-            read,
-            Proposal {
-                at_s: 1_700_000_000,
-                action
-            }
-        );
+        assert_eq!(codec::decode::<Proposal>(&bytes).unwrap(), proposal);
     }
+
     assert_eq!(found, golden);
 }
 
@@ -172,6 +168,7 @@ fn a_proposal_of_a_later_format_is_refused_r36() {
 #[test]
 fn commands_and_outcomes_can_be_written_as_json() {
     use rules::command::{ApplyOutcome, Refusal};
+
     for (_, action) in golden_actions() {
         let text = serde_json::to_string(&action).unwrap();
         assert_eq!(
@@ -180,6 +177,7 @@ fn commands_and_outcomes_can_be_written_as_json() {
             "{text}"
         );
     }
+
     let answer = ApplyOutcome::Refused(Refusal::BelowWatermark {
         requested: level_round(1, 2),
         watermark: level_round(3, 4),

@@ -155,9 +155,9 @@ fn a_snapshot_restores_the_state_and_its_hash_after_every_kind_of_command() {
     let mut actions = Vec::new();
     for action in accepted_actions() {
         actions.push(action.clone());
-        let (_, mut original) = machine_with(actions.clone());
+        let mut original = machine_with(actions.clone());
         let (meta, bytes) = snapshot(&mut original);
-        let (_, mut restored) = machine_with(Vec::new());
+        let mut restored = machine_with(Vec::new());
         install(&mut restored, &meta, &bytes).unwrap();
 
         assert_eq!(

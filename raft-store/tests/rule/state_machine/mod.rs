@@ -1,5 +1,5 @@
-//! Tests the state machine: after a restart, a power cut or a snapshot the state is what the rule
-//! made, and a state that cannot be read stops the node.
+//! Tests that the state machine agrees with the pure rules across restarts, power cuts and
+//! snapshots, and that it rejects any state that it can't read.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,7 +12,7 @@ use raft_store::codec;
 use raft_store::memory::MemoryDisk;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, LogId, Membership, SnapshotMeta};
-use rules::command::{Action, Advance, Enrollment, FORMAT, OperatorCommand, Proposal};
+use rules::command::{Action, Enrollment, FORMAT, OperatorCommand, Proposal};
 use rules::member::{Fingerprint, Member};
 use rules::state::State;
 use serde_bytes::ByteBuf;
@@ -26,7 +26,12 @@ mod lost_cluster_rows;
 mod snapshots;
 mod stored_rows;
 
-/// Returns a log id of term 1.
+type Row = (Vec<u8>, Vec<u8>);
+
+/// The size of a snapshot's magic bytes, format and checksum.
+const SNAPSHOT_HEADER_LEN: usize = 38;
+
+/// Returns a log ID in term 1.
 fn log_id(index: u64) -> LogId {
     LogId::new_term_index(1, index)
 }
@@ -48,43 +53,58 @@ fn enroll(enrollment: Enrollment) -> Action {
 
 fn apply(machine: &mut StateMachine, entries: &[Entry]) -> io::Result<()> {
     let entries = entries.iter().cloned().map(|entry| Ok((entry, None)));
-    futures_util::FutureExt::now_or_never(machine.apply(stream::iter(entries.collect::<Vec<_>>())))
-        .expect("applying waits for nothing")
+    machine
+        .apply(stream::iter(entries))
+        .now_or_never()
+        .expect("applying an entry never waits")
 }
 
 /// Returns a state machine on a new disk that has applied `actions` from index 1 on.
-pub(crate) fn machine_with(actions: Vec<Action>) -> (MemoryDisk, StateMachine) {
-    let disk = MemoryDisk::new();
+pub(crate) fn machine_with(actions: Vec<Action>) -> StateMachine {
+    machine_on(&MemoryDisk::new(), actions)
+}
+
+fn machine_on(disk: &MemoryDisk, actions: Vec<Action>) -> StateMachine {
     let mut machine = StateMachine::open(disk.open_store().unwrap()).unwrap();
     let entries: Vec<_> = (1..)
         .zip(actions)
         .map(|(index, action)| entry(index, action))
         .collect();
     apply(&mut machine, &entries).unwrap();
-    (disk, machine)
+    machine
 }
 
 pub(crate) fn snapshot(machine: &mut StateMachine) -> (SnapshotMeta, Vec<u8>) {
     let built = async { machine.get_snapshot_builder().await.build_snapshot().await };
-    let snapshot = futures_util::FutureExt::now_or_never(built)
-        .unwrap()
-        .unwrap();
+    let snapshot = built.now_or_never().unwrap().unwrap();
     (snapshot.meta, snapshot.snapshot)
 }
 
-/// Returns the rows in a snapshot of the state: after its head and its last entry, one frame each.
-pub(crate) fn rows(machine: &mut StateMachine) -> Vec<(Vec<u8>, Vec<u8>)> {
+/// Takes a snapshot and extracts its rows.
+fn rows(machine: &mut StateMachine) -> Vec<Row> {
     let (_, bytes) = snapshot(machine);
-    let (mut rest, mut frames) = (&bytes[38..], Vec::new());
+
+    let mut rest = &bytes[SNAPSHOT_HEADER_LEN..];
+    let mut frames = Vec::new();
     while let Some((length, after)) = rest.split_first_chunk() {
         let (frame, after) = after.split_at(u32::from_le_bytes(*length).try_into().unwrap());
         frames.push(frame);
         rest = after;
     }
-    let rows = frames[1..]
-        .iter()
-        .map(|frame| codec::decode(frame).unwrap());
-    rows.map(|(name, value): (ByteBuf, ByteBuf)| (name.into_vec(), value.into_vec()))
+
+    // The first frame holds the ID of the last applied entry.
+    let mut rows = Vec::new();
+    for frame in &frames[1..] {
+        let (name, value): (ByteBuf, ByteBuf) = codec::decode(frame).unwrap();
+        rows.push((name.into_vec(), value.into_vec()));
+    }
+    rows
+}
+
+/// Formats rows as they appear in the golden files.
+fn hex_dump(rows: &[Row]) -> String {
+    rows.iter()
+        .map(|(name, value)| format!("{}: {}\n", hex::encode(name), hex::encode(value)))
         .collect()
 }
 
@@ -93,7 +113,10 @@ pub(crate) fn install(
     meta: &SnapshotMeta,
     bytes: &[u8],
 ) -> io::Result<()> {
-    futures_util::FutureExt::now_or_never(machine.install_snapshot(meta, bytes.to_vec())).unwrap()
+    machine
+        .install_snapshot(meta, bytes.to_vec())
+        .now_or_never()
+        .unwrap()
 }
 
 fn applied(machine: &StateMachine) -> u64 {
@@ -121,58 +144,77 @@ fn disruption() -> impl Strategy<Value = Disruption> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// R2, R34: every replica has the state that the rule makes from the log, also after kills,
-    /// lost connections and snapshots.
+    /// Covers R2 and R34.
     #[test]
     fn every_replica_has_the_state_that_follows_from_the_log(
         steps in prop::collection::vec((step(), disruption()), 1..60),
     ) {
-        let first = Entry { log_id: log_id(0), payload: EntryPayload::Blank };
-        let format = Action::Command(OperatorCommand::Format { format: FORMAT });
-        let mut log = vec![first, entry(1, enroll(enrollment())), entry(2, format)];
-        let mut model = State::default();
-        rules::apply(&mut model, proposal(&log[1]));
-        rules::apply(&mut model, proposal(&log[2]));
-        let disk = MemoryDisk::new();
-        let mut stored = disk.open_store().unwrap();
-        let mut replica = StateMachine::open(stored.clone()).unwrap();
-        let mut late = StateMachine::open(MemoryDisk::new().open_store().unwrap()).unwrap();
-        for (step, disruption) in steps {
-            let generation = model.keys.get(&hash()).map_or(0, |key| key.generation);
-            if let Some(action) = action_for(&step, generation, &log[1..]) {
-                log.push(entry(u64::try_from(log.len()).unwrap(), action));
-                rules::apply(&mut model, proposal(log.last().unwrap()));
-            }
-            let committed = stored.durable().committed;
-            let next = |last: Option<LogId>| usize::try_from(last.next_index()).unwrap();
-            let new = log[next(stored.durable().last)..].to_vec();
-            stored.append(new, IOFlushed::noop()).now_or_never().unwrap().unwrap();
-            match disruption {
-                Disruption::None => {}
-                Disruption::Killed | Disruption::PowerCut => {
-                    match disruption {
-                        Disruption::PowerCut => disk.power_cut(0),
-                        Disruption::None | Disruption::Killed | Disruption::Snapshot => disk.crash(),
-                    }
-                    stored = disk.open_store().unwrap();
-                    replica = StateMachine::open(stored.clone()).unwrap();
-                    assert_eq!(replica.reader().state().applied(), committed);
-                    assert_eq!(replica.reader().with_whole_log(&stored).unwrap().0, model);
-                    let levels = replica.reader().state().granted_levels(hash(), CHAIN, Kind::Block);
-                    assert_eq!(levels, [], "they would count as signed today");
-                }
-                Disruption::Snapshot => {
-                    let (meta, bytes) = snapshot(&mut replica);
-                    install(&mut late, &meta, &bytes).unwrap();
-                    assert_eq!(*late.reader().state(), *replica.reader().state());
-                }
-            }
-            let last = log.last().map(|entry| entry.log_id);
-            stored.save_committed(last).now_or_never().unwrap().unwrap();
-            let done = next(replica.reader().state().applied());
-            apply(&mut replica, &log[done..]).unwrap();
-            assert_eq!(*replica.reader().state(), model);
+        check_against_model(steps);
+    }
+}
+
+/// Runs `steps` through both a state machine and the pure rules, and compares them after each step.
+fn check_against_model(steps: Vec<(Step, Disruption)>) {
+    let first = Entry {
+        log_id: log_id(0),
+        payload: EntryPayload::Blank,
+    };
+    let format = Action::Command(OperatorCommand::Format { format: FORMAT });
+    let mut log = vec![first, entry(1, enroll(enrollment())), entry(2, format)];
+    let mut model = State::default();
+    rules::apply(&mut model, proposal(&log[1]));
+    rules::apply(&mut model, proposal(&log[2]));
+
+    let disk = MemoryDisk::new();
+    let mut stored = disk.open_store().unwrap();
+    let mut replica = StateMachine::open(stored.clone()).unwrap();
+    let mut late = StateMachine::open(MemoryDisk::new().open_store().unwrap()).unwrap();
+
+    for (step, disruption) in steps {
+        let generation = model.keys.get(&hash()).map_or(0, |key| key.generation);
+        if let Some(action) = action_for(&step, generation, &log[1..]) {
+            log.push(entry(u64::try_from(log.len()).unwrap(), action));
+            rules::apply(&mut model, proposal(log.last().unwrap()));
         }
+
+        let committed = stored.durable().committed;
+        let next = |last: Option<LogId>| usize::try_from(last.next_index()).unwrap();
+        let new = log[next(stored.durable().last)..].to_vec();
+        stored
+            .append(new, IOFlushed::noop())
+            .now_or_never()
+            .unwrap()
+            .unwrap();
+
+        match disruption {
+            Disruption::None => {}
+            Disruption::Killed | Disruption::PowerCut => {
+                match disruption {
+                    Disruption::PowerCut => disk.power_cut(0),
+                    Disruption::None | Disruption::Killed | Disruption::Snapshot => disk.crash(),
+                }
+                stored = disk.open_store().unwrap();
+                replica = StateMachine::open(stored.clone()).unwrap();
+                assert_eq!(replica.reader().state().applied(), committed);
+                assert_eq!(replica.reader().with_whole_log(&stored).unwrap().0, model);
+                let levels = replica
+                    .reader()
+                    .state()
+                    .granted_levels(hash(), CHAIN, Kind::Block);
+                assert_eq!(levels, [], "replayed grants must not count as recent");
+            }
+            Disruption::Snapshot => {
+                let (meta, bytes) = snapshot(&mut replica);
+                install(&mut late, &meta, &bytes).unwrap();
+                assert_eq!(*late.reader().state(), *replica.reader().state());
+            }
+        }
+
+        let last = log.last().map(|entry| entry.log_id);
+        stored.save_committed(last).now_or_never().unwrap().unwrap();
+        let done = next(replica.reader().state().applied());
+        apply(&mut replica, &log[done..]).unwrap();
+        assert_eq!(*replica.reader().state(), model);
     }
 }
 
@@ -187,22 +229,23 @@ fn action_for(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
     match step {
         Step::Ask(action) => Some(action.clone()),
         Step::Finish { skip, noise } => {
-            let advances = log
+            let advance = log
                 .iter()
-                .filter_map(|entry| proposal(entry).action.advance().cloned());
-            let advances: Vec<Advance> = advances.collect();
-            let advance = advances
-                .len()
-                .checked_sub(1 + skip)
-                .map(|log_id| advances[log_id].clone())?;
+                .rev()
+                .filter_map(|entry| proposal(entry).action.advance())
+                .nth(*skip)?
+                .clone();
             let signature = signature(*noise);
             Some(Action::Record(rules::command::Record {
                 advance,
                 signature,
             }))
         }
-        Step::Command { stale, what } => Some(Action::Command(
-            what.at(generation.saturating_sub(u64::from(*stale))),
+        Step::Command {
+            stale,
+            what: command,
+        } => Some(Action::Command(
+            command.at(generation.saturating_sub(u64::from(*stale))),
         )),
         Step::Pass { .. } => None,
     }
@@ -210,10 +253,11 @@ fn action_for(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
 
 #[test]
 fn an_entry_of_a_later_format_stops_the_node_r36() {
-    let (_, mut machine) = machine_with(vec![enroll(enrollment())]);
+    let mut machine = machine_with(vec![enroll(enrollment())]);
     let format = FORMAT + 1;
     let later = entry(2, Action::Command(OperatorCommand::Format { format }));
     let after = entry(3, Action::Advance(block(level_round(5, 0), message(1))));
+
     let error = apply(&mut machine, &[later, after])
         .unwrap_err()
         .to_string();

@@ -6,13 +6,13 @@ use rocksdb::{DB, Options};
 
 use super::*;
 
-type Row = (Vec<u8>, Vec<u8>);
-
-/// Opens a database that an earlier version has left with these rows. Returns the state at the second start.
+/// Builds a legacy database with these rows, migrates it, and returns the state after a restart.
 fn open_legacy(rows: Vec<Row>) -> Result<State, String> {
     let dir = tempfile::tempdir().unwrap();
-    let (path, snapshot) = (dir.path().join("db"), dir.path().join("snapshot"));
+    let path = dir.path().join("db");
+    let snapshot = dir.path().join("snapshot");
     rocks::create(&path).unwrap();
+
     let raw = || DB::open_cf(&Options::default(), &path, ["meta", "log", "state"]).unwrap();
     let db = raw();
     let put = |family, key: &[u8], value: Vec<u8>| {
@@ -30,8 +30,11 @@ fn open_legacy(rows: Vec<Row>) -> Result<State, String> {
         put("state", &[b"row/", name.as_slice()].concat(), value);
     }
     drop(db);
+
     let open = || StateMachine::open(rocks::open(&path, &snapshot, None).unwrap());
     open().map_err(|error| error.to_string())?;
+
+    // The migration must have deleted the legacy rows.
     let db = raw();
     let state = db.cf_handle("state").unwrap();
     assert_eq!(
@@ -39,6 +42,7 @@ fn open_legacy(rows: Vec<Row>) -> Result<State, String> {
         0
     );
     drop(db);
+
     Ok(open().unwrap().reader().state().clone())
 }
 
@@ -48,7 +52,7 @@ fn a_missing_or_damaged_row_is_refused_r8() {
         enroll(enrollment()),
         Action::Advance(block(level_round(5, 0), message(1))),
     ];
-    let (_, mut machine) = machine_with(actions);
+    let mut machine = machine_with(actions);
     let rows = rows(&mut machine);
     let [cluster, hash, key, watermark] = rows.as_slice() else {
         panic!("{rows:?}")
@@ -57,16 +61,18 @@ fn a_missing_or_damaged_row_is_refused_r8() {
         open_legacy(rows.clone()).unwrap(),
         *machine.reader().state()
     );
+
     let flipped = |(name, value): &Row| {
         let mut value = value.clone();
         *value.last_mut().unwrap() ^= 1;
         (name.clone(), value)
     };
-    let renamed = |(name, value): &Row, name_of: u8| {
+    let renamed = |(name, value): &Row, last_byte: u8| {
         let mut name = name.clone();
-        *name.last_mut().unwrap() = name_of;
+        *name.last_mut().unwrap() = last_byte;
         (name, value.clone())
     };
+
     for (case, rows, text) in [
         ("nothing", vec![], "all rows are missing"),
         (
@@ -127,7 +133,7 @@ fn the_bytes_of_a_row_never_change_r34() {
         advance: block(level_round(5, 0), message(1)),
         signature: signature(5),
     });
-    let (_, mut machine) = machine_with(vec![
+    let mut machine = machine_with(vec![
         enroll(Enrollment {
             imports: vec![import(2, Some(1))],
             ..enrollment()
@@ -135,6 +141,7 @@ fn the_bytes_of_a_row_never_change_r34() {
         Action::Advance(block(level_round(5, 0), message(1))),
         with_signature,
     ]);
+
     let node = Member {
         address: "n1:7101".parse().unwrap(),
         fingerprint: Fingerprint([1; 32]),
@@ -146,9 +153,9 @@ fn the_bytes_of_a_row_never_change_r34() {
         payload: EntryPayload::Membership(membership),
     };
     apply(&mut machine, &[first_node]).unwrap();
-    let mut found = String::new();
-    for (name, value) in rows(&mut machine) {
-        found.push_str(&format!("{}: {}\n", hex::encode(name), hex::encode(value)));
-    }
-    assert_eq!(found, include_str!("../golden_rows.txt"));
+
+    assert_eq!(
+        hex_dump(&rows(&mut machine)),
+        include_str!("../golden_rows.txt")
+    );
 }
