@@ -1,12 +1,12 @@
-//! The database on a disk in memory.
+//! Implements [`Database`] on a [`MemoryDisk`], in place of RocksDB.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{ENOSPC, MemoryDisk, fail, notify};
-use crate::database::progress::{Job, Progress};
+use super::{ENOSPC, MemoryDisk, fail, notify_driver};
+use crate::database::progress::{Completion, Progress};
 use crate::database::rows::{Batch, Family, Write};
 use crate::database::{Database, Rows, StoreError};
 use crate::snapshot;
@@ -21,17 +21,8 @@ pub struct DiskImage {
     pub(super) files: BTreeMap<&'static str, Vec<u8>>,
 }
 
-/// The database of one start on a [`MemoryDisk`].
-#[derive(Debug)]
-pub(super) struct MemoryDatabase {
-    pub(super) disk: MemoryDisk,
-    pub(super) epoch: u64,
-    pub(super) progress: Arc<Progress>,
-}
-
 impl DiskImage {
-    /// Replaces the small files by those of another image, as if only the database had been
-    /// restored.
+    /// Takes everything outside the database from `other`, to simulate restoring only the database.
     pub fn with_files_of(self, other: &Self) -> Self {
         Self {
             files: other.files.clone(),
@@ -42,16 +33,24 @@ impl DiskImage {
     pub(super) fn apply(&mut self, Batch(writes): &Batch) {
         for write in writes {
             match write {
-                Write::Put(family, key, value) => {
+                Write::Put { family, key, value } => {
                     self.rows.insert((*family, key.clone()), value.clone());
                 }
-                Write::Delete(family, from, to) => {
+                Write::Delete { family, from, to } => {
                     let deleted = (*family, from.clone())..(*family, to.clone());
                     self.rows.retain(|key, _| !deleted.contains(key));
                 }
             }
         }
     }
+}
+
+/// One process's handle to the database. Every operation fails once that process has ended.
+#[derive(Debug)]
+pub(super) struct MemoryDatabase {
+    pub(super) disk: MemoryDisk,
+    pub(super) epoch: u64,
+    pub(super) progress: Arc<Progress>,
 }
 
 impl Database for MemoryDatabase {
@@ -64,13 +63,13 @@ impl Database for MemoryDatabase {
     }
 
     fn value(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let content = self.disk.lock_for(self.epoch)?;
-        Ok(content.live.rows.get(&(family, key.to_vec())).cloned())
+        let state = self.disk.lock_for(self.epoch)?;
+        Ok(state.live.rows.get(&(family, key.to_vec())).cloned())
     }
 
     fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError> {
-        let content = self.disk.lock_for(self.epoch)?;
-        let rows = content
+        let state = self.disk.lock_for(self.epoch)?;
+        let rows = state
             .live
             .rows
             .range((family, first.to_vec())..)
@@ -79,60 +78,68 @@ impl Database for MemoryDatabase {
         Ok(Box::new(rows.collect::<Vec<_>>().into_iter()))
     }
 
-    fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        if content.full {
-            return Err(fail(content, "write", ENOSPC));
+    fn write(&self, batch: Batch, completion: Option<Completion>) -> io::Result<()> {
+        let mut state = self.disk.lock_for(self.epoch)?;
+        if state.full {
+            return Err(fail(state, "write", ENOSPC));
         }
-        content.live.apply(&batch);
-        content.written = content.written.saturating_add(1);
-        let number = content.written;
-        content.pending.push((number, batch));
-        let Some(job) = job else {
+
+        state.live.apply(&batch);
+        state.sequence = state.sequence.saturating_add(1);
+        let sequence = state.sequence;
+        state.pending.push((sequence, batch));
+
+        let Some(completion) = completion else {
             return Ok(());
         };
-        if job.skips_sync() {
-            drop(content);
-            self.progress.complete([job]);
+        if completion.skips_sync() {
+            drop(state);
+            self.progress.complete([completion]);
             return Ok(());
         }
-        content.jobs.push((number, job));
-        let (held, driver) = (content.held, content.driver.clone());
-        drop(content);
+
+        state.completions.push((sequence, completion));
+        let syncs_held = state.syncs_held;
+        let driver = state.driver.clone();
+        drop(state);
+
         match driver {
             Some(driver) => driver.sync_requested(),
-            None if held => {}
+            None if syncs_held => {}
             None => self.disk.sync(),
         }
         Ok(())
     }
 
-    /// Syncs without notifying the waiters of earlier writes: their own sync is in progress.
+    /// Leaves the waiters of queued writes alone. As in production, they're notified when their own
+    /// sync finishes.
     fn sync(&self) -> io::Result<u64> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        let synced = content.sync(usize::MAX);
-        let (written, driver) = (content.written, content.driver.clone());
-        drop(content);
-        notify(driver.as_ref(), &synced);
-        Ok(written)
+        let mut state = self.disk.lock_for(self.epoch)?;
+        let synced = state.sync(usize::MAX);
+        let sequence = state.sequence;
+        let driver = state.driver.clone();
+        drop(state);
+
+        notify_driver(driver.as_ref(), &synced);
+        Ok(sequence)
     }
 
-    /// Replaces and syncs the snapshot in one step, like the file.
     fn publish_snapshot(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
         let published = self.snapshot()?.and_then(|(meta, _)| meta.last_log_id);
         if meta.last_log_id < published {
             return Ok(());
         }
+
         let file = [snapshot::header(meta, bytes)?.as_slice(), bytes].concat();
-        let mut content = self.disk.lock_for(self.epoch)?;
-        content.durable.files.insert(SNAPSHOT, file.clone());
-        content.live.files.insert(SNAPSHOT, file);
+        let mut state = self.disk.lock_for(self.epoch)?;
+        state.durable.files.insert(SNAPSHOT, file.clone());
+        state.live.files.insert(SNAPSHOT, file);
         Ok(())
     }
 
     fn snapshot(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
-        let content = self.disk.lock_for(self.epoch)?;
-        let file = content.live.files.get(SNAPSHOT);
+        let state = self.disk.lock_for(self.epoch)?;
+        let file = state.live.files.get(SNAPSHOT);
         file.map(|file| snapshot::decode(file)).transpose()
     }
 }

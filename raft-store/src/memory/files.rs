@@ -1,4 +1,4 @@
-//! The data directory of a node on a disk in memory.
+//! Implements [`Files`] on a [`MemoryDisk`], so that simulated nodes use the real [`DataDir`].
 
 use std::fmt::Debug;
 use std::io;
@@ -6,19 +6,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rules::member::DiskHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::MemoryDisk;
-use crate::data_dir::create::fill;
-use crate::data_dir::files::Files;
-use crate::data_dir::{DataDir, DataDirError, IDENTITY, PeriodicWriter};
+use crate::data_dir::create::write_initial_files;
+use crate::data_dir::files::{Files, PeriodicTask};
+use crate::data_dir::layout::IDENTITY;
+use crate::data_dir::{DataDir, DataDirError};
 use crate::database::{Log, StoreError};
 use crate::identity::{ClusterState, NodeKey};
 use crate::rollback_guard::{INTERVAL, RollbackGuard};
 use crate::runtime;
-use rules::member::DiskHealth;
 
-/// The files for one start of a node.
+/// One process's handle to the files. Dropping it ends the process and unlocks the disk.
 #[derive(Debug)]
 struct MemoryFiles {
     disk: MemoryDisk,
@@ -31,7 +32,7 @@ impl MemoryDisk {
         if self.has_node() {
             return Err(DataDirError::Exists(self.path().to_owned()));
         }
-        Ok(fill(&self.start(), key, cluster)?)
+        Ok(write_initial_files(&self.start(), key, cluster)?)
     }
 
     /// Starts the node, as [`DataDir::open`] does. `nonce` must be different for each start.
@@ -39,19 +40,19 @@ impl MemoryDisk {
         if !self.has_node() {
             return Err(DataDirError::Empty(self.path().to_owned()));
         }
-        if self.content.lock().locked {
+        if self.state.lock().locked {
             return Err(DataDirError::Locked(self.path().to_owned()));
         }
         DataDir::load(Arc::new(self.start()), None, nonce)
     }
 
     fn has_node(&self) -> bool {
-        self.content.lock().live.files.contains_key(IDENTITY)
+        self.state.lock().live.files.contains_key(IDENTITY)
     }
 
     fn start(&self) -> MemoryFiles {
         let epoch = self.next_epoch();
-        self.content.lock().locked = true;
+        self.state.lock().locked = true;
         MemoryFiles {
             disk: self.clone(),
             epoch,
@@ -69,17 +70,17 @@ impl Files for MemoryFiles {
     }
 
     fn read(&self, name: &'static str) -> Result<Vec<u8>, DataDirError> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        content.finish_overwrite(name);
-        let file = content.live.files.get(name).cloned();
+        let mut state = self.disk.lock_for(self.epoch)?;
+        state.finish_overwrite(name);
+        let file = state.live.files.get(name).cloned();
         file.ok_or_else(|| DataDirError::damaged(&self.path().join(name), "the file is missing"))
     }
 
     fn write(&self, name: &'static str, bytes: &[u8]) -> io::Result<()> {
-        let mut content = self.disk.lock_for(self.epoch)?;
-        content.finish_overwrite(name);
-        content.durable.files.insert(name, bytes.to_owned());
-        content.live.files.insert(name, bytes.to_owned());
+        let mut state = self.disk.lock_for(self.epoch)?;
+        state.finish_overwrite(name);
+        state.durable.files.insert(name, bytes.to_owned());
+        state.live.files.insert(name, bytes.to_owned());
         Ok(())
     }
 
@@ -97,7 +98,7 @@ impl Files for MemoryFiles {
     }
 
     fn check_disk(&self) -> DiskHealth {
-        if self.disk.content.lock().full {
+        if self.disk.state.lock().full {
             DiskHealth::Full
         } else {
             DiskHealth::Healthy
@@ -105,46 +106,53 @@ impl Files for MemoryFiles {
     }
 
     fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {
-        let (database, found) = self.disk.load(self.epoch)?;
-        found.check(&database)?;
-        Ok(Log::new(database, found))
+        let (database, inventory) = self.disk.load(self.epoch)?;
+        inventory.check(&database)?;
+        Ok(Log::new(database, inventory))
     }
 
-    fn write_regularly(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>> {
-        let writer = Arc::new(Mutex::new(Some(writer)));
-        runtime::spawn(write_regularly(Arc::clone(&writer)));
-        Ok(Box::new(LastWrite(writer)))
+    fn run_periodically(&self, task: Box<dyn PeriodicTask>) -> io::Result<Box<dyn Debug + Send>> {
+        let slot = Arc::new(Mutex::new(Some(task)));
+        runtime::spawn(write_until_closed(Arc::clone(&slot)));
+        Ok(Box::new(CloseOnDrop(slot)))
     }
 }
 
 impl Drop for MemoryFiles {
     fn drop(&mut self) {
-        if let Ok(mut content) = self.disk.lock_for(self.epoch) {
-            content.end_process();
+        if let Ok(mut state) = self.disk.lock_for(self.epoch) {
+            state.end_process();
         }
     }
 }
 
-/// Writes a last time when it is dropped. That fails if the process has crashed.
+/// Holds the periodic task until it is closed.
+type TaskSlot = Arc<Mutex<Option<Box<dyn PeriodicTask>>>>;
+
 #[derive(Debug)]
-struct LastWrite(Arc<Mutex<Option<PeriodicWriter>>>);
+struct CloseOnDrop(TaskSlot);
 
-impl Drop for LastWrite {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        if let Some(writer) = self.0.lock().take() {
-            writer.close().ok();
+        if let Some(task) = self.0.lock().take() {
+            // This fails after a simulated crash, which correctly leaves no final write.
+            task.close().ok();
         }
     }
 }
 
-/// Writes until the process or its data directory is gone.
-async fn write_regularly(writer: Arc<Mutex<Option<PeriodicWriter>>>) {
+/// Runs the task until it is closed, or until a write fails because the process has ended.
+async fn write_until_closed(slot: TaskSlot) {
     let mut tick = interval(INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tick.tick().await;
-        let mut writer = writer.lock();
-        if writer.as_mut().is_none_or(|writer| writer.write().is_err()) {
+        let result = match slot.lock().as_mut() {
+            Some(task) => task.write(),
+            None => return,
+        };
+        if result.is_err() {
             return;
         }
     }

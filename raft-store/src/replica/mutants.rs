@@ -1,4 +1,5 @@
-//! Mutants that reply before an entry is committed, or without one.
+//! Deliberate bugs that bypass the commit, used to prove that the fault tests detect them. See
+//! [`rules::mutant`].
 
 use openraft::async_runtime::WatchReceiver as _;
 use rules::command::{Action, ApplyOutcome, OperatorCommand, Proposal};
@@ -11,33 +12,33 @@ use crate::runtime;
 use crate::types::EntryId;
 
 impl Replica {
-    /// Returns the wrong result of the active mutant, if it has one for `action`.
-    pub(super) async fn commit_wrongly(
+    /// Returns the active mutant's result for `action`, or `None` to commit the action normally.
+    pub(super) async fn commit_with_mutant(
         &self,
         action: &Action,
         deadline: Instant,
     ) -> Option<Result<Committed, CommitError>> {
         match action {
-            Action::Advance(_) if active(Mutant::ReleaseBeforeCommit) && self.leads() => {
-                let outcome = self.apply_here(action);
-                Some(Ok(self.commit_later(action, outcome, deadline)))
+            Action::Advance(_) if active(Mutant::ReleaseBeforeCommit) && self.is_leader() => {
+                let outcome = self.apply_to_copy(action);
+                Some(Ok(self.commit_in_background(action, outcome, deadline)))
             }
             Action::Advance(_) if active(Mutant::DecisionFromLocalState) => {
-                let outcome = self.apply_here(action);
+                let outcome = self.apply_to_copy(action);
                 let committed = self.commit_action(action.clone(), deadline).await;
                 Some(committed.map(|Committed { entry, .. }| Committed { entry, outcome }))
             }
-            Action::Advance(_) if active(Mutant::FollowerSigns) && !self.leads() => {
+            Action::Advance(_) if active(Mutant::FollowerSigns) && !self.is_leader() => {
                 let entry = self.state().applied()?.into();
-                let outcome = self.apply_here(action);
+                let outcome = self.apply_to_copy(action);
                 Some(Ok(Committed { entry, outcome }))
             }
             Action::Command(OperatorCommand::Disable { generation, .. })
-                if active(Mutant::DisableAnsweredBeforeCommitted) && self.leads() =>
+                if active(Mutant::DisableAnsweredBeforeCommitted) && self.is_leader() =>
             {
                 let generation = generation.saturating_add(1);
                 let outcome = ApplyOutcome::Applied { generation };
-                Some(Ok(self.commit_later(action, outcome, deadline)))
+                Some(Ok(self.commit_in_background(action, outcome, deadline)))
             }
             Action::Advance(_)
             | Action::AdvanceFor { .. }
@@ -48,14 +49,13 @@ impl Replica {
         }
     }
 
-    fn leads(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+    fn is_leader(&self) -> bool {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
         metrics.current_leader == Some(metrics.id)
     }
 
-    /// Applies `action` to a copy of the present state.
-    fn apply_here(&self, action: &Action) -> ApplyOutcome {
+    fn apply_to_copy(&self, action: &Action) -> ApplyOutcome {
         let mut state = (*self.state()).clone();
         let proposal = Proposal {
             at_s: (self.clock)().as_secs(),
@@ -64,14 +64,21 @@ impl Replica {
         rules::apply(&mut state, &proposal)
     }
 
-    /// Proposes `action` and does not wait for it.
-    fn commit_later(&self, action: &Action, outcome: ApplyOutcome, deadline: Instant) -> Committed {
+    /// Proposes `action`, and pretends that it has already been committed with `outcome`.
+    fn commit_in_background(
+        &self,
+        action: &Action,
+        outcome: ApplyOutcome,
+        deadline: Instant,
+    ) -> Committed {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let entry = EntryId {
             term: metrics.current_term,
             index: metrics.last_log_index.unwrap_or(0).saturating_add(1),
         };
-        let (replica, action) = (self.clone(), action.clone());
+
+        let replica = self.clone();
+        let action = action.clone();
         drop(runtime::spawn(async move {
             drop(replica.commit_action(action, deadline).await);
         }));

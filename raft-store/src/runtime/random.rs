@@ -1,4 +1,4 @@
-//! The random numbers of openraft. In a simulation they follow from its seed.
+//! Provides openraft's random numbers, which the simulator derives from its seed.
 
 use std::cell::Cell;
 
@@ -9,10 +9,10 @@ use rand_chacha::ChaCha8Rng;
 
 thread_local! {
     /// The seed of the next generator, during a simulation in this thread.
-    static NEXT: Cell<Option<u64>> = const { Cell::new(None) };
+    static NEXT_SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Keeps the seed of this thread until it is dropped.
+/// Keeps this thread's seed in effect until it is dropped.
 #[derive(Debug)]
 #[must_use = "the seed is in force until this is dropped"]
 pub struct Seeded {
@@ -24,7 +24,7 @@ pub struct Seeded {
 /// Derives openraft's random numbers in this thread from `seed`. They only spread election
 /// timeouts, so the seed need not be secret.
 pub fn seed(seed: u64) -> Seeded {
-    let before = NEXT.replace(Some(seed));
+    let before = NEXT_SEED.replace(Some(seed));
     Seeded {
         before,
         _thread: std::marker::PhantomData,
@@ -33,17 +33,18 @@ pub fn seed(seed: u64) -> Seeded {
 
 impl Drop for Seeded {
     fn drop(&mut self) {
-        NEXT.set(self.before);
+        NEXT_SEED.set(self.before);
     }
 }
 
 /// Returns a random number generator for one draw.
 pub(super) fn generator() -> ChaCha8Rng {
-    let Some(seed) = NEXT.get() else {
+    let Some(seed) = NEXT_SEED.get() else {
         return ChaCha8Rng::from_rng(&mut TokioRuntime::thread_rng());
     };
+
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    NEXT.set(Some(random.next_u64()));
+    NEXT_SEED.set(Some(random.next_u64()));
     random
 }
 
@@ -57,28 +58,18 @@ mod tests {
 
     #[test]
     fn a_seed_determines_the_random_numbers() {
-        let (first, again, other) = {
-            let first = {
-                let _seeded = seed(7);
-                draws()
-            };
-            let again = {
-                let _seeded = seed(7);
-                draws()
-            };
-            let other = {
-                let _seeded = seed(8);
-                draws()
-            };
-            (first, again, other)
-        };
+        let [first, again, other] = [7, 7, 8].map(|value| {
+            let _seeded = seed(value);
+            draws()
+        });
+
         assert_eq!(first, again);
         assert_ne!(first, other);
-        assert_ne!(first[0], first[1], "a sequence, not one number");
+        assert_ne!(first[0], first[1], "consecutive draws should differ");
     }
 
     #[test]
-    fn random_numbers_without_a_seed_are_the_systems() {
+    fn random_numbers_vary_once_the_seed_is_dropped() {
         let seeded = seed(7);
         drop(seeded);
         assert_ne!(draws(), draws());

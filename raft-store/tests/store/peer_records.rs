@@ -1,20 +1,13 @@
-//! Tests what nodes remember of each other (R10, R11): which changes show a restored or copied
-//! disk, and which do not.
+//! Tests which changes in a peer's status messages reveal a restored or cloned disk (R10, R11).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_store::hello::{Boot, Hello, PeerCheckError, PeerRecord};
-use raft_store::types::{LogId, Vote};
-use rules::member::Fingerprint;
-use rules::member::{DiskHealth, Power};
+use raft_store::types::Vote;
+use rules::member::{DiskHealth, Fingerprint, Power};
 
-fn id(term: u64, index: u64) -> LogId {
-    LogId {
-        leader_id: term.into(),
-        index,
-    }
-}
+use crate::entries::id;
 
 fn hello() -> Hello {
     Hello {
@@ -46,16 +39,19 @@ fn hello() -> Hello {
 
 /// Checks a changed [`hello`] against the record of the original one.
 fn check(change: impl FnOnce(&mut Hello)) -> Result<(), PeerCheckError> {
-    let mut memory = PeerRecord::default();
-    memory.check(&hello()).unwrap();
+    let mut record = PeerRecord::default();
+    record.check(&hello()).unwrap();
+
     let mut changed = hello();
     change(&mut changed);
-    let result = memory.check(&changed);
+    let result = record.check(&changed);
     if result.is_err() {
-        memory
+        record
             .check(&changed)
-            .expect_err("a suspect does not become credible by repetition");
-        memory.check(&hello()).expect("the record stays");
+            .expect_err("repeating a rejected message must not make it trusted");
+        record
+            .check(&hello())
+            .expect("a rejected message must not change the record");
     }
     result
 }
@@ -86,7 +82,7 @@ fn a_peer_may_report_a_lower_committed_id_r11() {
 }
 
 #[test]
-fn a_wiped_peer_has_another_key_r10() {
+fn a_wiped_peer_is_detected_by_its_new_key_r10() {
     let result = check(|hello| hello.fingerprint = Fingerprint([9; 32]));
     assert!(
         matches!(result, Err(PeerCheckError::OtherKey { .. })),
@@ -124,8 +120,8 @@ fn a_peer_with_an_older_vote_is_not_trusted_r11() {
 
 #[test]
 fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
-    // The last node continued in a later term after it was restored: its log id is higher, but its
-    // log is shorter.
+    // In the last case, the node continued in a later term after it was restored, so its log ID is
+    // higher although its log is shorter.
     for durable in [None, Some(id(2, 99)), Some(id(1, 200)), Some(id(7, 60))] {
         let result = check(|hello| hello.durable = durable);
         assert!(
@@ -137,15 +133,15 @@ fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
 
 #[test]
 fn a_lower_committed_id_does_not_lower_the_record() {
-    let mut memory = PeerRecord::default();
-    memory.check(&hello()).unwrap();
-    memory
+    let mut record = PeerRecord::default();
+    record.check(&hello()).unwrap();
+    record
         .check(&Hello {
             committed: None,
             ..hello()
         })
         .unwrap();
-    memory
+    record
         .check(&Hello {
             durable: Some(id(2, 99)),
             ..hello()
