@@ -22,7 +22,7 @@ const PARAMS: [(Curve, &[u8]); 5] = [
 ];
 
 /// Returns the curve of a key.
-pub(crate) fn of_params(params: &[u8]) -> Option<Curve> {
+pub(crate) fn from_ec_params(params: &[u8]) -> Option<Curve> {
     let known = PARAMS.iter().find(|(_, known)| *known == params);
     known.map(|(curve, _)| *curve)
 }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raw_or_der_signature_gets_a_low_s() {
+    fn raw_and_der_signatures_are_normalized_to_low_s() {
         for curve in [Curve::Secp256k1, Curve::P256] {
             let secret = secret(curve);
             let low = secret.sign(b"message");

@@ -19,7 +19,7 @@ use crate::{CopyRequest, HsmError, KeyName, TokenName, WrappedKey};
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of signatures that a module makes at the same time.
-pub(crate) const PARALLEL_MAX: usize = 16;
+pub(crate) const SESSIONS_MAX: usize = 16;
 
 /// The secret part of a frame.
 pub(crate) type Secret = Zeroizing<Vec<u8>>;

@@ -46,14 +46,19 @@ impl FromStr for Uri {
                 return Err(ParseUriError(format!("attribute `{name}` is given twice")));
             }
             seen.push(name);
-            uri.set(name, value, in_query)?;
+            uri.set_attribute(name, value, in_query)?;
         }
         Ok(uri)
     }
 }
 
 impl Uri {
-    fn set(&mut self, name: &str, value: &str, in_query: bool) -> Result<(), ParseUriError> {
+    fn set_attribute(
+        &mut self,
+        name: &str,
+        value: &str,
+        in_query: bool,
+    ) -> Result<(), ParseUriError> {
         let error = |expected| ParseUriError(format!("attribute `{name}` must be {expected}"));
         let bytes: Vec<u8> = percent_decode_str(value).collect();
         let text = || String::from_utf8(bytes.clone()).map_err(|_binary| error("UTF-8"));

@@ -23,7 +23,7 @@ use cryptoki::session::UserType;
 use cryptoki::types::AuthPin;
 use tezos::Curve;
 
-use token::{Token, key, works};
+use token::{Token, key, wait_until_ready};
 
 const SESSIONS: usize = 4;
 const TIME: Duration = Duration::from_secs(2);
@@ -71,7 +71,7 @@ fn subprocess_main() {
 #[ignore = "needs SoftHSM"]
 async fn the_module_process_is_about_as_fast_as_the_token() {
     let token = Token::new();
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.module = shim_faults::softhsm().unwrap();
     let alone = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "--ignored", "subprocess_main", "--nocapture"])
@@ -85,7 +85,7 @@ async fn the_module_process_is_about_as_fast_as_the_token() {
         .and_then(|rest| rest.split_whitespace().next());
     let alone: f64 = alone.unwrap().parse().unwrap();
     let module = Arc::new(token.start_with(config));
-    works(&module).await;
+    wait_until_ready(&module).await;
     let key = key(&module, Curve::Secp256k1);
     let until = Instant::now() + TIME;
     // Twice as many requests as sessions, so no session is idle.

@@ -38,30 +38,30 @@ impl FaultRules {
     /// Creates the directory if it is missing. Keeps the rules and counts in it.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let dir = RuleDir::new(path);
-        check(fs::create_dir_all(&dir.path));
+        or_panic(fs::create_dir_all(&dir.path));
         Self { dir }
     }
 
     /// Adds or replaces a rule, and sets its counts to zero.
     pub fn add(&self, name: &str, rule: &FaultRule) {
-        let _lock = check(self.dir.lock());
-        check(remove(&self.dir.uses(name)));
-        let file = check(File::create(self.dir.rule(name)));
-        check(serde_json::to_writer(file, rule));
+        let _lock = or_panic(self.dir.lock());
+        or_panic(remove(&self.dir.uses(name)));
+        let file = or_panic(File::create(self.dir.rule(name)));
+        or_panic(serde_json::to_writer(file, rule));
     }
 
     /// Removes a rule. It does not affect later calls. Calls that hang stay so, and its counts stay
     /// too.
     pub fn remove(&self, name: &str) {
-        let _lock = check(self.dir.lock());
-        check(remove(&self.dir.rule(name)));
+        let _lock = or_panic(self.dir.lock());
+        or_panic(remove(&self.dir.rule(name)));
     }
 
     /// Returns how often a rule was applied. It is counted first, so a test can wait here for a
     /// call that hangs.
     #[must_use]
     pub fn used(&self, name: &str) -> usize {
-        check(self.dir.count(name, RuleDir::APPLIED))
+        or_panic(self.dir.count(name, RuleDir::APPLIED))
     }
 
     /// Returns the number of calls of a function, without those that only asked for the length of
@@ -95,7 +95,7 @@ impl FaultRules {
     }
 
     fn lines(&self) -> Vec<String> {
-        let text = check(read(&self.dir.log_file()));
+        let text = or_panic(read(&self.dir.log_file()));
         String::from_utf8_lossy(&text)
             .lines()
             .map(str::to_owned)
@@ -120,7 +120,7 @@ fn remove(path: &Path) -> io::Result<()> {
 
 #[expect(clippy::panic, reason = "for tests only")]
 #[track_caller]
-fn check<T, E: Display>(result: Result<T, E>) -> T {
+fn or_panic<T, E: Display>(result: Result<T, E>) -> T {
     result.unwrap_or_else(|error| panic!("fault rules: {error}"))
 }
 
@@ -181,14 +181,14 @@ impl RuleDir {
     }
 
     /// Returns how many calls a rule affected in this way.
-    pub fn count(&self, name: &str, how: u8) -> io::Result<usize> {
+    pub fn count(&self, name: &str, marker: u8) -> io::Result<usize> {
         let bytes = read(&self.uses(name))?;
-        Ok(bytes.iter().filter(|byte| **byte == how).count())
+        Ok(bytes.iter().filter(|byte| **byte == marker).count())
     }
 
     /// Counts a call that a rule affected. The caller must hold the lock.
-    pub fn add_use(&self, name: &str, how: u8) -> io::Result<()> {
-        append(&self.uses(name), &[how])
+    pub fn record_use(&self, name: &str, marker: u8) -> io::Result<()> {
+        append(&self.uses(name), &[marker])
     }
 
     /// Appends a line to the log of calls. One write for each line keeps those of several processes
@@ -214,8 +214,8 @@ mod tests {
         let faults = FaultRules::new(dir.path());
         let rule = FaultRule::new("C_Sign", FaultAction::Hang).times(1);
         faults.add("hang", &rule);
-        faults.dir.add_use("hang", RuleDir::APPLIED).unwrap();
-        faults.dir.add_use("hang", RuleDir::SKIPPED).unwrap();
+        faults.dir.record_use("hang", RuleDir::APPLIED).unwrap();
+        faults.dir.record_use("hang", RuleDir::SKIPPED).unwrap();
         assert_eq!(faults.used("hang"), 1);
         faults.remove("hang");
         assert_eq!(faults.used("hang"), 1, "the count outlives the rule");

@@ -31,8 +31,8 @@ pub(crate) fn take(dir: &RuleDir, call: CallInfo) -> Result<Option<FaultAction>,
         if !matches(&rule, call) {
             continue;
         }
-        let count = |how| dir.count(&name, how).map_err(failed);
-        let add = |how| dir.add_use(&name, how).map_err(failed);
+        let count = |marker| dir.count(&name, marker).map_err(failed);
+        let add = |marker| dir.record_use(&name, marker).map_err(failed);
         if is_below(count(RuleDir::SKIPPED)?, Some(rule.skip)) {
             add(RuleDir::SKIPPED)?;
         } else if is_below(count(RuleDir::APPLIED)?, rule.times) {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn of_simultaneous_calls_a_rule_for_one_applies_to_one() {
+    fn a_single_use_rule_applies_once_under_concurrent_calls() {
         const THREADS: usize = 8;
         let (_home, faults, dir) = faults();
         for _ in 0..100 {

@@ -144,12 +144,12 @@ fn a_call_is_delayed_and_then_answered() {
         "slow",
         &FaultRule::new("C_Sign", FaultAction::DelayMs(700)).times(1),
     );
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(
         token.run_ready(&["sign", "verify"]),
         ["sign: ok", "verify: ok"]
     );
-    assert!(begun.elapsed() >= Duration::from_millis(700));
+    assert!(started.elapsed() >= Duration::from_millis(700));
     assert_eq!(token.faults.used("slow"), 1);
 }
 
@@ -183,7 +183,7 @@ fn a_crash_rule_ends_the_process_with_sigsegv() {
         &FaultRule::new("C_Sign", FaultAction::Crash).times(1),
     );
     let steps = [&READY[..], &["sign"]].concat();
-    assert_eq!(token.start_probe(&steps).ended().signal(), Some(SIGSEGV));
+    assert_eq!(token.start_probe(&steps).wait().signal(), Some(SIGSEGV));
     assert!(token.has_logged("C_Sign", "crash"));
     assert_eq!(
         token.run_ready(&["sign"]),
@@ -299,7 +299,7 @@ fn a_module_that_cannot_be_loaded_is_logged() {
 
 #[test]
 #[ignore = "needs SoftHSM"]
-fn the_log_never_has_a_pin() {
+fn the_log_never_contains_a_pin() {
     let token = ShimmedToken::start();
     assert_eq!(
         token.run(&["initialize", "open", "mistype"])[2],

@@ -15,32 +15,32 @@ use tokio::time::Instant;
 use crate::{HsmError, HsmErrorKind, Pin, PinState, Token};
 
 /// How many failed logins may count.
-const COUNTED_MAX: u32 = 3;
+const STRIKES_MAX: u32 = 3;
 
 /// The pause after the first one, in which a device can start. The second is twice as long.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// The logins to one token with one PIN.
 #[derive(Debug)]
-pub(super) struct Attempts {
+pub(super) struct LoginAttempts {
     pub(super) pin: Pin,
     worked: bool,
     /// The last failed login, and the state of the PIN before it.
     failure: Option<(HsmError, PinState)>,
     /// Whether the token took one of our failed logins for a wrong PIN.
     suspect: bool,
-    counted: u32,
+    strikes: u32,
     pause_until: Option<Instant>,
 }
 
-impl Attempts {
+impl LoginAttempts {
     pub(super) const fn new(pin: Pin, worked: bool) -> Self {
         Self {
             pin,
             worked,
             failure: None,
             suspect: false,
-            counted: 0,
+            strikes: 0,
             pause_until: None,
         }
     }
@@ -60,11 +60,11 @@ impl Attempts {
         };
         if (*before, token.pin) == (PinState::Fine, PinState::WrongTried) {
             self.suspect = true;
-            self.counted = self.counted.max(1);
+            self.strikes = self.strikes.max(1);
         }
-        if self.counted >= COUNTED_MAX {
+        if self.strikes >= STRIKES_MAX {
             let what = format!(
-                "logging in to {token} failed {COUNTED_MAX} times for an unclear reason, maybe a wrong PIN ({error}); \
+                "logging in to {token} failed {STRIKES_MAX} times for an unclear reason, maybe a wrong PIN ({error}); \
                  check the log of the HSM, then correct the PIN or run `quorate key reload`"
             );
             return Err(HsmError::new(HsmErrorKind::PinLocked, what));
@@ -81,8 +81,8 @@ impl Attempts {
         let may_be_wrong = !self.worked || token.pin == PinState::WrongTried;
         let looks_wrong = !self.worked && token.pin == PinState::WrongTried;
         if self.suspect || looks_wrong || is_unclear && may_be_wrong {
-            self.counted = self.counted.saturating_add(1);
-            self.pause_until = Instant::now().checked_add(PAUSE.saturating_mul(self.counted));
+            self.strikes = self.strikes.saturating_add(1);
+            self.pause_until = Instant::now().checked_add(PAUSE.saturating_mul(self.strikes));
         }
         self.failure = Some((error.clone(), token.pin));
     }
@@ -97,7 +97,7 @@ mod tests {
 
     /// Fails to log in once a second. Returns the seconds in which the PIN was tried.
     async fn tries(
-        attempts: &mut Attempts,
+        attempts: &mut LoginAttempts,
         kind: HsmErrorKind,
         [first, later]: [PinState; 2],
     ) -> Vec<u32> {
@@ -132,7 +132,7 @@ mod tests {
             (true, Device, [Fine, WrongTried], &[0, 1, 21]),
             (true, LoginUnclear, [WrongTried; 2], &[0, 10, 30]),
         ] {
-            let mut attempts = Attempts::new(Pin::new(b"1234"), worked);
+            let mut attempts = LoginAttempts::new(Pin::new(b"1234"), worked);
             for _ in 0..2 {
                 let tried = tries(&mut attempts, kind, states).await;
                 assert_eq!(tried, expected, "{worked} {kind:?} {states:?}");

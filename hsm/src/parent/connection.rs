@@ -88,7 +88,7 @@ pub(super) async fn load(
     config: &TokenConfig,
     pins: &SharedPinStore,
 ) -> Result<(Process, Token), HsmError> {
-    let _lock = ModuleLock::open(config, pins).await.for_loading().await;
+    let _lock = ModuleLock::open(config, pins).await.lock_shared().await;
     let process = Process::start(&config.launch).await?;
     let token = find_token(&process, config).await?;
     Ok((process, token))

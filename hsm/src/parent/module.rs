@@ -11,12 +11,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::connection::Connection;
 use super::status::{KnownKeys, ModuleStatus};
-use super::supervisor::{Supervisor, SupervisorCommand, set_worked};
+use super::supervisor::{Supervisor, SupervisorCommand, mark_working};
 use super::{CachedPinStore, PinStore as _, SharedPinStore, TokenConfig};
 use crate::{HsmError, HsmErrorKind};
 
 /// How often a request is tried. Each try may create a signature.
-const TRIES: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 /// A request with this share of the timeout left is late only if the module hangs.
 const NEARLY_ALL: f64 = 0.9;
@@ -86,7 +86,7 @@ impl Module {
         let (now, timeout) = (Instant::now(), self.config.timeouts.sign);
         let deadline = now.checked_add(timeout).unwrap_or(now);
         let mut after = None;
-        let mut tries = TRIES;
+        let mut tries = ATTEMPTS_MAX;
         loop {
             let connection = self.connection(after, deadline).await?;
             let Some(found) = connection.keys.get(&key) else {
@@ -112,7 +112,7 @@ impl Module {
             let error = match timeout_at(deadline, signature).await {
                 Ok(Ok(signature)) => {
                     self.signed_by.lock().insert(key, connection.number);
-                    set_worked(&self.status);
+                    mark_working(&self.status);
                     return Ok(signature);
                 }
                 Ok(Err(error)) => error,

@@ -17,7 +17,7 @@ use super::ceremony::TIMEOUT;
 use super::{SharedPinStore, TokenConfig};
 
 /// How often to try the lock while another process has it.
-const INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The lock of one module. It is released on drop.
 pub(super) struct ModuleLock(Option<File>);
@@ -30,18 +30,18 @@ impl ModuleLock {
         Self(file.unwrap_or_default())
     }
 
-    /// Returns whether [`Self::for_loading`] would have to wait.
+    /// Returns whether [`Self::lock_shared`] would have to wait.
     pub(super) fn is_changing(&self) -> bool {
         self.is_taken(File::try_lock_shared)
     }
 
     /// Waits until no ceremony changes a token. Several processes may load the module at the same time.
-    pub(super) async fn for_loading(self) -> Self {
+    pub(super) async fn lock_shared(self) -> Self {
         self.wait(File::try_lock_shared).await
     }
 
     /// Waits until no other process loads the module or changes a token.
-    pub(super) async fn for_changing(self) -> Self {
+    pub(super) async fn lock_exclusive(self) -> Self {
         self.wait(File::try_lock).await
     }
 
@@ -49,7 +49,7 @@ impl ModuleLock {
     async fn wait(self, lock: fn(&File) -> Result<(), TryLockError>) -> Self {
         let started = Instant::now();
         while self.is_taken(lock) && started.elapsed() < TIMEOUT {
-            sleep(INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         self
     }
@@ -78,10 +78,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lock = || ModuleLock(file.reopen().ok());
         let started = Instant::now();
-        drop((lock().for_loading().await, lock().for_loading().await));
-        let _stopped = lock().for_changing().await;
+        drop((lock().lock_shared().await, lock().lock_shared().await));
+        let _stopped = lock().lock_exclusive().await;
         assert_eq!(started.elapsed(), Duration::ZERO);
-        let loading = tokio::time::timeout(TIMEOUT * 2, lock().for_loading());
+        let loading = tokio::time::timeout(TIMEOUT * 2, lock().lock_shared());
         assert!(loading.await.is_ok());
         assert!(started.elapsed() >= TIMEOUT);
     }

@@ -11,7 +11,7 @@ use crate::{FoundKey, HsmError, KeyName, Token};
 
 /// How long a token that stopped working may be restarting. octez repeats a request for about as
 /// long.
-pub(super) const RESTART: Duration = Duration::from_secs(10);
+pub(super) const RESTART_WINDOW: Duration = Duration::from_secs(10);
 
 /// The status of a module, for health checks, leadership and operators.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,7 +25,7 @@ pub struct ModuleStatus {
     /// Why no key can sign now.
     pub error: Option<HsmError>,
     /// When the token last worked: it signed a request, or was open without an error. After an
-    /// error, being open counts only after [`RESTART`]. `None` if it was never open.
+    /// error, being open counts only after [`RESTART_WINDOW`]. `None` if it was never open.
     pub(super) worked_at: Option<Instant>,
 }
 
@@ -33,7 +33,8 @@ impl ModuleStatus {
     /// Returns whether the token worked a moment ago, so it may be restarting.
     #[must_use]
     pub fn may_be_restarting(&self) -> bool {
-        self.worked_at.is_some_and(|at| at.elapsed() < RESTART)
+        self.worked_at
+            .is_some_and(|at| at.elapsed() < RESTART_WINDOW)
     }
 }
 

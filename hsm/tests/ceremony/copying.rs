@@ -8,10 +8,10 @@ use super::tokens::{Tokens, named};
 /// Generates a key in the token `from`, and wraps it for the token `to`.
 async fn send(tokens: &Tokens, curve: Curve) -> Result<(NewKey, WrappedKey), HsmError> {
     let mut source = tokens.create("from").await;
-    let made = source.generate(curve, &named("key"), true).await.unwrap();
+    let created = source.generate(curve, &named("key"), true).await.unwrap();
     let request = tokens.create("to").await.request().await.unwrap();
-    let package = source.send(request, &made.name).await?;
-    Ok((made, package))
+    let wrapped = source.send(request, &created.name).await?;
+    Ok((created, wrapped))
 }
 
 #[tokio::test]
@@ -20,16 +20,19 @@ async fn a_copied_and_locked_key_cannot_leave_either_token() {
     // SoftHSM 2.6.1 cannot wrap keys on Ed25519.
     for curve in [Curve::Secp256k1, Curve::P256] {
         let tokens = Tokens::new();
-        let (made, package) = send(&tokens, curve).await.unwrap();
+        let (created, wrapped) = send(&tokens, curve).await.unwrap();
         let mut target = tokens.open("to").await;
-        let copied = target.receive(package, &made.name).await.unwrap();
-        assert_eq!(copied, made);
+        let copied = target.receive(wrapped, &created.name).await.unwrap();
+        assert_eq!(copied, created);
         let mut source = tokens.open("from").await;
-        assert_eq!(source.lock(&made.name).await.unwrap(), made);
+        assert_eq!(source.lock(&created.name).await.unwrap(), created);
         // This would wrap a key that can be copied.
         let request = tokens.create("thief").await.request().await.unwrap();
         for mut token in [source, target] {
-            let stolen = token.send(request.clone(), &made.name).await.unwrap_err();
+            let stolen = token
+                .send(request.clone(), &created.name)
+                .await
+                .unwrap_err();
             assert!(stolen.what.contains("--copyable"), "{stolen}");
         }
     }
@@ -49,9 +52,9 @@ async fn copying_an_ed25519_key_from_softhsm_is_an_error() {
 async fn a_key_without_copyable_cannot_be_copied() {
     let tokens = Tokens::new();
     let mut source = tokens.create("from").await;
-    let made = source.generate(Curve::P256, &named("key"), false).await;
+    let created = source.generate(Curve::P256, &named("key"), false).await;
     let request = tokens.create("to").await.request().await.unwrap();
-    let sent = source.send(request, &made.unwrap().name).await;
+    let sent = source.send(request, &created.unwrap().name).await;
     assert!(sent.unwrap_err().what.contains("--copyable"));
 }
 
@@ -59,19 +62,19 @@ async fn a_key_without_copyable_cannot_be_copied() {
 #[ignore = "needs SoftHSM"]
 async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
     let tokens = Tokens::new();
-    let (made, package) = send(&tokens, Curve::P256).await.unwrap();
+    let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut other = tokens.create("other").await;
     let own = other.request().await.unwrap();
     let rejected = other
-        .receive(package.clone(), &made.name)
+        .receive(wrapped.clone(), &created.name)
         .await
         .unwrap_err();
     assert!(rejected.what.contains("copy request"), "{rejected}");
     let claims = WrappedKey {
         request: own.fingerprint(),
-        ..package
+        ..wrapped
     };
-    let rejected = other.receive(claims, &made.name).await.unwrap_err();
+    let rejected = other.receive(claims, &created.name).await.unwrap_err();
     assert!(rejected.what.contains("changed on its way"), "{rejected}");
     assert_eq!(other.keys().await.unwrap(), []);
 }
@@ -80,31 +83,37 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
 #[ignore = "needs SoftHSM"]
 async fn a_changed_wrapped_key_is_an_error_and_leaves_nothing() {
     let tokens = Tokens::new();
-    let (made, package) = send(&tokens, Curve::P256).await.unwrap();
+    let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut target = tokens.open("to").await;
-    let mut wrapping_key = package.clone();
+    let mut wrapping_key = wrapped.clone();
     alter(&mut wrapping_key.wrapping_key);
-    let mut private_key = package.clone();
+    let mut private_key = wrapped.clone();
     alter(&mut private_key.private_key);
-    let mut another = package.clone();
+    let mut another = wrapped.clone();
     let secret = tezos::SecretKey::generate(Curve::P256).unwrap();
     another.public_key = secret.public_key().clone();
     for altered in [wrapping_key, private_key, another] {
-        let rejected = target.receive(altered.clone(), &made.name).await;
+        let rejected = target.receive(altered.clone(), &created.name).await;
         assert!(rejected.is_err(), "{altered:?}");
         assert_eq!(target.keys().await.unwrap(), [], "{altered:?}");
     }
-    assert_eq!(target.receive(package, &made.name).await.unwrap(), made);
+    assert_eq!(
+        target.receive(wrapped, &created.name).await.unwrap(),
+        created
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_copy_request_can_be_used_once() {
     let tokens = Tokens::new();
-    let (made, package) = send(&tokens, Curve::P256).await.unwrap();
+    let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut target = tokens.open("to").await;
-    target.receive(package.clone(), &made.name).await.unwrap();
-    let again = target.receive(package, &named("twice")).await.unwrap_err();
+    target
+        .receive(wrapped.clone(), &created.name)
+        .await
+        .unwrap();
+    let again = target.receive(wrapped, &named("twice")).await.unwrap_err();
     assert!(again.what.contains("no copy request"), "{again}");
 }
 

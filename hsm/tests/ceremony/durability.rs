@@ -62,8 +62,8 @@ async fn a_key_that_cannot_be_fsynced_is_an_error() {
     config.launch.program = "/bin/sh".into();
     config.launch.arguments = vec!["-c".into(), script.into()];
     let mut blind = tokens.open_with(config).await;
-    let made = blind.generate(Curve::P256, &named("a"), false).await;
-    let error = made.unwrap_err();
+    let created = blind.generate(Curve::P256, &named("a"), false).await;
+    let error = created.unwrap_err();
     assert!(error.what.contains("lost by a power cut"), "{error}");
     assert!(
         token

@@ -18,19 +18,19 @@ async fn open(tokens: &Tokens) -> (Ceremony, FaultRules) {
     (tokens.open_with(config).await, faults)
 }
 
-fn always(faults: &FaultRules, function: &str, action: FaultAction) {
+fn fail_always(faults: &FaultRules, function: &str, action: FaultAction) {
     faults.add(function, &FaultRule::new(function, action));
 }
 
 /// Lets the token do its work and then report an error, as if only the last write had failed.
-fn once_after(faults: &FaultRules, function: &str, skip: u64) {
+fn fail_once_after(faults: &FaultRules, function: &str, skip: u64) {
     faults.remove("once");
     let rule = FaultRule::new(function, ReturnAfter(UNCLEAR.into()));
     faults.add("once", &rule.skip(skip).times(1));
 }
 
 /// Counts the keys and halves of keys. SoftHSM has a file for each, and one for the token.
-fn objects(tokens: &Tokens) -> usize {
+fn object_count(tokens: &Tokens) -> usize {
     let mut files = tokens.files();
     files.retain(|file| {
         file.extension().is_some_and(|end| end == "object") && !file.ends_with("token.object")
@@ -43,22 +43,22 @@ fn objects(tokens: &Tokens) -> usize {
 async fn one_failure_leaves_exactly_one_new_key() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    let check = |count| assert_eq!((faults.used("once"), objects(&tokens)), (1, count));
-    once_after(&faults, "C_GenerateKeyPair", 0);
-    let made = token
+    let check = |count| assert_eq!((faults.used("once"), object_count(&tokens)), (1, count));
+    fail_once_after(&faults, "C_GenerateKeyPair", 0);
+    let created = token
         .generate(Curve::P256, &named("made"), true)
         .await
         .unwrap();
     check(2);
-    once_after(&faults, "C_CreateObject", 1);
+    fail_once_after(&faults, "C_CreateObject", 1);
     let secret = SecretKey::generate(Curve::P256).unwrap();
     token.import(&secret, &named("imported")).await.unwrap();
     check(4);
-    once_after(&faults, "C_GenerateKeyPair", 0);
+    fail_once_after(&faults, "C_GenerateKeyPair", 0);
     let request = token.request().await.unwrap();
     check(6);
-    let wrapped = token.send(request, &made.name).await.unwrap();
-    once_after(&faults, "C_UnwrapKey", 1);
+    let wrapped = token.send(request, &created.name).await.unwrap();
+    fail_once_after(&faults, "C_UnwrapKey", 1);
     let name = KeyName {
         id: Some(vec![1]),
         ..named("copy")
@@ -73,12 +73,12 @@ async fn one_failure_leaves_exactly_one_new_key() {
 async fn a_received_key_stays_if_deleting_its_request_crashes() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    let made = token
+    let created = token
         .generate(Curve::P256, &named("made"), true)
         .await
         .unwrap();
     let request = token.request().await.unwrap();
-    let wrapped = token.send(request, &made.name).await.unwrap();
+    let wrapped = token.send(request, &created.name).await.unwrap();
     faults.add(
         "crash",
         &FaultRule::new("C_DestroyObject", FaultAction::Crash).times(1),
@@ -104,31 +104,34 @@ async fn one_failure_does_not_lead_to_a_weaker_sealing_key() {
         .into_iter()
         .enumerate()
     {
-        once_after(&faults, function, 0);
+        fail_once_after(&faults, function, 0);
         assert_eq!(token.make_sealing_key(function).await.unwrap(), "AES-256");
-        assert_eq!((faults.used("once"), objects(&tokens) - before), (1, 1));
+        assert_eq!(
+            (faults.used("once"), object_count(&tokens) - before),
+            (1, 1)
+        );
     }
 }
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn an_outage_is_not_reported_as_a_missing_ability() {
+async fn an_outage_is_not_reported_as_an_unsupported_feature() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    let made = token
+    let created = token
         .generate(Curve::P256, &named("made"), true)
         .await
         .unwrap();
     let request = token.request().await.unwrap();
-    let wrapped = token.send(request.clone(), &made.name).await.unwrap();
+    let wrapped = token.send(request.clone(), &created.name).await.unwrap();
     faults.add(
         "C_WrapKey",
         &FaultRule::new("C_WrapKey", Return(OUTAGE.into())).skip(1),
     );
-    let sent = token.send(request, &made.name).await.unwrap_err();
-    always(&faults, "C_UnwrapKey", Return(OUTAGE.into()));
+    let sent = token.send(request, &created.name).await.unwrap_err();
+    fail_always(&faults, "C_UnwrapKey", Return(OUTAGE.into()));
     let received = token.receive(wrapped, &named("copy")).await.unwrap_err();
-    always(&faults, "C_GenerateKey", ReturnAfter(OUTAGE.into()));
+    fail_always(&faults, "C_GenerateKey", ReturnAfter(OUTAGE.into()));
     let sealing = token.make_sealing_key("seal").await.unwrap_err();
     assert!(sealing.what.ends_with("try again"), "{sealing}");
     for error in [sent, received, sealing] {
@@ -138,15 +141,18 @@ async fn an_outage_is_not_reported_as_a_missing_ability() {
             "{error}"
         );
     }
-    assert_eq!((faults.used("C_GenerateKey"), objects(&tokens)), (3, 4));
+    assert_eq!(
+        (faults.used("C_GenerateKey"), object_count(&tokens)),
+        (3, 4)
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn a_weaker_sealing_key_comes_with_its_reason() {
+async fn falling_back_to_a_weaker_sealing_key_reports_the_reason() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
-    always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
+    fail_always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
     let refusal = FaultRule::new(
         "C_GenerateKeyPair",
         Return("CKR_TEMPLATE_INCONSISTENT".into()),
@@ -164,12 +170,12 @@ async fn a_weaker_sealing_key_comes_with_its_reason() {
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn a_failed_login_ends_all_tries_r28() {
+async fn a_failed_login_stops_all_retries_r28() {
     for code in [UNCLEAR, "CKR_PIN_INCORRECT"] {
         let tokens = Tokens::new();
         let (mut token, faults) = open(&tokens).await;
-        always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
-        always(&faults, "C_Login", Return(code.into()));
+        fail_always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
+        fail_always(&faults, "C_Login", Return(code.into()));
         let error = token.make_sealing_key("seal").await.unwrap_err();
         assert_eq!(faults.used("C_Login"), 1, "{error}");
         assert!(!error.what.ends_with("try again"), "{error}");
@@ -191,7 +197,7 @@ async fn a_failure_never_deletes_an_old_key_of_that_name() {
         "blind",
         &FaultRule::new("C_FindObjects", NoObjects).times(6),
     );
-    always(&faults, "C_GenerateKeyPair", Return(OUTAGE.into()));
+    fail_always(&faults, "C_GenerateKeyPair", Return(OUTAGE.into()));
     let error = token
         .generate(Curve::P256, &old.name, false)
         .await

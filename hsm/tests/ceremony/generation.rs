@@ -13,23 +13,26 @@ async fn a_new_key_signs_in_another_process() {
     let mut token = tokens.create("one").await;
     for curve in CURVES {
         let name = named(&curve.to_string());
-        let made = token.generate(curve, &name, false).await.unwrap();
-        assert_eq!(made.public_key.curve(), curve);
+        let created = token.generate(curve, &name, false).await.unwrap();
+        assert_eq!(created.public_key.curve(), curve);
         let found = tokens.open("one").await.keys().await.unwrap();
-        let found = found.iter().find(|found| found.name == made.name).unwrap();
-        assert_eq!(found.key, Ok(made.public_key.clone()));
+        let found = found
+            .iter()
+            .find(|found| found.name == created.name)
+            .unwrap();
+        assert_eq!(found.key, Ok(created.public_key.clone()));
     }
 }
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn an_imported_secret_is_in_no_file_r32() {
+async fn an_imported_secret_is_never_stored_in_plaintext_r32() {
     let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     for curve in CURVES {
         let secret = SecretKey::generate(curve).unwrap();
-        let made = token.import(&secret, &named(&curve.to_string())).await;
-        assert_eq!(made.unwrap().public_key, *secret.public_key(), "{curve}");
+        let created = token.import(&secret, &named(&curve.to_string())).await;
+        assert_eq!(created.unwrap().public_key, *secret.public_key(), "{curve}");
         for file in tokens.files() {
             let bytes = std::fs::read(&file).unwrap();
             let raw = secret.to_raw();
@@ -71,7 +74,7 @@ async fn a_taken_name_is_an_error_and_changes_nothing() {
 async fn generating_a_tz4_key_is_an_error_that_suggests_sealing() {
     let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
-    let made = token.generate(Curve::Bls12_381, &named("key"), false).await;
-    let error = made.unwrap_err();
+    let created = token.generate(Curve::Bls12_381, &named("key"), false).await;
+    let error = created.unwrap_err();
     assert!(error.what.contains("sealed"), "{error}");
 }

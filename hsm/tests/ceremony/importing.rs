@@ -48,16 +48,19 @@ async fn a_second_import_finishes_one_that_was_killed() {
             let label = format!("{curve} {number}");
             crash_import(&tokens, crash, &secret, &label).await;
             let mut token = tokens.open("one").await;
-            let made = token.import(&secret, &named(&label)).await.unwrap();
-            assert_eq!(made.public_key, *secret.public_key(), "{crash:?}");
-            names.push(made);
+            let created = token.import(&secret, &named(&label)).await.unwrap();
+            assert_eq!(created.public_key, *secret.public_key(), "{crash:?}");
+            names.push(created);
         }
     }
     let found = tokens.open("one").await.keys().await.unwrap();
     assert_eq!(found.len(), names.len(), "{found:?}");
-    for made in names {
-        let found = found.iter().find(|found| found.name == made.name).unwrap();
-        assert_eq!(found.key, Ok(made.public_key.clone()));
+    for created in names {
+        let found = found
+            .iter()
+            .find(|found| found.name == created.name)
+            .unwrap();
+        assert_eq!(found.key, Ok(created.public_key.clone()));
     }
 }
 
@@ -75,6 +78,6 @@ async fn an_import_does_not_touch_another_unfinished_import() {
         rejected.what.contains("nothing is overwritten"),
         "{rejected}"
     );
-    let made = token.import(&left, &named("key")).await.unwrap();
-    assert_eq!(made.public_key, *left.public_key());
+    let created = token.import(&left, &named("key")).await.unwrap();
+    assert_eq!(created.public_key, *left.public_key());
 }

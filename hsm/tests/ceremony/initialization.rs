@@ -6,12 +6,12 @@ use super::tokens::Tokens;
 #[ignore = "needs SoftHSM"]
 async fn a_token_is_never_initialized_twice() {
     let tokens = Tokens::new();
-    let made = tokens.initialize("one").await.unwrap();
-    assert_eq!(made.label, "one");
+    let created = tokens.initialize("one").await.unwrap();
+    assert_eq!(created.label, "one");
     tokens.open("one").await;
     let again = tokens.initialize("one").await.unwrap_err();
     assert!(again.what.contains("already"), "{again}");
-    assert_eq!(tokens.open("one").await.token().serial, made.serial);
+    assert_eq!(tokens.open("one").await.token().serial, created.serial);
     let other = tokens.initialize("two").await.unwrap();
-    assert_ne!(other.serial, made.serial);
+    assert_ne!(other.serial, created.serial);
 }

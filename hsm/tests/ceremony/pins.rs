@@ -10,12 +10,12 @@ use super::tokens::Tokens;
 
 /// A store with a wrong PIN. It remembers that the PIN was rejected.
 #[derive(Debug, Default)]
-struct Wrong {
+struct WrongPin {
     rejected: Mutex<bool>,
     tries: AtomicUsize,
 }
 
-impl PinStore for Wrong {
+impl PinStore for WrongPin {
     fn read(&self) -> Result<Pin, String> {
         Ok(Pin::new(b"not-the-pin"))
     }
@@ -41,7 +41,7 @@ impl PinStore for Wrong {
 async fn simultaneous_logins_try_a_wrong_pin_once_r28() {
     let tokens = Tokens::new();
     tokens.initialize("one").await.unwrap();
-    let pins = Arc::new(Wrong::default());
+    let pins = Arc::new(WrongPin::default());
     let open = || {
         let pins = Arc::clone(&pins);
         Ceremony::open(tokens.config("one"), pins)

@@ -53,15 +53,15 @@ async fn a_new_key_survives_an_immediate_power_cut() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.cut();
-    let mut created = Vec::new();
+    let mut expected = Vec::new();
     for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256] {
-        let made: NewKey = {
+        let created: NewKey = {
             let mut token = rig.tokens.open("one").await;
             let name = named(&format!("generated {curve}"));
             token.generate(curve, &name, false).await.unwrap()
         };
         rig.cut();
-        created.push(made.public_key);
+        expected.push(created.public_key);
         let secret = SecretKey::generate(curve).unwrap();
         let imported: NewKey = {
             let mut token = rig.tokens.open("one").await;
@@ -69,10 +69,10 @@ async fn a_new_key_survives_an_immediate_power_cut() {
             token.import(&secret, &name).await.unwrap()
         };
         rig.cut();
-        created.push(imported.public_key);
+        expected.push(imported.public_key);
         let there = rig.keys("one").await;
-        assert_eq!(there.len(), created.len());
-        assert!(created.iter().all(|key| there.contains(key)), "{curve}");
+        assert_eq!(there.len(), expected.len());
+        assert!(expected.iter().all(|key| there.contains(key)), "{curve}");
     }
 }
 
@@ -93,8 +93,8 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
         rig.cut();
         let mut one = rig.tokens.open("one").await;
         let mut two = rig.tokens.open("two").await;
-        let package = one.send(request, &named("key")).await.unwrap();
-        let copy = two.receive(package, &named("key")).await.unwrap();
+        let wrapped = one.send(request, &named("key")).await.unwrap();
+        let copy = two.receive(wrapped, &named("key")).await.unwrap();
         (source, copy)
     };
     rig.cut();
@@ -110,7 +110,7 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     let launch = rig.tokens.launch();
-    let made = test_kit::command("pkcs11-tool")
+    let created = test_kit::command("pkcs11-tool")
         .arg("--module")
         .arg(&rig.tokens.module)
         .args(["--token-label", "one", "--login", "--pin"])
@@ -125,7 +125,7 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
         .envs(&launch.set)
         .output()
         .unwrap();
-    assert!(made.status.success(), "{made:?}");
+    assert!(created.status.success(), "{created:?}");
     assert_eq!(rig.keys("one").await.len(), 1);
     rig.cut();
     assert_eq!(rig.keys("one").await, []);

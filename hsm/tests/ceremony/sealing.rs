@@ -8,7 +8,7 @@ const SECRET: &[u8] = b"a secret of BLS12-381, which no token signs with";
 
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
-async fn a_sealed_secret_is_in_no_file_r32() {
+async fn a_sealed_secret_is_never_stored_in_plaintext_r32() {
     let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     token.make_sealing_key("seal").await.unwrap();

@@ -7,17 +7,19 @@ use hsm::parent::WantedKey;
 use shim_faults::FaultAction;
 use tezos::{Curve, SecretKey};
 
-use crate::token::{PATIENCE, Token, key, retry, signed, until, wanted, works};
+use crate::token::{
+    Token, WAIT_TIMEOUT, key, reload, sign_and_verify, wait_for_status, wait_until_ready, wanted,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn a_different_key_under_a_known_name_is_rejected_r29() {
     let token = Token::new();
     let other = SecretKey::generate(Curve::P256).unwrap();
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.keys[0].public_key_hash = Some(other.public_key().hash());
     let module = token.start_with(config);
-    let status = works(&module).await;
+    let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
     let [rejected] = &status.rejected[..] else {
         panic!("{status:?}")
@@ -29,7 +31,7 @@ async fn a_different_key_under_a_known_name_is_rejected_r29() {
         rejected.reason
     );
     for curve in [Curve::Secp256k1, Curve::Ed25519] {
-        signed(&module, key(&module, curve)).await.unwrap();
+        sign_and_verify(&module, key(&module, curve)).await.unwrap();
     }
 }
 
@@ -40,8 +42,8 @@ async fn a_public_key_of_another_private_key_is_rejected_r29() {
     token.generate(5, "EC:prime256v1");
     token.tool(&["--delete-object", "--type", "pubkey", "--id", "01"]);
     token.tool(&["--set-id", "01", "--type", "pubkey", "--id", "05"]);
-    let module = token.start_with(token.patient());
-    let status = works(&module).await;
+    let module = token.start_with(token.relaxed_config());
+    let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
     let reason = &status.rejected[0].reason;
     assert_eq!(status.rejected[0].name, wanted(1).name);
@@ -53,10 +55,10 @@ async fn a_public_key_of_another_private_key_is_rejected_r29() {
 async fn a_missing_or_ambiguous_key_is_rejected_r41() {
     let token = Token::new();
     token.generate(1, "EC:prime256v1");
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.keys.push(wanted(9));
     let module = token.start_with(config);
-    let status = works(&module).await;
+    let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
     let [two, none] = &status.rejected[..] else {
         panic!("{status:?}")
@@ -94,14 +96,14 @@ async fn without_names_all_keys_that_can_sign_are_found_r41() {
         "long",
     ]);
     // The first key may not sign its challenge.
-    token.once(
+    token.fail_once(
         "C_SignInit",
         FaultAction::Return("CKR_KEY_FUNCTION_NOT_PERMITTED".into()),
     );
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.keys.clear();
     let module = token.start_with(config);
-    let status = works(&module).await;
+    let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
     let reason: Vec<_> = status
         .rejected
@@ -126,10 +128,10 @@ async fn without_names_all_keys_that_can_sign_are_found_r41() {
 async fn without_names_two_keys_with_one_name_are_rejected_r41() {
     let token = Token::new();
     token.generate(1, "EC:prime256v1");
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.keys.clear();
     let module = token.start_with(config);
-    let status = works(&module).await;
+    let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
     assert_eq!(status.rejected.len(), 1, "{status:?}");
     assert!(
@@ -142,18 +144,18 @@ async fn without_names_two_keys_with_one_name_are_rejected_r41() {
 #[ignore = "needs SoftHSM"]
 async fn the_key_of_an_exchanged_token_is_rejected_r29() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let p256 = key(&module, Curve::P256);
     let secp256k1 = key(&module, Curve::Secp256k1);
     let kept = token.path().join("kept");
     copy(&token.path().join("tokens"), &kept);
-    token.take_away();
-    until(&module, "error", |now| now.error.is_some()).await;
+    token.unplug();
+    wait_for_status(&module, "error", |status| status.error.is_some()).await;
     token.delete(1);
     token.generate(1, "EC:prime256v1");
-    token.bring_back();
-    let status = until(&module, "a rejected key", |now| {
-        !now.rejected.is_empty() && now.error.is_none()
+    token.plug_in();
+    let status = wait_for_status(&module, "a rejected key", |status| {
+        !status.rejected.is_empty() && status.error.is_none()
     })
     .await;
     assert_eq!(status.rejected[0].name, wanted(1).name);
@@ -161,26 +163,26 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
         status.rejected[0].reason.contains(&p256.to_string()),
         "{status:?}"
     );
-    assert!(signed(&module, p256).await.is_err());
-    signed(&module, secp256k1).await.unwrap();
+    assert!(sign_and_verify(&module, p256).await.is_err());
+    sign_and_verify(&module, secp256k1).await.unwrap();
     // The right token returns.
-    token.take_away();
-    until(&module, "error", |now| now.error.is_some()).await;
+    token.unplug();
+    wait_for_status(&module, "error", |status| status.error.is_some()).await;
     std::fs::remove_dir_all(token.path().join("away")).unwrap();
     rustix::fs::rename(&kept, token.path().join("away")).unwrap();
-    token.bring_back();
-    until(&module, "acceptance", |now| {
-        now.rejected.is_empty() && now.error.is_none()
+    token.plug_in();
+    wait_for_status(&module, "acceptance", |status| {
+        status.rejected.is_empty() && status.error.is_none()
     })
     .await;
-    signed(&module, p256).await.unwrap();
+    sign_and_verify(&module, p256).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
     let token = Token::new();
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.keys.push(WantedKey {
         name: KeyName {
             id: None,
@@ -189,7 +191,7 @@ async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
         public_key_hash: None,
     });
     let module = token.start_with(config);
-    assert_eq!(works(&module).await.rejected.len(), 1);
+    assert_eq!(wait_until_ready(&module).await.rejected.len(), 1);
     token.tool(&[
         "--keypairgen",
         "--key-type",
@@ -199,8 +201,8 @@ async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
         "--label",
         "late",
     ]);
-    retry(&module);
-    let status = until(&module, "the late key", |now| now.keys.len() == 4).await;
+    reload(&module);
+    let status = wait_for_status(&module, "the late key", |status| status.keys.len() == 4).await;
     assert!(status.rejected.is_empty(), "{status:?}");
 }
 
@@ -214,12 +216,12 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
-async fn a_refresh_ends_when_the_status_has_its_result_r28() {
+async fn a_refresh_completes_only_after_the_status_is_updated_r28() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let refresh = async |what: &str| {
         let done = module.refresh();
-        let done = tokio::task::spawn_blocking(move || done.recv_timeout(PATIENCE));
+        let done = tokio::task::spawn_blocking(move || done.recv_timeout(WAIT_TIMEOUT));
         done.await.unwrap().expect(what);
         module.status().borrow().clone()
     };
@@ -227,9 +229,9 @@ async fn a_refresh_ends_when_the_status_has_its_result_r28() {
     token.delete(1);
     let without = refresh("a key is gone").await;
     assert_eq!((without.keys.len(), without.rejected.len()), (2, 1));
-    token.take_away();
+    token.unplug();
     assert!(refresh("the token is away").await.error.is_some());
-    token.bring_back();
+    token.plug_in();
     let back = refresh("the token is back").await;
     assert_eq!((back.error, back.keys.len()), (None, 2));
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 use hsm::parent::Module;
 use rustix::process::geteuid;
 
-use crate::token::{Token, works};
+use crate::token::{Token, wait_until_ready};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM and root"]
@@ -17,12 +17,12 @@ async fn a_module_process_has_only_what_it_needs_r32() {
     let token = Token::with_pin(b"secret pin of 1234");
     let held = fs::File::open(token.path().join("softhsm2.conf")).unwrap();
     // `PATH` replaces a variable with a secret, because a test cannot set one.
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     config.launch.remove.insert("PATH".to_owned());
-    let other = token.ready_patient().await;
+    let other = token.ready_relaxed().await;
     let module = token.start_with(config);
-    works(&module).await;
-    let child = PathBuf::from(format!("/proc/{}", newest(&token)));
+    wait_until_ready(&module).await;
+    let child = PathBuf::from(format!("/proc/{}", newest_pid(&token)));
     let read =
         |name: &str| String::from_utf8_lossy(&fs::read(child.join(name)).unwrap()).into_owned();
     let status = read("status");
@@ -75,7 +75,7 @@ async fn a_module_process_has_only_what_it_needs_r32() {
 #[ignore = "needs SoftHSM"]
 async fn its_own_user_cannot_trace_a_module_process_r32() {
     let token = Token::new();
-    let mut config = token.patient();
+    let mut config = token.relaxed_config();
     if geteuid().is_root() {
         test_kit::need("setpriv");
         // Copies, because only root can read the build directory.
@@ -94,7 +94,7 @@ async fn its_own_user_cannot_trace_a_module_process_r32() {
         config.launch.arguments.push(program.into());
     }
     let module = token.start_with(config);
-    works(&module).await;
+    wait_until_ready(&module).await;
     // The files in /proc of a process that is not dumpable belong to root.
     let child = fs::metadata(format!("/proc/{}/environ", token.pid())).unwrap();
     assert_eq!(child.uid(), 0);
@@ -104,7 +104,7 @@ async fn its_own_user_cannot_trace_a_module_process_r32() {
 }
 
 /// Returns the process that loaded the module last.
-fn newest(token: &Token) -> u32 {
+fn newest_pid(token: &Token) -> u32 {
     let log = token.faults.log();
     let mut loads = log.iter().filter(|call| call.function == "C_Initialize");
     loads.next_back().unwrap().pid

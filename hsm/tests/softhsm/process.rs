@@ -12,7 +12,9 @@ use shim_faults::{FaultAction, FaultRule};
 use test_kit::{wait_for, wait_for_blocking};
 use tezos::Curve;
 
-use crate::token::{PATIENCE, Token, failed, key, signed, signs_again, works};
+use crate::token::{
+    Token, WAIT_TIMEOUT, key, sign_and_verify, wait_for_error, wait_until_ready, wait_until_signing,
+};
 
 /// The variable with the path of the token for [`parent`].
 const HOME: &str = "QUORATE_TEST_HOME";
@@ -21,7 +23,7 @@ const HOME: &str = "QUORATE_TEST_HOME";
 const HANGS: &str = "QUORATE_TEST_HANGS";
 
 /// How long a killed process may take to end, on a slow machine.
-const SOON: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Not a test: the process that another test starts and kills.
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +38,7 @@ async fn subprocess_main() {
     config.sessions = hangs.max(1);
     config.timeouts.sign = Duration::from_secs(60);
     let module = Arc::new(token.start_with(config));
-    works(&module).await;
+    wait_until_ready(&module).await;
     let key = key(&module, Curve::P256);
     if hangs > 0 {
         token
@@ -45,7 +47,7 @@ async fn subprocess_main() {
     }
     for _ in 0..hangs {
         let module = Arc::clone(&module);
-        tokio::spawn(async move { signed(&module, key).await });
+        tokio::spawn(async move { sign_and_verify(&module, key).await });
     }
     println!("ready");
     std::future::pending::<()>().await;
@@ -68,7 +70,7 @@ fn start_parent(token: &Token, hangs: usize) -> Child {
 
 #[test]
 #[ignore = "needs SoftHSM"]
-fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
+fn a_module_process_exits_with_its_parent_even_if_it_hangs_r30() {
     for hangs in [0, 16] {
         let token = Token::new();
         let mut parent = start_parent(&token, hangs);
@@ -79,11 +81,11 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
         })
         .unwrap();
         let child = token.pid();
-        assert!(runs(child));
+        assert!(is_running(child));
         parent.kill().unwrap();
         parent.wait().unwrap();
         wait_for_blocking("the end of the child", Duration::from_secs(1), || {
-            !runs(child)
+            !is_running(child)
         })
         .unwrap();
     }
@@ -91,66 +93,73 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
-async fn a_process_ends_with_its_module() {
+async fn dropping_a_module_kills_its_process() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     token.faults.add(
         "hang",
         &FaultRule::new("C_GetSessionInfo", FaultAction::Hang),
     );
-    wait_for("a hang", PATIENCE, async || token.faults.used("hang") >= 1)
-        .await
-        .unwrap();
+    wait_for("a hang", WAIT_TIMEOUT, async || {
+        token.faults.used("hang") >= 1
+    })
+    .await
+    .unwrap();
     let child = token.pid();
     drop(module);
-    wait_for_blocking("the end of the child", SOON, || !runs(child)).unwrap();
+    wait_for_blocking("the end of the child", EXIT_TIMEOUT, || !is_running(child)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn a_killed_idle_process_is_replaced() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Ed25519);
     signal(token.pid(), Signal::KILL);
-    wait_for("a new process", PATIENCE, async || token.processes() == 2)
-        .await
-        .unwrap();
+    wait_for("a new process", WAIT_TIMEOUT, async || {
+        token.process_count() == 2
+    })
+    .await
+    .unwrap();
     // SoftHSM writes its token during the login, and loses it if it is killed then.
-    signs_again(&module, key).await;
+    wait_until_signing(&module, key).await;
     signal(token.pid(), Signal::KILL);
     // A request that finds the process gone is signed too.
-    signed(&module, key).await.unwrap();
+    sign_and_verify(&module, key).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn requests_that_lose_their_process_share_the_next_one_r28() {
     let token = Token::new();
-    let module = Arc::new(token.ready_patient().await);
+    let module = Arc::new(token.ready_relaxed().await);
     let key = key(&module, Curve::P256);
     token.faults.add(
         "hang",
         &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
     );
-    let all: Vec<_> = (0..4)
+    let tasks: Vec<_> = (0..4)
         .map(|_| {
             let module = Arc::clone(&module);
-            tokio::spawn(async move { signed(&module, key).await })
+            tokio::spawn(async move { sign_and_verify(&module, key).await })
         })
         .collect();
-    wait_for("four hangs", PATIENCE, async || {
+    wait_for("four hangs", WAIT_TIMEOUT, async || {
         token.faults.used("hang") == 4
     })
     .await
     .unwrap();
     signal(token.pid(), Signal::KILL);
-    for one in all {
-        one.await.unwrap().unwrap();
+    for task in tasks {
+        task.await.unwrap().unwrap();
     }
     // Each of the four requests asked to reconnect, and one reconnect was enough.
-    signed(&module, key).await.unwrap();
-    assert_eq!((token.processes(), token.faults.calls("C_Login")), (2, 2));
+    sign_and_verify(&module, key).await.unwrap();
+    assert_eq!(
+        (token.process_count(), token.faults.calls("C_Login")),
+        (2, 2)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,10 +169,13 @@ async fn a_stopped_process_is_replaced_r30() {
     let module = token.ready().await;
     let (child, key) = (token.pid(), key(&module, Curve::P256));
     signal(child, Signal::STOP);
-    let late = signed(&module, key).await.unwrap_err();
+    let late = sign_and_verify(&module, key).await.unwrap_err();
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
-    signs_again(&module, key).await;
-    wait_for_blocking("the end of the stopped one", SOON, || !runs(child)).unwrap();
+    wait_until_signing(&module, key).await;
+    wait_for_blocking("the end of the stopped one", EXIT_TIMEOUT, || {
+        !is_running(child)
+    })
+    .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,30 +183,33 @@ async fn a_stopped_process_is_replaced_r30() {
 async fn a_process_with_invalid_responses_is_reported_and_killed() {
     let token = Token::new();
     // A valid response to a request that was never sent.
-    let unasked = r#"printf '\020\0\0\0\0\0\0\0[99,{"Ok":null}]' >&0; exec sleep 60"#;
-    for (script, words) in [
+    let unsolicited = r#"printf '\020\0\0\0\0\0\0\0[99,{"Ok":null}]' >&0; exec sleep 60"#;
+    for (script, expected) in [
         ("exec sleep 60 <&- ", "closed its socket"),
         ("exec cat /dev/zero >&0", "an invalid response"),
         ("exec cat /dev/urandom >&0", "an invalid response"),
-        (unasked, "a response without a request"),
+        (unsolicited, "a response without a request"),
         ("exit 3", "exit status: 3"),
     ] {
         let mut config = token.config();
         config.launch.program = "/bin/sh".into();
-        let note = token.path().join("pid");
-        let script = format!("echo $$ > {}; {script}", note.display());
+        let pid_file = token.path().join("pid");
+        let script = format!("echo $$ > {}; {script}", pid_file.display());
         config.launch.arguments = vec!["-c".into(), script.into()];
         let module = token.start_with(config);
 
-        let error = failed(&module, words).await.error.unwrap().what;
+        let error = wait_for_error(&module, expected).await.error.unwrap().what;
         assert!(error.contains("module process"), "{error}");
-        let pid = || fs::read_to_string(&note).ok()?.trim().parse().ok();
+        let pid = || fs::read_to_string(&pid_file).ok()?.trim().parse().ok();
         drop(module);
-        wait_for_blocking("the end of it", SOON, || !pid().is_some_and(runs)).unwrap();
+        wait_for_blocking("the end of it", EXIT_TIMEOUT, || {
+            !pid().is_some_and(is_running)
+        })
+        .unwrap();
     }
     let mut config = token.config();
     config.launch.program = "/nonexistent/quorate".into();
-    failed(
+    wait_for_error(
         &token.start_with(config),
         "cannot start /nonexistent/quorate",
     )
@@ -202,7 +217,7 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
 }
 
 /// Returns whether a process runs. A zombie does not.
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat
         .rsplit(')')

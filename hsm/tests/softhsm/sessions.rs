@@ -10,13 +10,15 @@ use test_kit::wait_for;
 use tezos::Curve;
 use tokio::sync::watch;
 
-use crate::token::{PATIENCE, Token, key, retry, signed, signs_again, works};
+use crate::token::{
+    Token, WAIT_TIMEOUT, key, reload, sign_and_verify, wait_until_ready, wait_until_signing,
+};
 
 /// An error that lasts no longer than this is not reported.
 const GRACE: Duration = Duration::from_millis(300);
 
 /// Errors after which the module opens new sessions in the same process.
-const OF_THE_SESSION: [&str; 5] = [
+const SESSION_ERRORS: [&str; 5] = [
     "CKR_SESSION_HANDLE_INVALID",
     "CKR_SESSION_CLOSED",
     "CKR_USER_NOT_LOGGED_IN",
@@ -25,7 +27,7 @@ const OF_THE_SESSION: [&str; 5] = [
 ];
 
 /// Errors after which the module starts a new process.
-const OF_THE_DEVICE: [&str; 6] = [
+const DEVICE_ERRORS: [&str; 6] = [
     "CKR_DEVICE_ERROR",
     "CKR_DEVICE_REMOVED",
     "CKR_TOKEN_NOT_PRESENT",
@@ -38,20 +40,20 @@ const OF_THE_DEVICE: [&str; 6] = [
 #[ignore = "needs SoftHSM"]
 async fn a_request_that_loses_its_session_is_signed_r28() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
     let mut status = module.status();
     status.borrow_and_update();
     for function in ["C_Sign", "C_SignInit"] {
-        for code in OF_THE_SESSION {
-            token.once(function, FaultAction::Return(code.into()));
+        for code in SESSION_ERRORS {
+            token.fail_once(function, FaultAction::Return(code.into()));
             let asked = Instant::now();
-            let signed = signed(&module, key).await;
+            let signed = sign_and_verify(&module, key).await;
             let took = asked.elapsed();
             assert!(signed.is_ok(), "{function} {code}: {signed:?}");
             assert_eq!(token.faults.used(function), 1);
-            assert_eq!(token.processes(), 1, "{function} {code}");
-            reported_only_if_slow(&module, &mut status, took).await;
+            assert_eq!(token.process_count(), 1, "{function} {code}");
+            assert_reported_only_if_slow(&module, &mut status, took).await;
         }
     }
 }
@@ -60,16 +62,16 @@ async fn a_request_that_loses_its_session_is_signed_r28() {
 #[ignore = "needs SoftHSM"]
 async fn a_request_that_loses_its_device_is_signed_r28() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
     let mut processes = 1;
     for function in ["C_Sign", "C_SignInit"] {
-        for code in OF_THE_DEVICE {
-            token.once(function, FaultAction::Return(code.into()));
-            let signed = signed(&module, key).await;
+        for code in DEVICE_ERRORS {
+            token.fail_once(function, FaultAction::Return(code.into()));
+            let signed = sign_and_verify(&module, key).await;
             assert!(signed.is_ok(), "{function} {code}: {signed:?}");
             processes += 1;
-            assert_eq!(token.processes(), processes, "{function} {code}");
+            assert_eq!(token.process_count(), processes, "{function} {code}");
         }
     }
 }
@@ -78,7 +80,7 @@ async fn a_request_that_loses_its_device_is_signed_r28() {
 #[ignore = "needs SoftHSM"]
 async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Ed25519);
     for lost in ["CKR_SESSION_HANDLE_INVALID", "CKR_DEVICE_ERROR"] {
         for function in [
@@ -89,10 +91,10 @@ async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
             "C_GetAttributeValue",
             "C_SignInit",
         ] {
-            for code in OF_THE_SESSION.iter().chain(&OF_THE_DEVICE) {
-                token.once(function, FaultAction::Return((*code).into()));
-                token.once("C_Sign", FaultAction::Return(lost.into()));
-                let signed = signed(&module, key).await;
+            for code in SESSION_ERRORS.iter().chain(&DEVICE_ERRORS) {
+                token.fail_once(function, FaultAction::Return((*code).into()));
+                token.fail_once("C_Sign", FaultAction::Return(lost.into()));
+                let signed = sign_and_verify(&module, key).await;
                 assert!(signed.is_ok(), "{lost}, {function} {code}: {signed:?}");
                 assert_eq!(token.faults.used(function), 1, "{lost}, {function} {code}");
             }
@@ -106,11 +108,16 @@ async fn already_logged_in_counts_as_logged_in_r28() {
     let token = Token::new();
     // The device logs in, and reports that it was logged in before.
     let already = FaultAction::ReturnAfter("CKR_USER_ALREADY_LOGGED_IN".into());
-    token.once("C_Login", already);
-    let module = token.ready_patient().await;
-    signed(&module, key(&module, Curve::P256)).await.unwrap();
+    token.fail_once("C_Login", already);
+    let module = token.ready_relaxed().await;
+    sign_and_verify(&module, key(&module, Curve::P256))
+        .await
+        .unwrap();
     assert_eq!(token.faults.used("C_Login"), 1);
-    assert_eq!((token.faults.calls("C_Login"), token.processes()), (1, 1));
+    assert_eq!(
+        (token.faults.calls("C_Login"), token.process_count()),
+        (1, 1)
+    );
     assert_eq!(token.pins.rejected(), 0);
 }
 
@@ -118,25 +125,25 @@ async fn already_logged_in_counts_as_logged_in_r28() {
 #[ignore = "needs SoftHSM"]
 async fn requests_that_fail_together_cause_one_reconnect_r28() {
     let token = Token::new();
-    let module = Arc::new(token.ready_patient().await);
+    let module = Arc::new(token.ready_relaxed().await);
     let key = key(&module, Curve::P256);
     for (code, replaced) in [("CKR_SESSION_HANDLE_INVALID", 0), ("CKR_DEVICE_ERROR", 1)] {
-        let (logins, processes) = (token.faults.calls("C_Login"), token.processes());
+        let (logins, processes) = (token.faults.calls("C_Login"), token.process_count());
         // One failure is enough: the other requests lose their session with it.
-        token.once("C_SignInit", FaultAction::Return(code.into()));
+        token.fail_once("C_SignInit", FaultAction::Return(code.into()));
         let all: Vec<_> = (0..16)
             .map(|_| {
                 let module = Arc::clone(&module);
-                tokio::spawn(async move { signed(&module, key).await })
+                tokio::spawn(async move { sign_and_verify(&module, key).await })
             })
             .collect();
         let mut refusals = Vec::new();
-        for one in all {
-            refusals.extend(one.await.unwrap().err());
+        for task in all {
+            refusals.extend(task.await.unwrap().err());
         }
         assert_eq!(refusals, [], "{code}");
         assert_eq!(token.faults.calls("C_Login") - logins, 1, "{code}");
-        assert_eq!(token.processes() - processes, replaced, "{code}");
+        assert_eq!(token.process_count() - processes, replaced, "{code}");
     }
 }
 
@@ -144,11 +151,11 @@ async fn requests_that_fail_together_cause_one_reconnect_r28() {
 #[ignore = "needs SoftHSM"]
 async fn signing_again_after_an_error_returns_one_signature_r31() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
     for code in ["CKR_DEVICE_ERROR", "CKR_SESSION_HANDLE_INVALID"] {
-        token.once("C_Sign", FaultAction::ReturnAfter(code.into()));
-        signed(&module, key).await.unwrap();
+        token.fail_once("C_Sign", FaultAction::ReturnAfter(code.into()));
+        sign_and_verify(&module, key).await.unwrap();
         assert_eq!(token.faults.used("C_Sign"), 1);
     }
     let ambiguous = token
@@ -163,41 +170,46 @@ async fn signing_again_after_an_error_returns_one_signature_r31() {
 #[ignore = "needs SoftHSM"]
 async fn an_idle_module_notices_a_lost_login_r28() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let key = key(&module, Curve::P256);
     let logins = token.faults.calls("C_Login");
-    token.once(
+    token.fail_once(
         "C_GetSessionInfo",
         FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()),
     );
-    wait_for("another login", PATIENCE, async || {
+    wait_for("another login", WAIT_TIMEOUT, async || {
         token.faults.calls("C_Login") > logins
     })
     .await
     .unwrap();
-    signs_again(&module, key).await;
-    assert_eq!(token.processes(), 1);
+    wait_until_signing(&module, key).await;
+    assert_eq!(token.process_count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
-async fn a_request_for_a_missing_key_disturbs_nothing() {
+async fn a_request_for_a_missing_key_does_not_cause_a_reconnect() {
     let token = Token::new();
-    let module = token.ready_patient().await;
+    let module = token.ready_relaxed().await;
     let other = tezos::SecretKey::generate(Curve::P256).unwrap();
-    let error = signed(&module, other.public_key().hash())
+    let error = sign_and_verify(&module, other.public_key().hash())
         .await
         .unwrap_err();
     assert_eq!(error.kind, hsm::HsmErrorKind::Unusable);
-    signed(&module, key(&module, Curve::P256)).await.unwrap();
-    assert_eq!((token.faults.calls("C_Login"), token.processes()), (1, 1));
+    sign_and_verify(&module, key(&module, Curve::P256))
+        .await
+        .unwrap();
+    assert_eq!(
+        (token.faults.calls("C_Login"), token.process_count()),
+        (1, 1)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn a_refresh_fails_no_request() {
     let token = Token::new();
-    let module = Arc::new(token.ready_patient().await);
+    let module = Arc::new(token.ready_relaxed().await);
     let mut status = module.status();
     status.borrow_and_update();
     let looking = Arc::new(AtomicBool::new(true));
@@ -211,7 +223,7 @@ async fn a_refresh_fails_no_request() {
             tokio::spawn(async move {
                 let mut refusals = Vec::new();
                 while asked.load(Ordering::Relaxed) < 50 || looking.load(Ordering::Relaxed) {
-                    if let Err(error) = signed(&module, key).await {
+                    if let Err(error) = sign_and_verify(&module, key).await {
                         refusals.push(error);
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
@@ -224,16 +236,16 @@ async fn a_refresh_fails_no_request() {
     let so_far = || asked.each_ref().map(|asked| asked.load(Ordering::Relaxed));
     let mut slowest = Duration::ZERO;
     for _ in 0..5 {
-        let begun = Instant::now();
-        let done = retry(&module);
-        let done = tokio::task::spawn_blocking(move || done.recv_timeout(PATIENCE));
+        let started = Instant::now();
+        let done = reload(&module);
+        let done = tokio::task::spawn_blocking(move || done.recv_timeout(WAIT_TIMEOUT));
         done.await.unwrap().unwrap();
-        let took = begun.elapsed();
+        let took = started.elapsed();
         slowest = slowest.max(took);
-        reported_only_if_slow(&module, &mut status, took).await;
+        assert_reported_only_if_slow(&module, &mut status, took).await;
         // A request survives only as many refreshes as it has tries.
         let before = so_far();
-        wait_for("the end of each request", PATIENCE, async || {
+        wait_for("the end of each request", WAIT_TIMEOUT, async || {
             so_far()
                 .iter()
                 .zip(before)
@@ -243,8 +255,8 @@ async fn a_refresh_fails_no_request() {
         .unwrap();
     }
     looking.store(false, Ordering::Relaxed);
-    for one in all {
-        let refusals = one.await.unwrap();
+    for task in all {
+        let refusals = task.await.unwrap();
         // A new request fails immediately after an error was reported.
         assert!(
             refusals.is_empty() || slowest >= GRACE,
@@ -252,19 +264,22 @@ async fn a_refresh_fails_no_request() {
         );
     }
     assert!(token.faults.calls("C_Login") >= 6);
-    assert!(token.processes() >= 6, "some modules list keys only once");
+    assert!(
+        token.process_count() >= 6,
+        "some modules list keys only once"
+    );
 }
 
 /// Checks that the status changed only if reconnecting took longer than the grace period, as it may
 /// on a slow machine.
-async fn reported_only_if_slow(
+async fn assert_reported_only_if_slow(
     module: &Module,
     status: &mut watch::Receiver<ModuleStatus>,
     took: Duration,
 ) {
     if status.has_changed().unwrap() {
         assert!(took >= GRACE, "{took:?}: {:?}", status.borrow());
-        works(module).await;
+        wait_until_ready(module).await;
         status.borrow_and_update();
     }
 }

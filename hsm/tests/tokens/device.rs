@@ -13,8 +13,8 @@ use tempfile::TempDir;
 use test_kit::require_some;
 use test_kit::wait_for;
 
-use crate::chip::Chip;
-use crate::waiting::PATIENCE;
+use crate::chip::SlowTpm;
+use crate::waiting::WAIT_TIMEOUT;
 
 const PIN: &str = "1234-user";
 const SO_PIN: &str = "5678-officer";
@@ -93,7 +93,7 @@ impl Device {
         self
     }
 
-    pub(crate) fn habit(self, function: &str, action: FaultAction) -> Self {
+    pub(crate) fn with_quirk(self, function: &str, action: FaultAction) -> Self {
         // Faults have earlier names, so they come first.
         self.faults.add(
             &format!("habit-{function}"),
@@ -123,7 +123,7 @@ impl Device {
         test_kit::need(line.split(' ').next().unwrap());
         self.servers
             .push(shell(&format!("exec {line}")).spawn().unwrap());
-        wait_for(line, PATIENCE, async || succeeds(ready))
+        wait_for(line, WAIT_TIMEOUT, async || succeeds(ready))
             .await
             .unwrap();
     }
@@ -189,7 +189,7 @@ fn library(name: &str) -> PathBuf {
 }
 
 /// A TPM in software, with a resource manager as the kernel has one (`/dev/tpmrm0`).
-pub(crate) async fn tpm(chip: &Chip) -> Device {
+pub(crate) async fn tpm(chip: &SlowTpm) -> Device {
     let mut device = Device::new(library("libtpm2_pkcs11.so.1"));
     let home = device.home.path().display().to_string();
     for (name, value) in [
@@ -232,5 +232,5 @@ pub(crate) fn nss(pin: &str) -> Device {
         "configdir='{database}' certPrefix='' keyPrefix='' secmod='secmod.db' flags= updatedir='' \
          updateCertPrefix='' updateKeyPrefix='' updateid='' updateTokenDescription=''"
     );
-    device.habit("C_Initialize", FaultAction::InitializeWith(text))
+    device.with_quirk("C_Initialize", FaultAction::InitializeWith(text))
 }

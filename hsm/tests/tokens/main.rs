@@ -32,7 +32,7 @@ use tezos::Curve;
 use device::Device;
 
 /// What SoftHSM can do.
-const MOST: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
+const SOFTHSM_CAPABILITIES: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
 
 /// Tries everything with a token. It must be able to do what `expected` lists; a newer version may do more.
 async fn check(name: &str, device: Device, expected: &str) {
@@ -50,9 +50,9 @@ async fn check(name: &str, device: Device, expected: &str) {
 }
 
 /// Returns SoftHSM with the habits of another HSM.
-async fn like<const N: usize>(habits: [(&str, FaultAction); N]) -> Device {
-    let add = |device: Device, (function, action)| device.habit(function, action);
-    habits.into_iter().fold(device::softhsm().await, add)
+async fn softhsm_with_quirks<const N: usize>(quirks: [(&str, FaultAction); N]) -> Device {
+    let add = |device: Device, (function, action)| device.with_quirk(function, action);
+    quirks.into_iter().fold(device::softhsm().await, add)
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn like<const N: usize>(habits: [(&str, FaultAction); N]) -> Device {
 async fn your_own_token_or_softhsm_works_r28() {
     match device::own() {
         Some(own) => check("your token", own, "").await,
-        None => check("SoftHSM", device::softhsm().await, MOST).await,
+        None => check("SoftHSM", device::softhsm().await, SOFTHSM_CAPABILITIES).await,
     }
 }
 
@@ -78,7 +78,7 @@ async fn kryoptic_works_r28() {
 #[tokio::test]
 #[ignore = "needs a software TPM"]
 async fn a_tpm_works_r28() {
-    let device = device::tpm(&chip::Chip::default()).await;
+    let device = device::tpm(&chip::SlowTpm::default()).await;
     check("TPM", device, "generate-tz3 seal-RsaOaep").await;
 }
 
@@ -98,24 +98,24 @@ async fn nss_works_with_and_without_a_login_r28() {
 #[ignore = "needs SoftHSM"]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     let failed = "CKR_FUNCTION_FAILED".into();
-    let cloud = like([
+    let cloud = softhsm_with_quirks([
         ("C_OpenSession", RefuseReadOnly(failed)),
         ("C_EncryptInit", GenerateVector),
     ])
     .await;
     let search = RefuseKeyType("CKK_EC_EDWARDS".into(), "CKR_TEMPLATE_INCONSISTENT".into());
-    let usb = like([("C_FindObjectsInit", search)]).await;
-    let network = like([("C_FindObjectsInit", IgnoreKeyType)]).await;
-    let odd = like([
+    let usb = softhsm_with_quirks([("C_FindObjectsInit", search)]).await;
+    let network = softhsm_with_quirks([("C_FindObjectsInit", IgnoreKeyType)]).await;
+    let odd = softhsm_with_quirks([
         ("C_GetTokenInfo", WrongClock),
         ("C_GenerateRandom", Return(failed)),
     ])
     .await;
     tokio::join!(
-        check("like CloudHSM", cloud, MOST),
-        check("like YubiHSM 2", usb, MOST),
-        check("like NetHSM", network, MOST),
-        check("wrong clock, no random numbers", odd, MOST),
+        check("like CloudHSM", cloud, SOFTHSM_CAPABILITIES),
+        check("like YubiHSM 2", usb, SOFTHSM_CAPABILITIES),
+        check("like NetHSM", network, SOFTHSM_CAPABILITIES),
+        check("wrong clock, no random numbers", odd, SOFTHSM_CAPABILITIES),
     );
 }
 
@@ -131,5 +131,5 @@ async fn a_token_that_can_only_sign_works_r28() {
         .unwrap();
 
     let refuse = RefuseReadWrite("CKR_TOKEN_WRITE_PROTECTED".into());
-    check("read-only", device.habit("C_OpenSession", refuse), "").await;
+    check("read-only", device.with_quirk("C_OpenSession", refuse), "").await;
 }

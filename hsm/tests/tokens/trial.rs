@@ -11,7 +11,10 @@ use tezos::{Curve, SecretKey};
 
 use crate::device::Device;
 use crate::pins::TestPins;
-use crate::waiting::{PATIENCE, failed, signed, signs_again, until, works};
+use crate::waiting::{
+    WAIT_TIMEOUT, sign_and_verify, wait_for_error, wait_for_status, wait_until_ready,
+    wait_until_signing,
+};
 
 fn pins(device: &Device) -> Arc<TestPins> {
     Arc::new(TestPins::new(device.pin.as_bytes()))
@@ -84,11 +87,11 @@ async fn copy(token: &mut Ceremony, curve: Curve) -> Result<(), HsmError> {
 /// Takes the device away while its library still answers from memory. Every key must sign again afterwards.
 pub(crate) async fn outages(device: &Device, name: &str) {
     let module = Module::start(device.config(), pins(device));
-    let keys = works(&module).await.keys;
+    let keys = wait_until_ready(&module).await.keys;
     assert!(!keys.is_empty(), "{name} has no key");
     for key in keys.keys() {
         let started = Instant::now();
-        signed(&module, *key).await.unwrap();
+        sign_and_verify(&module, *key).await.unwrap();
         if Some(key) == keys.keys().last() {
             println!("{name} signs in {:.1?}", started.elapsed());
         }
@@ -106,16 +109,18 @@ pub(crate) async fn outages(device: &Device, name: &str) {
             );
         }
         // No request shows it.
-        failed(&module, code).await;
+        wait_for_error(&module, code).await;
         let tries = || device.faults.used("C_Login") + device.faults.used("C_Sign");
-        wait_for("more tries than a wrong PIN gets", PATIENCE, async || {
-            tries() > 5
-        })
+        wait_for(
+            "more tries than a wrong PIN gets",
+            WAIT_TIMEOUT,
+            async || tries() > 5,
+        )
         .await
         .unwrap();
         remote.iter().for_each(|name| device.faults.remove(name));
         for key in keys.keys() {
-            signs_again(&module, *key).await;
+            wait_until_signing(&module, *key).await;
         }
     }
     println!("{name} is missed when it is away, and signs again afterwards");
@@ -140,8 +145,8 @@ pub(crate) async fn wrong_pin(device: &Device) {
         }
     }
     let module = Module::start(device.config(), Arc::<TestPins>::clone(&pins));
-    until(&module, "a result", |now| {
-        now.error.as_ref().is_none_or(HsmError::is_pin_error)
+    wait_for_status(&module, "a result", |status| {
+        status.error.as_ref().is_none_or(HsmError::is_pin_error)
     })
     .await;
     assert_eq!(
@@ -149,5 +154,5 @@ pub(crate) async fn wrong_pin(device: &Device) {
         usize::from(needs_pin)
     );
     pins.change(Some(device.pin.as_bytes()));
-    works(&module).await;
+    wait_until_ready(&module).await;
 }

@@ -29,7 +29,7 @@ static LOADED: OnceLock<BTreeMap<String, Content>> = OnceLock::new();
 
 /// The file from which systemd loads a credential.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) struct Original {
+pub(super) struct BackingFile {
     pub(super) path: PathBuf,
     encrypted: bool,
 }
@@ -54,7 +54,7 @@ pub(super) fn loaded(name: &str) -> Content {
 }
 
 fn read(name: &str) -> Content {
-    let Original { path, encrypted } = original(name);
+    let BackingFile { path, encrypted } = backing_file(name);
     let content = File::open(&path).map_err(|error| error.to_string());
     let content = content.and_then(|file| match encrypted {
         true => decrypt(name, &path),
@@ -86,7 +86,7 @@ fn decrypt(name: &str, path: &Path) -> Content {
 }
 
 /// Finds the file of a credential in `quorate.service` and its drop-ins.
-pub(super) fn original(name: &str) -> Original {
+pub(super) fn backing_file(name: &str) -> BackingFile {
     let units = UNIT_DIRS.map(|dir| Path::new(dir).join("quorate.service"));
     let drop_ins = units
         .iter()
@@ -103,11 +103,11 @@ pub(super) fn original(name: &str) -> Original {
         .chain(&drop_ins)
         .flat_map(fs::read_to_string)
         .collect();
-    find(name, &texts.join("\n"))
+    find_in_unit(name, &texts.join("\n"))
 }
 
 /// Returns the file of the last line that loads a credential. Without one, it is in systemd's own store.
-fn find(name: &str, unit: &str) -> Original {
+fn find_in_unit(name: &str, unit: &str) -> BackingFile {
     let found = unit.lines().rev().find_map(|line| {
         let (setting, value) = line.split_once('=')?;
         let encrypted = setting.trim().strip_prefix("LoadCredential")? == "Encrypted";
@@ -121,7 +121,7 @@ fn find(name: &str, unit: &str) -> Original {
         "/etc/credstore"
     };
     let path = Path::new(store).join(path);
-    Original { path, encrypted }
+    BackingFile { path, encrypted }
 }
 
 #[cfg(test)]
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_credential_is_found_where_the_unit_loads_it() {
+    fn the_last_matching_unit_setting_locates_a_credential() {
         for (unit, path, encrypted) in [
             ("#LoadCredential=a:/b", "/etc/credstore.encrypted/a", true),
             ("LoadCredential = a", "/etc/credstore/a", false),
@@ -140,7 +140,7 @@ mod tests {
             ),
         ] {
             let path = path.into();
-            assert_eq!(find("a", unit), Original { path, encrypted });
+            assert_eq!(find_in_unit("a", unit), BackingFile { path, encrypted });
         }
     }
 }

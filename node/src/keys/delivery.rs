@@ -57,7 +57,7 @@ pub(crate) enum Source {
 
 impl Source {
     pub(crate) async fn find(config: &Config, key: PublicKeyHash) -> Result<Self> {
-        for (dir, password) in key_files(config) {
+        for (dir, password) in file_keystores(config) {
             let path = file::path(dir, &key);
             if run_blocking(|| path.exists()) {
                 return Ok(Self::File(path, password.clone()));
@@ -91,8 +91,8 @@ impl Source {
             (Self::File(path, password), Receipt::ReadyForFile(other)) => {
                 spawn_blocking(move || {
                     let secret = password.read()?.open(&file::read(&path)?)?;
-                    let (own, public) = one_time_key()?;
-                    let encrypted = secret.encrypt(shared(own, &other)?.as_bytes())?;
+                    let (own, public) = generate_ephemeral_key()?;
+                    let encrypted = secret.encrypt(derive_password(own, &other)?.as_bytes())?;
                     Ok(Delivery::File(public, encrypted.to_string()))
                 })
                 .await?
@@ -123,7 +123,7 @@ impl Inbox {
         key: PublicKeyHash,
         step: Delivery,
     ) -> Result<Receipt> {
-        let files = key_files(config)
+        let files = file_keystores(config)
             .next()
             .ok_or("it has no key files; run `quorate key import` or `quorate key seal` there");
         let token = tokens(config)
@@ -133,7 +133,7 @@ impl Inbox {
         match step {
             Delivery::OfferFile => {
                 files?;
-                let (own, public) = one_time_key()?;
+                let (own, public) = generate_ephemeral_key()?;
                 self.0.insert((from, key), own);
                 return Ok(Receipt::ReadyForFile(public));
             }
@@ -150,8 +150,8 @@ impl Inbox {
                 let (dir, password) =
                     files.map(|(dir, password)| (dir.to_owned(), password.clone()))?;
                 let store = move || -> Result<PathBuf> {
-                    let secret =
-                        shared(own, &other)?.open(&encrypted.parse::<EncryptedSecretKey>()?)?;
+                    let secret = derive_password(own, &other)?
+                        .open(&encrypted.parse::<EncryptedSecretKey>()?)?;
                     if secret.public_key().hash() != key {
                         return Err(other_key.into());
                     }
@@ -172,19 +172,19 @@ impl Inbox {
     }
 }
 
-fn one_time_key() -> Result<(EphemeralPrivateKey, Vec<u8>)> {
+fn generate_ephemeral_key() -> Result<(EphemeralPrivateKey, Vec<u8>)> {
     let failed = |_unspecified| "no random numbers";
     let own = EphemeralPrivateKey::generate(&X25519, &SystemRandom::new()).map_err(failed)?;
     let public = own.compute_public_key().map_err(failed)?;
     Ok((own, public.as_ref().to_vec()))
 }
 
-fn shared(own: EphemeralPrivateKey, other: &[u8]) -> Result<Password> {
+fn derive_password(own: EphemeralPrivateKey, other: &[u8]) -> Result<Password> {
     let agreed = agree_ephemeral(own, &UnparsedPublicKey::new(&X25519, other), Password::new);
     agreed.map_err(|_unspecified| "the X25519 key of the other node is invalid".into())
 }
 
-fn key_files(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> {
+fn file_keystores(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> {
     config
         .keystores
         .iter()

@@ -51,7 +51,7 @@ pub(super) fn damaged(path: &Path, what: &str) -> ExitError {
 }
 
 /// Checks that a file is named after the key in it.
-pub(super) fn check_name(path: &Path, key: &PublicKeyHash) -> Result<(), ExitError> {
+pub(super) fn check_file_name(path: &Path, key: &PublicKeyHash) -> Result<(), ExitError> {
     let name = key.to_string();
     if path.file_stem().is_some_and(|stem| *stem == *name) {
         return Ok(());

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::SignError;
 use super::error::damaged;
-use super::password::{Password, check_access, read_private};
+use super::password::{Password, check_permissions, read_private};
 use crate::exit::{Exit, ExitError};
 use crate::input;
 
@@ -46,7 +46,7 @@ pub(super) fn decrypt(
 }
 
 /// Returns the error for a proof of possession with a key that is not on BLS12-381.
-pub(super) fn no_possession() -> SignError {
+pub(super) fn no_proof_of_possession() -> SignError {
     SignError::new("only a tz4 key has a proof of possession")
 }
 
@@ -65,7 +65,7 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
     };
     let metadata = std::fs::metadata(dir).map_err(unreadable)?;
     // Whoever can write to the directory can replace the files in it.
-    check_access(dir, metadata.permissions().mode(), 0o022)?;
+    check_permissions(dir, metadata.permissions().mode(), 0o022)?;
     let entries = std::fs::read_dir(dir).map_err(unreadable)?;
     let mut files = entries
         .map(|entry| entry.map(|entry| entry.path()).map_err(unreadable))

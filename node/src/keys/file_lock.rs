@@ -17,7 +17,7 @@ use crate::exit::ExitError;
 const OWNER_BYTES_MAX: u64 = 64;
 
 /// How often to try a lock that another process has.
-const INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A locked file. It is unlocked on drop.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl FileLock {
         let started = Instant::now();
         loop {
             match Self::try_lock(path)? {
-                LoginLock::HeldBy(_) if started.elapsed() < timeout => thread::sleep(INTERVAL),
+                LoginLock::HeldBy(_) if started.elapsed() < timeout => thread::sleep(POLL_INTERVAL),
                 lock @ (LoginLock::Acquired(_) | LoginLock::HeldBy(_)) => return Ok(lock),
             }
         }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_one_process_has_a_lock_and_the_other_gets_its_name() {
+    fn a_lock_is_exclusive_and_names_its_owner() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         let held = FileLock::try_lock(&path).unwrap();

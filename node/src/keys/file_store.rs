@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
 use crate::exit::{Exit, ExitError};
-use crate::keys::error::{check_name, join};
+use crate::keys::error::{check_file_name, join};
 use crate::keys::memory::MemorySigner;
 use crate::keys::password::Password;
 use crate::keys::share::{self, Share, Shares};
@@ -25,7 +25,7 @@ use crate::keys::{Keystore, KeystoreProblems, Signer, Signers, file, sealed, sha
 pub(super) struct FileKeystore {
     /// Behind one lock, so that a key is never missing while a share replaces its file.
     secrets: RwLock<Secrets>,
-    opened: Mutex<Opened>,
+    cache: Mutex<DecryptionCache>,
 }
 
 #[derive(Default)]
@@ -37,12 +37,12 @@ struct Secrets {
 impl FileKeystore {
     /// Opens as many files as possible, and reports the others.
     pub(super) fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
-        let mut opened = Opened::default();
-        let (secrets, result) = opened.open(config);
+        let mut cache = DecryptionCache::default();
+        let (secrets, result) = cache.open(config);
         (
             Self {
                 secrets: RwLock::new(secrets),
-                opened: Mutex::new(opened),
+                cache: Mutex::new(cache),
             },
             result,
         )
@@ -54,8 +54,8 @@ impl FileKeystore {
         config: &[KeystoreConfig],
         before_swap: impl FnOnce() -> Result<(), ExitError>,
     ) -> Result<(), ExitError> {
-        let mut opened = self.opened.lock();
-        let (secrets, result) = opened.open(config);
+        let mut cache = self.cache.lock();
+        let (secrets, result) = cache.open(config);
         result?;
 
         before_swap()?;
@@ -65,7 +65,7 @@ impl FileKeystore {
 
     /// Checks that every file opens, without changing the keys in use.
     pub(super) fn check(&self, config: &[KeystoreConfig]) -> Result<(), ExitError> {
-        self.opened.lock().open(config).1
+        self.cache.lock().open(config).1
     }
 
     pub(super) fn add_share(&self, share: Arc<Share>) {
@@ -114,12 +114,12 @@ impl Keystore for FileKeystore {
 
 /// The secrets of the last time, by a hash of their file's content and its password.
 #[derive(Default)]
-struct Opened {
+struct DecryptionCache {
     signers: BTreeMap<Digest, Arc<dyn Signer>>,
     shares: BTreeMap<Digest, Arc<Share>>,
 }
 
-impl Opened {
+impl DecryptionCache {
     /// Opens all key files, and checks the configuration of the other keystores.
     fn open(&mut self, config: &[KeystoreConfig]) -> (Secrets, Result<(), ExitError>) {
         let mut signers = Signers::new();
@@ -129,7 +129,7 @@ impl Opened {
         // The secret of a file that is gone leaves the memory with this.
         let before = std::mem::take(self);
         for keystore in config {
-            let opened = match keystore {
+            let cache = match keystore {
                 KeystoreConfig::File { dir, password } => self
                     .open_keys(&before, dir, password, &mut signers)
                     .and_then(|()| self.open_shares(&before, dir, password, &mut shares)),
@@ -140,7 +140,7 @@ impl Opened {
                     check_token(token)
                 }
             };
-            errors.extend(opened.err());
+            errors.extend(cache.err());
         }
         (Secrets { signers, shares }, join(&errors))
     }
@@ -158,11 +158,11 @@ impl Opened {
             return Ok(());
         }
         let password = password.read()?;
-        let opened = map_in_parallel(&files, |path| before.open_key(path, &password));
-        let mut add = |path: &Path, (mark, signer): (Digest, Arc<dyn Signer>)| {
-            self.signers.insert(mark, Arc::clone(&signer));
+        let cache = map_in_parallel(&files, |path| before.open_key(path, &password));
+        let mut add = |path: &Path, (cache_key, signer): (Digest, Arc<dyn Signer>)| {
+            self.signers.insert(cache_key, Arc::clone(&signer));
             let key = signer.public_key().hash();
-            check_name(path, &key)?;
+            check_file_name(path, &key)?;
 
             if all.insert(key, signer).is_some() {
                 let message = format!("{key} is in two key directories; remove {}", path.display());
@@ -172,7 +172,7 @@ impl Opened {
         };
         let errors = files
             .iter()
-            .zip(opened)
+            .zip(cache)
             .filter_map(|(path, key)| key.and_then(|key| add(path, key)).err());
         join(&Vec::from_iter(errors))
     }
@@ -184,9 +184,9 @@ impl Opened {
         password: &Password,
     ) -> Result<(Digest, Arc<dyn Signer>), ExitError> {
         let encrypted = file::read(path)?;
-        let mark = mark(&encrypted, password);
-        if let Some(signer) = self.signers.get(&mark) {
-            return Ok((mark, Arc::clone(signer)));
+        let cache_key = cache_key(&encrypted, password);
+        if let Some(signer) = self.signers.get(&cache_key) {
+            return Ok((cache_key, Arc::clone(signer)));
         }
 
         let signer =
@@ -196,7 +196,7 @@ impl Opened {
                     format!("cannot open {}: {error}", path.display()),
                 )
             })?;
-        Ok((mark, Arc::new(signer)))
+        Ok((cache_key, Arc::new(signer)))
     }
 
     fn open_shares(
@@ -208,12 +208,12 @@ impl Opened {
     ) -> Result<(), ExitError> {
         for (path, file) in share_file::read_all(dir)? {
             let password = password.read()?;
-            let mark = mark(&file, &password);
-            let share = match before.shares.get(&mark) {
+            let cache_key = cache_key(&file, &password);
+            let share = match before.shares.get(&cache_key) {
                 Some(known) => Arc::clone(known),
                 None => Arc::new(file.decrypt(&path, &password)?),
             };
-            self.shares.insert(mark, Arc::clone(&share));
+            self.shares.insert(cache_key, Arc::clone(&share));
             share::add(all, share);
         }
         Ok(())
@@ -245,7 +245,7 @@ fn map_in_parallel<T: Sync, U: Send>(items: &[T], map: impl Fn(&T) -> U + Sync) 
     })
 }
 
-fn mark(content: &impl std::fmt::Debug, password: &Password) -> Digest {
+fn cache_key(content: &impl std::fmt::Debug, password: &Password) -> Digest {
     Digest::of(&Zeroizing::new(
         [format!("{content:?}").as_bytes(), password.as_bytes()].concat(),
     ))

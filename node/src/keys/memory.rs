@@ -13,7 +13,7 @@ use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{Curve, PublicKey, SecretKey};
 use tokio::task::spawn_blocking;
 
-use super::file::{lock_memory, no_possession};
+use super::file::{lock_memory, no_proof_of_possession};
 use super::{SignError, Signer};
 
 /// Signed when a key is opened. It is not a Tezos message, and its signature is discarded.
@@ -96,7 +96,7 @@ impl Signer for MemorySigner {
             let signature = match permit.is_possession() {
                 true => secret
                     .prove_possession(permit.message())
-                    .ok_or_else(no_possession)?,
+                    .ok_or_else(no_proof_of_possession)?,
                 false => secret.sign(permit.message()),
             };
             permit

@@ -27,7 +27,7 @@ pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
     /// How versions before 0.3 read the same line: with a byte order mark, for example. They have
     /// encrypted keys with it.
-    earlier: Option<Zeroizing<Vec<u8>>>,
+    legacy_bytes: Option<Zeroizing<Vec<u8>>>,
 }
 
 impl Password {
@@ -35,11 +35,14 @@ impl Password {
     pub fn first_line(bytes: &[u8], source: &str) -> Result<Self, ExitError> {
         let decoded = decode(bytes);
         let line = lines(&decoded).next().unwrap_or_default();
-        let earlier = lines(bytes).next().filter(|earlier| *earlier != line);
+        let legacy_bytes = lines(bytes)
+            .next()
+            .filter(|legacy_bytes| *legacy_bytes != line);
         match line.is_empty() {
             true => Err(no_password(format!("{source} is empty"))),
             false => Ok(Self {
-                earlier: earlier.map(|earlier| Zeroizing::new(earlier.to_vec())),
+                legacy_bytes: legacy_bytes
+                    .map(|legacy_bytes| Zeroizing::new(legacy_bytes.to_vec())),
                 ..Self::new(line)
             }),
         }
@@ -61,7 +64,7 @@ impl Password {
     pub fn new(bytes: &[u8]) -> Self {
         Self {
             bytes: Zeroizing::new(bytes.to_vec()),
-            earlier: None,
+            legacy_bytes: None,
         }
     }
 
@@ -73,8 +76,8 @@ impl Password {
     /// Decrypts a key.
     pub fn open(&self, key: &EncryptedSecretKey) -> Result<SecretKey, DecryptError> {
         let opened = key.decrypt(&self.bytes);
-        match (&self.earlier, &opened) {
-            (Some(earlier), Err(_)) => key.decrypt(earlier).or(opened),
+        match (&self.legacy_bytes, &opened) {
+            (Some(legacy_bytes), Err(_)) => key.decrypt(legacy_bytes).or(opened),
             (Some(_) | None, _) => opened,
         }
     }
@@ -176,7 +179,7 @@ pub(super) fn read_private(
         .open(path)
         .map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
-    check_access(path, metadata.permissions().mode(), forbidden)?;
+    check_permissions(path, metadata.permissions().mode(), forbidden)?;
     if !metadata.is_file() {
         return Err(damaged(path, "it is not a file"));
     }
@@ -189,14 +192,14 @@ pub fn read_passwords(path: &Path, file: &File) -> Result<Vec<Password>, ExitErr
     let failed = |what: String| ExitError::io(format!("{name} {what}"));
     let mode = file.metadata().map_err(|error| failed(error.to_string()))?;
     if mode.is_file() {
-        check_access(path, mode.permissions().mode(), 0o077)?;
+        check_permissions(path, mode.permissions().mode(), 0o077)?;
     }
     let bytes = input::bytes(file, PASSWORD_BYTES_MAX).map_err(failed)?;
     Password::all_lines(&bytes, &name)
 }
 
 /// Checks that a file or directory has none of the `forbidden` permission bits.
-pub(super) fn check_access(path: &Path, mode: u32, forbidden: u32) -> Result<(), ExitError> {
+pub(super) fn check_permissions(path: &Path, mode: u32, forbidden: u32) -> Result<(), ExitError> {
     if mode & forbidden == 0 {
         return Ok(());
     }

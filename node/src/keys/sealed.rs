@@ -9,7 +9,7 @@ use raft_store::disk;
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash, SecretKey};
 
-use super::error::{check_name, damaged};
+use super::error::{check_file_name, damaged};
 use super::file;
 use super::password::read_private;
 use crate::exit::ExitError;
@@ -23,7 +23,7 @@ const EXTENSION: &str = "sealed";
 /// The formats of [`Sealed`]. The ciphertext is bound to its format. The first one is always AES-GCM, and is
 /// still written for that, so that earlier versions can read it. The second one names its mechanism.
 const FORMAT_AES: u32 = 1;
-const FORMAT: u32 = 2;
+const FORMAT_WITH_MECHANISM: u32 = 2;
 
 /// The length of the initialization vector, which the token returns before the ciphertext.
 const IV_BYTES: usize = 12;
@@ -54,11 +54,11 @@ impl Sealed {
         let public_key = secret.public_key().clone();
         let (format, mechanism, iv_bytes) = match token.sealing_mechanism(sealing_key).await? {
             Some(SealingMechanism::AesGcm) | None => (FORMAT_AES, None, IV_BYTES),
-            rsa @ Some(SealingMechanism::RsaOaep) => (FORMAT, rsa, 0),
+            rsa @ Some(SealingMechanism::RsaOaep) => (FORMAT_WITH_MECHANISM, rsa, 0),
         };
-        let bound_to = bound_to(format, &public_key.hash());
+        let associated_data = associated_data(format, &public_key.hash());
         let sealed = token
-            .seal(sealing_key, &bound_to, secret.reveal().as_bytes())
+            .seal(sealing_key, &associated_data, secret.reveal().as_bytes())
             .await?;
         let (iv, ciphertext) = sealed
             .split_at_checked(iv_bytes)
@@ -83,8 +83,10 @@ impl Sealed {
         let damaged = |what: &str| HsmError::unusable(format!("it is damaged: {what}"));
         let sealed = hex::decode([self.iv.as_str(), self.ciphertext.as_str()].concat())
             .map_err(|_not_hex| damaged("its ciphertext is not hex"))?;
-        let bound_to = bound_to(self.format, &self.public_key.hash());
-        let secret = token.unseal(&self.sealing_key, &bound_to, &sealed).await?;
+        let associated_data = associated_data(self.format, &self.public_key.hash());
+        let secret = token
+            .unseal(&self.sealing_key, &associated_data, &sealed)
+            .await?;
         let text = std::str::from_utf8(&secret).unwrap_or_default();
         let secret = SecretKey::parse(text).map_err(|_parse| damaged("it has no secret key"))?;
         match *secret.public_key() == self.public_key {
@@ -98,12 +100,14 @@ impl Sealed {
         let bytes = read_private(path, 0o077, FILE_BYTES_MAX)?;
         let sealed: Self =
             serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
-        let expected = sealed.mechanism.map_or(FORMAT_AES, |_named| FORMAT);
+        let expected = sealed
+            .mechanism
+            .map_or(FORMAT_AES, |_named| FORMAT_WITH_MECHANISM);
         if sealed.format != expected {
             let what = format!("it has format {}, not {expected}", sealed.format);
             return Err(damaged(path, &what));
         }
-        check_name(path, &sealed.public_key.hash())?;
+        check_file_name(path, &sealed.public_key.hash())?;
         Ok(sealed)
     }
 
@@ -132,7 +136,7 @@ pub fn list(dir: &Path) -> Result<Vec<PathBuf>, ExitError> {
 }
 
 /// Returns the text that a ciphertext is bound to, so that no file can be used for another key.
-fn bound_to(format: u32, key: &PublicKeyHash) -> String {
+fn associated_data(format: u32, key: &PublicKeyHash) -> String {
     format!("quorate sealed {format} {key}")
 }
 
@@ -194,7 +198,7 @@ mod tests {
     #[test]
     fn a_ciphertext_is_bound_to_its_format_and_key() {
         let [one, two] = [sealed(), sealed()].map(|sealed| sealed.public_key.hash());
-        assert_ne!(bound_to(1, &one), bound_to(1, &two));
-        assert_eq!(bound_to(1, &one), format!("quorate sealed 1 {one}"));
+        assert_ne!(associated_data(1, &one), associated_data(1, &two));
+        assert_eq!(associated_data(1, &one), format!("quorate sealed 1 {one}"));
     }
 }

@@ -20,44 +20,44 @@ use super::share_file::{self, Locked, ShareFile};
 use super::{Keystore, KeystoreProblems, Signer, Signers};
 
 /// The pause after the token could not be opened. It doubles each time.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// How often the source of a rejected PIN is read.
-const PIN_INTERVAL: Duration = Duration::from_secs(1);
+const PIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest pause before files that could not be decrypted are tried again.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const FILE_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The keys that are open, and the problems of the others.
 #[derive(Clone, Default)]
-struct Opened {
+struct UnsealedKeys {
     signers: Signers,
     shares: Shares,
     problems: KeystoreProblems,
 }
 
 /// The keystore of the sealed files in one directory. Dropping it ends its task.
-pub(super) struct SealedKeys {
+pub(super) struct SealedKeystore {
     // First, so that it ends before the channels close.
     _task: JoinSet<()>,
     dir: PathBuf,
     pins: Arc<CachedPinStore>,
-    opened: watch::Receiver<Opened>,
+    keys: watch::Receiver<UnsealedKeys>,
     refresh: mpsc::UnboundedSender<std_mpsc::Sender<()>>,
 }
 
 /// The task that opens the files.
-struct Opener {
+struct Unsealer {
     dir: PathBuf,
     config: TokenConfig,
     pins: Arc<CachedPinStore>,
-    opened: watch::Sender<Opened>,
+    keys: watch::Sender<UnsealedKeys>,
     changes: watch::Sender<()>,
     refresh: mpsc::UnboundedReceiver<std_mpsc::Sender<()>>,
 }
 
-impl SealedKeys {
+impl SealedKeystore {
     /// Starts to open the files. Notifies `changes` when the open keys change.
     pub(super) fn start(
         dir: &Path,
@@ -67,39 +67,39 @@ impl SealedKeys {
     ) -> Self {
         let pins = Arc::new(CachedPinStore::new(pins));
         let (refresh, requests) = mpsc::unbounded_channel();
-        let mut start = Opened::default();
+        let mut start = UnsealedKeys::default();
         start.problems.errors = vec!["the sealed files are being opened".to_owned()];
-        let (sender, opened) = watch::channel(start);
-        let opener = Opener {
+        let (sender, keys) = watch::channel(start);
+        let unsealer = Unsealer {
             dir: dir.to_owned(),
             config,
             pins: Arc::clone(&pins),
-            opened: sender,
+            keys: sender,
             changes,
             refresh: requests,
         };
         let mut task = JoinSet::new();
-        task.spawn(opener.run());
+        task.spawn(unsealer.run());
         Self {
             dir: dir.to_owned(),
             pins,
-            opened,
+            keys,
             refresh,
             _task: task,
         }
     }
 }
 
-impl Keystore for SealedKeys {
+impl Keystore for SealedKeystore {
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
-        let opened = self.opened.borrow();
-        let signer = opened.signers.get(key).map(Arc::clone);
-        signer.ok_or_else(|| opened.problems.clone())
+        let keys = self.keys.borrow();
+        let signer = keys.signers.get(key).map(Arc::clone);
+        signer.ok_or_else(|| keys.problems.clone())
     }
 
     fn shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
-        let opened = self.opened.borrow();
-        opened.shares.get(key).cloned().unwrap_or_default()
+        let keys = self.keys.borrow();
+        keys.shares.get(key).cloned().unwrap_or_default()
     }
 
     /// The token only unseals the keys, which then sign in memory.
@@ -108,15 +108,15 @@ impl Keystore for SealedKeys {
     }
 
     fn public_keys(&self) -> Vec<PublicKey> {
-        let opened = self.opened.borrow();
-        let whole = opened.signers.values().map(|signer| signer.public_key());
-        let shares = opened.shares.values().flatten();
+        let keys = self.keys.borrow();
+        let whole = keys.signers.values().map(|signer| signer.public_key());
+        let shares = keys.shares.values().flatten();
         let shared = shares.map(|share| share.sharing().public_key());
         whole.chain(shared).cloned().collect()
     }
 
     fn problems(&self) -> KeystoreProblems {
-        self.opened.borrow().problems.clone()
+        self.keys.borrow().problems.clone()
     }
 
     fn try_again(&self) -> Result<(), String> {
@@ -135,9 +135,9 @@ impl Keystore for SealedKeys {
     }
 }
 
-impl Opener {
+impl Unsealer {
     async fn run(mut self) {
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF_MIN;
         let mut waiting: Vec<std_mpsc::Sender<()>> = Vec::new();
         loop {
             let result = self.open().await;
@@ -156,20 +156,20 @@ impl Opener {
                 done.send(()).ok();
             }
             let request = match result {
-                Ok(()) if self.opened.borrow().problems.errors.is_empty() => {
-                    pause = PAUSE_MIN;
+                Ok(()) if self.keys.borrow().problems.errors.is_empty() => {
+                    pause = BACKOFF_MIN;
                     self.refresh.recv().await
                 }
                 // Some tokens report a temporary error in the same way as a damaged file.
                 Ok(()) => {
-                    pause = pause.saturating_mul(2).clamp(PAUSE_MAX, RETRY_INTERVAL);
+                    pause = pause.saturating_mul(2).clamp(BACKOFF_MAX, FILE_BACKOFF_MAX);
                     let request = timeout(pause, self.refresh.recv()).await;
                     request.unwrap_or_default()
                 }
                 Err(error) if error.is_pin_error() => self.wait_for_pin().await,
                 Err(_) => {
-                    let request = timeout(pause.min(PAUSE_MAX), self.refresh.recv()).await;
-                    pause = pause.saturating_mul(2).min(PAUSE_MAX);
+                    let request = timeout(pause.min(BACKOFF_MAX), self.refresh.recv()).await;
+                    pause = pause.saturating_mul(2).min(BACKOFF_MAX);
                     request.unwrap_or_default()
                 }
             };
@@ -181,25 +181,25 @@ impl Opener {
     async fn open(&self) -> Result<(), HsmError> {
         let files = run_blocking(|| sealed::list(&self.dir))
             .map_err(|error| HsmError::unusable(error.to_string()))?;
-        let mut new = Opened::default();
+        let mut new = UnsealedKeys::default();
         let shares = run_blocking(|| share_file::read_all(&self.dir)).unwrap_or_else(|error| {
             new.problems.errors.push(error.what);
-            new.shares.clone_from(&self.opened.borrow().shares);
+            new.shares.clone_from(&self.keys.borrow().shares);
             Vec::new()
         });
         // An empty directory needs no token: the node may start before it has a sealed key.
         if !files.is_empty() || !shares.is_empty() {
-            let before = self.opened.borrow().clone();
+            let before = self.keys.borrow().clone();
             let pins: SharedPinStore = Arc::<CachedPinStore>::clone(&self.pins);
             let token = Ceremony::open(self.config.clone(), pins).await?;
             for (path, file) in shares {
                 let mut open = before.shares.get(&file.key()).into_iter().flatten();
-                let opened = match open.find(|share| *share.sharing() == file.sharing) {
+                let keys = match open.find(|share| *share.sharing() == file.sharing) {
                     Some(open) => Ok(Arc::clone(open)),
                     None => open_share(&token, &file).await?.map(Arc::new),
                 };
-                match opened {
-                    Ok(opened) => share::add(&mut new.shares, opened),
+                match keys {
+                    Ok(keys) => share::add(&mut new.shares, keys),
                     Err(what) => new
                         .problems
                         .errors
@@ -237,25 +237,25 @@ impl Opener {
 
     /// Publishes an error of the token. Returns whether it is new. Keys that are open stay open.
     fn report(&self, error: &HsmError) -> bool {
-        let mut opened = self.opened.borrow().clone();
+        let mut keys = self.keys.borrow().clone();
         let errors = vec![error.what.clone()];
-        let is_new = opened.problems.errors != errors;
+        let is_new = keys.problems.errors != errors;
         if is_new {
-            opened.problems.errors = errors;
-            self.publish(opened);
+            keys.problems.errors = errors;
+            self.publish(keys);
         }
         is_new
     }
 
-    fn publish(&self, opened: Opened) {
-        self.opened.send_replace(opened);
+    fn publish(&self, keys: UnsealedKeys) {
+        self.keys.send_replace(keys);
         self.changes.send_replace(());
     }
 
     /// Waits for another PIN than the rejected one, or for an operator.
     async fn wait_for_pin(&mut self) -> Option<std_mpsc::Sender<()>> {
         loop {
-            if let Ok(request) = timeout(PIN_INTERVAL, self.refresh.recv()).await {
+            if let Ok(request) = timeout(PIN_POLL_INTERVAL, self.refresh.recv()).await {
                 return request;
             }
             let pins = Arc::clone(&self.pins);

@@ -150,17 +150,17 @@ impl ShareReport {
 
 /// Says who can sign.
 impl fmt::Display for ShareReport {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut nodes: Vec<_> = self.holders.iter().map(u64::to_string).collect();
         let last = nodes.pop().unwrap_or_default();
         let (threshold, nodes) = (self.threshold, nodes.join(", "));
-        write!(out, "any {threshold} of nodes {nodes} and {last} can sign")
+        write!(f, "any {threshold} of nodes {nodes} and {last} can sign")
     }
 }
 
 impl fmt::Debug for Share {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "Share({:?})", self.report())
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Share({:?})", self.report())
     }
 }
 

@@ -203,7 +203,7 @@ impl ShareFile {
         {
             let numbers = stored
                 .iter()
-                .filter_map(|(path, _)| number(path, self.key()));
+                .filter_map(|(path, _)| file_number(path, self.key()));
             let last = numbers.filter(|number| *number != NEWEST).max();
             let next = last.unwrap_or_default().saturating_add(1);
             let old = dir.join(format!("{}.old-{next}.{EXTENSION}", self.key()));
@@ -224,7 +224,7 @@ impl ShareFile {
 const NEWEST: u32 = u32::MAX;
 
 /// Returns the number in the name of a share file, if it is named after its key.
-fn number(path: &Path, key: PublicKeyHash) -> Option<u32> {
+fn file_number(path: &Path, key: PublicKeyHash) -> Option<u32> {
     match path.file_stem()?.to_str()?.strip_prefix(&key.to_string())? {
         "" => Some(NEWEST),
         rest => rest.strip_prefix(".old-")?.parse().ok(),
@@ -242,7 +242,7 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
             let what = format!("{path} is damaged: {what}; move it away, and import the share of this node again");
             ExitError::new(Exit::Damaged, what)
         })?;
-        if number(&path, file.key()).is_none() {
+        if file_number(&path, file.key()).is_none() {
             let what = format!(
                 "{} is not named after its key; move it to another directory, and run `quorate key import --file FILE`",
                 path.display()
@@ -254,7 +254,7 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
     files.sort_by_key(|(path, file)| {
         (
             file.split.as_ref().map(|split| split.number),
-            number(path, file.key()),
+            file_number(path, file.key()),
         )
     });
     Ok(files)

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::file::no_possession;
+use super::file::no_proof_of_possession;
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{KeystoreConfig, TokenSource};
 
@@ -29,13 +29,13 @@ pub const COMMAND: &str = "pkcs11-module";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keystore of one token.
-pub(super) struct TokenKeys {
+pub(super) struct TokenKeystore {
     module: Arc<Module>,
     timing: Arc<Mutex<KeystoreTiming>>,
     _notifier: JoinSet<()>,
 }
 
-impl TokenKeys {
+impl TokenKeystore {
     /// Starts the module of a token. Notifies `changes` when its status changes.
     pub(super) fn start(
         config: TokenConfig,
@@ -57,7 +57,7 @@ impl TokenKeys {
         }
     }
 
-    fn describe(&self, status: &ModuleStatus) -> KeystoreProblems {
+    fn problems_from(&self, status: &ModuleStatus) -> KeystoreProblems {
         let name = self.name();
         let mut problems = KeystoreProblems::default();
         if let Some(error) = &status.error {
@@ -76,7 +76,7 @@ impl TokenKeys {
     }
 }
 
-impl Keystore for TokenKeys {
+impl Keystore for TokenKeystore {
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
         let status = self.module.status();
         let status = status.borrow();
@@ -86,7 +86,7 @@ impl Keystore for TokenKeys {
                 timing: Arc::clone(&self.timing),
                 public_key: public_key.clone(),
             })),
-            None => Err(self.describe(&status)),
+            None => Err(self.problems_from(&status)),
         }
     }
 
@@ -101,7 +101,7 @@ impl Keystore for TokenKeys {
     }
 
     fn problems(&self) -> KeystoreProblems {
-        self.describe(&self.module.status().borrow())
+        self.problems_from(&self.module.status().borrow())
     }
 
     fn try_again(&self) -> Result<(), String> {
@@ -147,7 +147,7 @@ impl Signer for TokenSigner {
         let (module, key) = (Arc::clone(&self.module), self.public_key.hash());
         async move {
             if permit.is_possession() {
-                return Err(no_possession());
+                return Err(no_proof_of_possession());
             }
             let signature = sign(&module, key, permit.message()).await?;
             let released = permit.into_released(signature);

@@ -38,13 +38,13 @@ impl ShimmedToken {
             module,
             home,
         };
-        let made = Command::new("softhsm2-util")
+        let output = Command::new("softhsm2-util")
             .env("SOFTHSM2_CONF", token.configuration())
             .args(["--init-token", "--free", "--label", "shim"])
             .args(["--so-pin", "5678", "--pin", "1234"])
             .output()
             .unwrap();
-        assert!(made.status.success(), "{made:?}");
+        assert!(output.status.success(), "{output:?}");
         token
     }
 
@@ -112,7 +112,7 @@ impl Running {
     }
 
     /// Waits for the process to end.
-    pub(crate) fn ended(&mut self) -> ExitStatus {
+    pub(crate) fn wait(&mut self) -> ExitStatus {
         self.0.wait().unwrap()
     }
 }

@@ -15,13 +15,13 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::Ceremony;
-use crate::error::Cause;
+use crate::error::Permanence;
 use crate::parent::module_lock::ModuleLock;
 use crate::protocol::{HsmRequest, SealingKind};
 use crate::{HsmError, HsmErrorKind};
 
 /// How often a change is tried.
-const TRIES: u32 = 3;
+const ATTEMPTS_MAX: u32 = 3;
 
 /// The pause after a failure. It grows with each try.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,9 @@ impl Ceremony {
             match self.try_change::<()>(request, &[]).await {
                 Ok(()) if errors.is_empty() => return Ok(kind.to_string()),
                 Ok(()) => return Ok(format!("{kind}, after {}", errors.join(", "))),
-                Err(error) if error.cause == Cause::Outage => return Err(advise(error)),
+                Err(error) if error.permanence == Permanence::Outage => {
+                    return Err(with_retry_advice(error));
+                }
                 // Some tokens have no clear code for what they lack, so an unclear one counts if it stays.
                 Err(error) => {
                     errors.push(format!("{kind} failed ({error})"));
@@ -52,7 +54,7 @@ impl Ceremony {
             }
         }
         summary.what = format!("no sealing key was created: {}", errors.join(", "));
-        Err(advise(summary))
+        Err(with_retry_advice(summary))
     }
 
     /// Sends a request that changes the token. `request` gets a random id for new objects.
@@ -61,7 +63,9 @@ impl Ceremony {
         request: impl Fn(Vec<u8>) -> HsmRequest,
         secret: &[u8],
     ) -> Result<T, HsmError> {
-        self.try_change(request, secret).await.map_err(advise)
+        self.try_change(request, secret)
+            .await
+            .map_err(with_retry_advice)
     }
 
     async fn try_change<T: DeserializeOwned>(
@@ -69,11 +73,11 @@ impl Ceremony {
         request: impl Fn(Vec<u8>) -> HsmRequest,
         secret: &[u8],
     ) -> Result<T, HsmError> {
-        let id = crate::child::random::<16>()?.to_vec();
+        let id = crate::child::random_bytes::<16>()?.to_vec();
         let mut before: Option<HsmError> = None;
         let mut tries = 1;
         loop {
-            let error = match self.call_alone(request(id.clone()), secret).await {
+            let error = match self.call_exclusively(request(id.clone()), secret).await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
@@ -87,11 +91,11 @@ impl Ceremony {
             sleep(PAUSE.saturating_mul(tries)).await;
             self.undo(&id).await.map_err(|failed| HsmError {
                 // No other kind of key may follow: it would log in again after a failed login.
-                cause: Cause::Outage,
+                permanence: Permanence::Outage,
                 ..failed.context(format!("{error}, and a part of a key may be left"))
             })?;
             let is_stuck = matches!(error.kind, HsmErrorKind::Process | HsmErrorKind::TimedOut);
-            if is_stuck || tries == TRIES {
+            if is_stuck || tries == ATTEMPTS_MAX {
                 return Err(error);
             }
             before = Some(error);
@@ -104,22 +108,22 @@ impl Ceremony {
     async fn undo(&mut self, id: &[u8]) -> Result<(), HsmError> {
         self.restart().await?;
         let id = id.to_vec();
-        self.call_alone(HsmRequest::Discard { id }, &[]).await
+        self.call_exclusively(HsmRequest::Discard { id }, &[]).await
     }
 
-    pub(super) async fn call_alone<T: DeserializeOwned>(
+    pub(super) async fn call_exclusively<T: DeserializeOwned>(
         &self,
         request: HsmRequest,
         secret: &[u8],
     ) -> Result<T, HsmError> {
         let lock = ModuleLock::open(&self.config, &self.pins).await;
-        let _lock = lock.for_changing().await;
+        let _lock = lock.lock_exclusive().await;
         self.call(request, secret).await
     }
 }
 
 /// Adds what to do about a failure. After a failed login, another try could lock the token.
-fn advise(mut error: HsmError) -> HsmError {
+fn with_retry_advice(mut error: HsmError) -> HsmError {
     let is_login = error.is_pin_error() || error.kind == HsmErrorKind::LoginUnclear;
     if !is_login && !error.is_refusal() && error.kind != HsmErrorKind::Unusable {
         error

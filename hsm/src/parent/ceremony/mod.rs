@@ -154,7 +154,7 @@ impl Ceremony {
         let new = self.create(request, &[]).await?;
         // The request is deleted last, because each new try needs it.
         let fingerprint = wrapped.request;
-        let closed = self.call_alone::<()>(HsmRequest::CloseCopy { fingerprint }, &[]);
+        let closed = self.call_exclusively::<()>(HsmRequest::CloseCopy { fingerprint }, &[]);
         closed.await.map_err(|error| {
             let name = &new.name;
             let what =

@@ -24,7 +24,10 @@ use tempfile::TempDir;
 use tezos::Curve;
 
 pub(crate) use pins::TestPins;
-pub(crate) use waiting::{PATIENCE, failed, key, retry, signed, signs_again, until, works};
+pub(crate) use waiting::{
+    WAIT_TIMEOUT, key, reload, sign_and_verify, wait_for_error, wait_for_status, wait_until_ready,
+    wait_until_signing,
+};
 
 /// The ids, curves and types of the keys.
 pub(crate) const CURVES: [(u8, Curve, &str); 3] = [
@@ -34,7 +37,7 @@ pub(crate) const CURVES: [(u8, Curve, &str); 3] = [
 ];
 
 /// The timeout of a signature in tests that wait for it.
-pub(crate) const SIGN: Duration = Duration::from_millis(700);
+pub(crate) const SIGN_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A token, and the fault rules of the shim.
 pub(crate) struct Token {
@@ -136,14 +139,14 @@ impl Token {
     }
 
     /// Removes the token.
-    pub(crate) fn take_away(&self) {
+    pub(crate) fn unplug(&self) {
         let (here, away) = (self.path.join("tokens"), self.path.join("away"));
         rustix::fs::rename(&here, &away).unwrap();
         fs::create_dir(here).unwrap();
     }
 
     /// Brings the token back.
-    pub(crate) fn bring_back(&self) {
+    pub(crate) fn plug_in(&self) {
         let (here, away) = (self.path.join("tokens"), self.path.join("away"));
         // In one step: an empty directory can be replaced.
         rustix::fs::rename(away, here).unwrap();
@@ -177,14 +180,14 @@ impl Token {
                 remove: ["QUORATE_TEST_SECRET".to_owned()].into(),
             },
             timeouts: Timeouts {
-                sign: SIGN,
+                sign: SIGN_TIMEOUT,
                 connect: Duration::from_secs(3),
             },
         }
     }
 
     /// Returns a configuration with long timeouts, for tests that do not wait for a timeout.
-    pub(crate) fn patient(&self) -> TokenConfig {
+    pub(crate) fn relaxed_config(&self) -> TokenConfig {
         let mut config = self.config();
         config.timeouts.sign = Duration::from_secs(5);
         config.timeouts.connect = Duration::from_secs(20);
@@ -207,13 +210,13 @@ impl Token {
         ready(self.start()).await
     }
 
-    /// Does the same with [`Self::patient`].
-    pub(crate) async fn ready_patient(&self) -> Module {
-        ready(self.start_with(self.patient())).await
+    /// Does the same with [`Self::relaxed_config`].
+    pub(crate) async fn ready_relaxed(&self) -> Module {
+        ready(self.start_with(self.relaxed_config())).await
     }
 
     /// Returns how many processes have loaded the module.
-    pub(crate) fn processes(&self) -> usize {
+    pub(crate) fn process_count(&self) -> usize {
         let mut all: Vec<_> = self.faults.log().iter().map(|call| call.pid).collect();
         all.sort_unstable();
         all.dedup();
@@ -226,14 +229,14 @@ impl Token {
     }
 
     /// Makes one call fail.
-    pub(crate) fn once(&self, function: &str, action: FaultAction) {
+    pub(crate) fn fail_once(&self, function: &str, action: FaultAction) {
         self.faults
             .add(function, &FaultRule::new(function, action).times(1));
     }
 }
 
 async fn ready(module: Module) -> Module {
-    works(&module).await;
+    wait_until_ready(&module).await;
     module
 }
 

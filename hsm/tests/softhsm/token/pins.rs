@@ -18,7 +18,7 @@ struct State {
     pin: Option<Pin>,
     rejected: Vec<(String, Pin)>,
     cannot_store: bool,
-    login_of: Option<String>,
+    login_holder: Option<String>,
     blocked_logins: usize,
     module_lock: NamedTempFile,
 }
@@ -29,7 +29,7 @@ impl TestPins {
             pin: Some(Pin::new(pin)),
             rejected: Vec::new(),
             cannot_store: false,
-            login_of: None,
+            login_holder: None,
             blocked_logins: 0,
             module_lock: NamedTempFile::new().unwrap(),
         }))
@@ -60,8 +60,8 @@ impl TestPins {
     }
 
     /// Lets another process log in, or none.
-    pub(crate) fn set_login_of(&self, process: Option<&str>) {
-        self.lock().login_of = process.map(str::to_owned);
+    pub(crate) fn set_login_holder(&self, process: Option<&str>) {
+        self.lock().login_holder = process.map(str::to_owned);
     }
 
     pub(crate) fn rejected(&self) -> usize {
@@ -82,7 +82,7 @@ impl PinStore for TestPins {
 
     fn lock_login(&self, _token: &Token) -> Result<LoginLock, String> {
         let mut state = self.lock();
-        Ok(match state.login_of.clone() {
+        Ok(match state.login_holder.clone() {
             Some(process) => {
                 state.blocked_logins += 1;
                 LoginLock::HeldBy(process)

@@ -9,7 +9,7 @@ use test_kit::wait_for;
 use tezos::{Curve, Digest, PublicKeyHash, Signature};
 
 /// How long a test waits for anything, on a slow machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the key of a module on a curve.
 pub(crate) fn key(module: &Module, curve: Curve) -> PublicKeyHash {
@@ -19,7 +19,10 @@ pub(crate) fn key(module: &Module, curve: Curve) -> PublicKeyHash {
 }
 
 /// Signs, and checks that the signature is valid and has a low s.
-pub(crate) async fn signed(module: &Module, key: PublicKeyHash) -> Result<Signature, HsmError> {
+pub(crate) async fn sign_and_verify(
+    module: &Module,
+    key: PublicKeyHash,
+) -> Result<Signature, HsmError> {
     let known = module.status().borrow().keys.get(&key).cloned();
     let mut message = [0; 40];
     getrandom::fill(&mut message).unwrap();
@@ -27,8 +30,8 @@ pub(crate) async fn signed(module: &Module, key: PublicKeyHash) -> Result<Signat
     let known = match known {
         Some(known) => known,
         // It has reconnected, and signed just before the status changed.
-        None => until(module, "the key that signed", |now| {
-            now.keys.contains_key(&key)
+        None => wait_for_status(module, "the key that signed", |status| {
+            status.keys.contains_key(&key)
         })
         .await
         .keys[&key]
@@ -39,14 +42,15 @@ pub(crate) async fn signed(module: &Module, key: PublicKeyHash) -> Result<Signat
 }
 
 /// Signs until it succeeds: a request fails too if the module has not noticed the error yet.
-pub(crate) async fn signs_again(module: &Module, key: PublicKeyHash) {
+pub(crate) async fn wait_until_signing(module: &Module, key: PublicKeyHash) {
     let sign = async || {
-        signed(module, key)
+        sign_and_verify(module, key)
             .await
             .map_err(|error| format!("{error:?}"))
     };
     // The outer timeout also catches a request that never returns.
-    let result = tokio::time::timeout(PATIENCE, wait_for("a signature", PATIENCE, sign)).await;
+    let result =
+        tokio::time::timeout(WAIT_TIMEOUT, wait_for("a signature", WAIT_TIMEOUT, sign)).await;
     let status = module.status().borrow().clone();
     assert!(
         matches!(result, Ok(Ok(_))),
@@ -55,13 +59,13 @@ pub(crate) async fn signs_again(module: &Module, key: PublicKeyHash) {
 }
 
 /// Waits until the status of a module meets a condition.
-pub(crate) async fn until(
+pub(crate) async fn wait_for_status(
     module: &Module,
     what: &str,
     holds: impl Fn(&ModuleStatus) -> bool,
 ) -> ModuleStatus {
     let mut status = module.status();
-    let waited = tokio::time::timeout(PATIENCE, status.wait_for(|now| holds(now))).await;
+    let waited = tokio::time::timeout(WAIT_TIMEOUT, status.wait_for(|status| holds(status))).await;
     match waited {
         Ok(held) => held.unwrap().clone(),
         Err(_elapsed) => panic!(
@@ -72,20 +76,21 @@ pub(crate) async fn until(
 }
 
 /// Allows to try rejected PINs again, and opens the token again, like `quorate key reload`.
-pub(crate) fn retry(module: &Module) -> Receiver<()> {
+pub(crate) fn reload(module: &Module) -> Receiver<()> {
     module.retry_pins().unwrap();
     module.refresh()
 }
 
 /// Waits until a module has no error.
-pub(crate) async fn works(module: &Module) -> ModuleStatus {
-    until(module, "a working module", |now| now.error.is_none()).await
+pub(crate) async fn wait_until_ready(module: &Module) -> ModuleStatus {
+    wait_for_status(module, "a working module", |status| status.error.is_none()).await
 }
 
 /// Waits until a module has an error with this text.
-pub(crate) async fn failed(module: &Module, words: &str) -> ModuleStatus {
-    until(module, words, |now| {
-        now.error
+pub(crate) async fn wait_for_error(module: &Module, words: &str) -> ModuleStatus {
+    wait_for_status(module, words, |status| {
+        status
+            .error
             .as_ref()
             .is_some_and(|error| error.what.contains(words))
     })

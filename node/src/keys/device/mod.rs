@@ -37,12 +37,12 @@ use tokio::time::{Instant, timeout};
 
 pub(crate) use self::state::TRIAL_AFTER;
 pub use self::state::{Answer, Attempt};
-use self::state::{Key, PATIENCE, Position, State};
+use self::state::{DeviceState, KeyState, Position, RESPONSE_TIME_MAX};
 pub use self::wire::{Allowed, Wire, WireError, ask_public_key};
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 
 /// The keystore of one signer.
-pub(super) struct DeviceKeys {
+pub(super) struct DeviceKeystore {
     device: Arc<Device>,
     runtime: Handle,
     _checker: JoinSet<()>,
@@ -53,14 +53,14 @@ struct Device {
     /// The time limit of a request, from when it is sent.
     limit: Duration,
     queue: Arc<Mutex<()>>,
-    state: watch::Sender<State>,
+    state: watch::Sender<DeviceState>,
     changes: watch::Sender<()>,
 }
 
 /// The right to send a request.
-type Turn = OwnedMutexGuard<()>;
+type QueueGuard = OwnedMutexGuard<()>;
 
-impl DeviceKeys {
+impl DeviceKeystore {
     /// Starts the checks. Notifies `changes` when a key may have come or gone.
     pub(super) fn start(
         wire: Box<dyn Wire>,
@@ -68,10 +68,13 @@ impl DeviceKeys {
         limit: Duration,
         changes: watch::Sender<()>,
     ) -> Self {
-        let keys = keys.into_iter().map(|key| (key, Key::default())).collect();
-        let state = watch::Sender::new(State {
+        let keys = keys
+            .into_iter()
+            .map(|key| (key, KeyState::default()))
+            .collect();
+        let state = watch::Sender::new(DeviceState {
             keys,
-            ..State::default()
+            ..DeviceState::default()
         });
         let device = Arc::new(Device {
             wire,
@@ -81,7 +84,7 @@ impl DeviceKeys {
             changes,
         });
         let mut checker = JoinSet::new();
-        checker.spawn(runtime::within(Arc::clone(&device).keep_checking()));
+        checker.spawn(runtime::within(Arc::clone(&device).run_health_checks()));
         Self {
             device,
             runtime: Handle::current(),
@@ -89,7 +92,7 @@ impl DeviceKeys {
         }
     }
 
-    /// Returns each key, with its [`State::attempt`].
+    /// Returns each key, with its [`DeviceState::attempt`].
     pub(super) fn keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
         let state = self.device.state.borrow();
         state
@@ -105,28 +108,28 @@ impl DeviceKeys {
         let due = state
             .keys
             .iter()
-            .filter(|(hash, key)| state.ready(hash).is_some() && key.is_due_for_trial());
+            .filter(|(hash, key)| state.ready_key(hash).is_some() && key.is_due_for_trial());
         due.map(|(hash, _)| *hash).collect()
     }
 
     pub(super) fn is_healthy(&self, key: &PublicKeyHash) -> bool {
         let state = self.device.state.borrow();
-        state.ready(key).is_some() && state.attempt(key).is_none()
+        state.ready_key(key).is_some() && state.attempt(key).is_none()
     }
 
     /// Describes the failure of a key that is ready.
     pub(super) fn failure(&self, key: &PublicKeyHash) -> Option<SignError> {
         let state = self.device.state.borrow();
         state
-            .ready(key)
+            .ready_key(key)
             .and_then(|_| self.device.problem(&state, key))
     }
 }
 
-impl Keystore for DeviceKeys {
+impl Keystore for DeviceKeystore {
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
         let state = self.device.state.borrow();
-        match (state.ready(key), self.device.problem(&state, key)) {
+        match (state.ready_key(key), self.device.problem(&state, key)) {
             (Some(key), _) => Ok(Arc::new(DeviceSigner {
                 device: Arc::clone(&self.device),
                 key: key.clone(),
@@ -149,7 +152,7 @@ impl Keystore for DeviceKeys {
         state
             .keys
             .keys()
-            .filter_map(|key| state.ready(key))
+            .filter_map(|key| state.ready_key(key))
             .cloned()
             .collect()
     }
@@ -171,7 +174,7 @@ impl Keystore for DeviceKeys {
 
     fn try_again(&self) -> Result<(), String> {
         self.device
-            .change(|state| state.keys.values_mut().for_each(Key::forget_failure));
+            .change(|state| state.keys.values_mut().for_each(KeyState::clear_failure));
         Ok(())
     }
 
@@ -179,7 +182,7 @@ impl Keystore for DeviceKeys {
         let ((done, result), device, keys) = (channel(), Arc::clone(&self.device), self.keys());
         self.runtime.spawn(async move {
             for key in keys.into_keys() {
-                device.check(&device.turn().await, key).await;
+                device.check(&device.lock_queue().await, key).await;
             }
             done.send(()).ok();
         });
@@ -200,12 +203,12 @@ impl Device {
         format!("the signer at {}", self.wire)
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut DeviceState)) {
         self.state.send_modify(change);
         self.changes.send_replace(());
     }
 
-    fn note_signature(&self, hash: PublicKeyHash) {
+    fn record_signature(&self, hash: PublicKeyHash) {
         let had_failed = self
             .state
             .borrow()
@@ -213,19 +216,19 @@ impl Device {
             .get(&hash)
             .is_some_and(|key| key.failure().is_some());
         self.state
-            .send_modify(|state| state.key(hash).note_signature());
+            .send_modify(|state| state.key(hash).record_signature());
         if had_failed {
             tracing::info!(key = %hash, "{} is signing again", self.name());
         }
     }
 
     /// Says what is wrong with a key, and what to do.
-    fn problem(&self, state: &State, hash: &PublicKeyHash) -> Option<SignError> {
+    fn problem(&self, state: &DeviceState, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
-        let (what, restarting) = match (&state.silent, &key.checked) {
+        let (what, restarting) = match (&state.silent, &key.last_check) {
             (Some((since, why)), _) => (
                 format!("does not answer ({why}); it is stopped, or its device is slow or hung"),
-                since.elapsed() < PATIENCE,
+                since.elapsed() < RESPONSE_TIME_MAX,
             ),
             (None, None) => ("is not checked yet".to_owned(), true),
             (None, Some(Ok(_))) => return key.failure().map(|failure| SignError::new(&failure.what)),
@@ -251,14 +254,14 @@ impl Device {
         })
     }
 
-    async fn turn(&self) -> Turn {
+    async fn lock_queue(&self) -> QueueGuard {
         Arc::clone(&self.queue).lock_owned().await
     }
 
     /// Sends a request, and notes whether the signer answers in time.
     async fn exchange<T>(
         &self,
-        _: &Turn,
+        _: &QueueGuard,
         request: impl Future<Output = Result<T, WireError>>,
     ) -> Result<T, WireError> {
         let (mut request, late) = (pin!(request), || {
@@ -272,7 +275,7 @@ impl Device {
                     state.set_silent(Some(late()));
                     state.timing.overdue_request = Some(started);
                 });
-                let answer = timeout(PATIENCE.saturating_sub(self.limit), request).await;
+                let answer = timeout(RESPONSE_TIME_MAX.saturating_sub(self.limit), request).await;
                 answer.unwrap_or_else(|_elapsed| Err(WireError::Silent(late())))
             }
         };
@@ -291,7 +294,7 @@ impl Device {
     }
 
     /// Does some work, unless the signer is silent before its end.
-    async fn unless_silent<T>(&self, work: impl Future<Output = T>) -> Result<T, WireError> {
+    async fn unless_unreachable<T>(&self, work: impl Future<Output = T>) -> Result<T, WireError> {
         let mut state = self.state.subscribe();
         let silent = async {
             state
@@ -308,11 +311,11 @@ impl Device {
         }
     }
 
-    async fn keep_checking(self: Arc<Self>) {
+    async fn run_health_checks(self: Arc<Self>) {
         let mut state = self.state.subscribe();
         loop {
             // First, because the request in progress may make a check needless.
-            let turn = self.turn().await;
+            let turn = self.lock_queue().await;
             let Some((left, key)) = state.borrow_and_update().next_check() else {
                 return;
             };
@@ -325,13 +328,13 @@ impl Device {
         }
     }
 
-    async fn check(&self, turn: &Turn, hash: PublicKeyHash) {
+    async fn check(&self, turn: &QueueGuard, hash: PublicKeyHash) {
         let before = self
             .state
             .borrow()
             .keys
             .get(&hash)
-            .and_then(|key| key.checked.clone());
+            .and_then(|key| key.last_check.clone());
         let has_passed_check = self
             .state
             .borrow()
@@ -359,13 +362,13 @@ impl Device {
             Ok(_) => tracing::info!(key = %hash, "{} is ready", self.name()),
             Err(error) => tracing::warn!(key = %hash, %error, "{} failed its check", self.name()),
         }
-        self.change(|state| state.key(hash).note_check(result));
+        self.change(|state| state.key(hash).record_check(result));
     }
 }
 
 /// Identifies a consensus message that is sent to the device.
 #[derive(Clone, Copy)]
-struct Consensus {
+struct ConsensusRequest {
     kind: Kind,
     position: Position,
     attempt: Attempt,
@@ -380,8 +383,11 @@ struct DeviceSigner {
 
 impl DeviceSigner {
     /// Waits for the requests before this one, while the signer answers.
-    async fn wait(&self) -> Result<Turn, SignError> {
-        let turn = self.device.unless_silent(self.device.turn()).await;
+    async fn wait(&self) -> Result<QueueGuard, SignError> {
+        let turn = self
+            .device
+            .unless_unreachable(self.device.lock_queue())
+            .await;
         turn.map_err(|why| SignError {
             what: format!("{} does not answer ({why})", self.device.name()),
             restarting: true,
@@ -391,9 +397,9 @@ impl DeviceSigner {
     /// Asks for a signature in a separate task, which outlives the time limit. It keeps that of a consensus message.
     async fn ask(
         &self,
-        turn: Turn,
+        turn: QueueGuard,
         message: &[u8],
-        consensus: Option<Consensus>,
+        consensus: Option<ConsensusRequest>,
     ) -> Result<Signature, WireError> {
         let Self { device, key } = self.clone();
         let message = Allowed(message.to_vec());
@@ -406,7 +412,7 @@ impl DeviceSigner {
             let request = async {
                 let started = Instant::now();
                 let signature = device.wire.sign(&key, &message).await?;
-                let Some(Consensus {
+                let Some(ConsensusRequest {
                     kind,
                     position,
                     attempt,
@@ -420,14 +426,14 @@ impl DeviceSigner {
                     && key.verify(message.bytes(), &signature).is_ok();
                 device.state.send_modify(|state| {
                     state.timing.record_signature(started);
-                    state.key(key.hash()).note_position(position);
+                    state.key(key.hash()).record_position(position);
                     state
                         .key(key.hash())
                         .kept
                         .insert(kind, (attempt.message, signature.clone()));
                 });
                 if is_late_and_valid {
-                    device.note_signature(key.hash());
+                    device.record_signature(key.hash());
                 }
                 Ok(signature)
             };
@@ -436,7 +442,7 @@ impl DeviceSigner {
             answer
         });
         self.device
-            .unless_silent(task)
+            .unless_unreachable(task)
             .await?
             .map_err(|ended| WireError::Silent(ended.to_string()))?
     }
@@ -457,7 +463,7 @@ impl DeviceSigner {
             .borrow()
             .keys
             .get(&hash)
-            .is_some_and(|key| key.has_passed(position));
+            .is_some_and(|key| key.has_signed_after(position));
         let kept = device
             .state
             .borrow()
@@ -470,7 +476,7 @@ impl DeviceSigner {
                 self.ask(
                     turn,
                     grant.message(),
-                    Some(Consensus {
+                    Some(ConsensusRequest {
                         kind,
                         position,
                         attempt,
@@ -483,7 +489,7 @@ impl DeviceSigner {
         let (why, restarting) = match answer.map(|signature| grant.into_signed(signature)) {
             Ok(Ok(signed)) => {
                 if is_new {
-                    device.note_signature(hash);
+                    device.record_signature(hash);
                 }
                 return Ok(signed);
             }
@@ -509,7 +515,7 @@ impl DeviceSigner {
             at.round
         );
         tracing::warn!(key = %hash, "{what}");
-        device.change(|state| state.key(hash).note_failure(attempt, what.clone()));
+        device.change(|state| state.key(hash).record_failure(attempt, what.clone()));
         Err(SignError { what, restarting })
     }
 

@@ -11,11 +11,11 @@ use super::WireError;
 use crate::keys::KeystoreTiming;
 
 /// How long an answer may take. For so long, a silent signer also counts as restarting.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 /// A key is checked after this time without a signature.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The same after an error.
-const RETRY: Duration = Duration::from_secs(2);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long after a failure a device is tried again although another one works.
 pub(crate) const TRIAL_AFTER: Duration = Duration::from_secs(60);
 
@@ -42,25 +42,25 @@ pub enum Answer {
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct DeviceState {
     /// Since when the signer has not answered, and why. It then gets only checks.
     pub(super) silent: Option<(Instant, String)>,
     /// The consensus message that it works on.
     pub(super) pending: Option<Attempt>,
     pub(super) timing: KeystoreTiming,
-    pub(super) keys: BTreeMap<PublicKeyHash, Key>,
+    pub(super) keys: BTreeMap<PublicKeyHash, KeyState>,
 }
 
 #[derive(Default)]
-pub(super) struct Key {
+pub(super) struct KeyState {
     /// The result of the last check, if there was one.
-    pub(super) checked: Option<Result<PublicKey, WireError>>,
+    pub(super) last_check: Option<Result<PublicKey, WireError>>,
     /// Whether a check has ever passed with a response that we recognize.
     pub(super) has_passed_check: bool,
     /// When it has last signed or was checked.
-    seen_at: Option<Instant>,
+    last_active_at: Option<Instant>,
     /// When it has first failed after that.
-    doubted_at: Option<Instant>,
+    first_failed_at: Option<Instant>,
     failure: Option<Failure>,
     /// The highest position that it has signed on each chain.
     highest: BTreeMap<ChainId, Position>,
@@ -97,8 +97,8 @@ impl Position {
     }
 }
 
-impl State {
-    pub(super) fn key(&mut self, key: PublicKeyHash) -> &mut Key {
+impl DeviceState {
+    pub(super) fn key(&mut self, key: PublicKeyHash) -> &mut KeyState {
         self.keys.entry(key).or_default()
     }
 
@@ -112,10 +112,10 @@ impl State {
     }
 
     /// Returns the public key, if the device may be asked for a signature.
-    pub(super) fn ready(&self, key: &PublicKeyHash) -> Option<&PublicKey> {
+    pub(super) fn ready_key(&self, key: &PublicKeyHash) -> Option<&PublicKey> {
         self.keys
             .get(key)?
-            .checked
+            .last_check
             .as_ref()?
             .as_ref()
             .ok()
@@ -127,7 +127,7 @@ impl State {
         let key = self
             .keys
             .get(hash)
-            .filter(|key| matches!(key.checked, Some(Ok(_))))?;
+            .filter(|key| matches!(key.last_check, Some(Ok(_))))?;
         let attempt = if self.silent.is_some() {
             self.pending?
         } else {
@@ -144,11 +144,15 @@ impl State {
     /// Returns how long it is until the next check, and its key.
     pub(super) fn next_check(&self) -> Option<(Duration, PublicKeyHash)> {
         let all = self.keys.iter().map(|(hash, key)| {
-            let is_well = key.doubted_at.is_none() && self.ready(hash).is_some();
+            let is_well = key.first_failed_at.is_none() && self.ready_key(hash).is_some();
             (
-                key.doubted_at
-                    .or(key.seen_at)
-                    .and_then(|at| at.checked_add(if is_well { IDLE } else { RETRY })),
+                key.first_failed_at.or(key.last_active_at).and_then(|at| {
+                    at.checked_add(if is_well {
+                        IDLE_CHECK_INTERVAL
+                    } else {
+                        RECHECK_INTERVAL
+                    })
+                }),
                 *hash,
             )
         });
@@ -161,7 +165,7 @@ impl State {
     }
 }
 
-impl Key {
+impl KeyState {
     pub(super) const fn failure(&self) -> Option<&Failure> {
         self.failure.as_ref()
     }
@@ -173,17 +177,17 @@ impl Key {
 
     /// Returns whether the device has signed a later message. A Ledger has one watermark for all kinds of message, so
     /// it is right to refuse a preattestation that arrives after its attestation, for example.
-    pub(super) fn has_passed(&self, position: Position) -> bool {
+    pub(super) fn has_signed_after(&self, position: Position) -> bool {
         self.highest
             .get(&position.chain)
             .is_some_and(|highest| *highest > position)
     }
 
-    pub(super) fn forget_failure(&mut self) {
+    pub(super) fn clear_failure(&mut self) {
         self.failure = None;
     }
 
-    pub(super) fn note_failure(&mut self, attempt: Attempt, what: String) {
+    pub(super) fn record_failure(&mut self, attempt: Attempt, what: String) {
         // A late signature can arrive between the timeout and this call.
         if self
             .kept
@@ -197,28 +201,29 @@ impl Key {
             what,
             at: Instant::now(),
         });
-        self.doubted_at.get_or_insert_with(Instant::now);
+        self.first_failed_at.get_or_insert_with(Instant::now);
     }
 
     /// Notes a valid signature, however late it was.
-    pub(super) fn note_signature(&mut self) {
+    pub(super) fn record_signature(&mut self) {
         self.failure = None;
-        self.doubted_at = None;
-        self.seen_at = Some(Instant::now());
+        self.first_failed_at = None;
+        self.last_active_at = Some(Instant::now());
     }
 
     /// Notes that the device has raised its own watermark to `position`.
-    pub(super) fn note_position(&mut self, position: Position) {
-        if !self.has_passed(position) {
+    pub(super) fn record_position(&mut self, position: Position) {
+        if !self.has_signed_after(position) {
             self.highest.insert(position.chain, position);
         }
     }
 
-    pub(super) fn note_check(&mut self, result: Result<PublicKey, WireError>) {
+    pub(super) fn record_check(&mut self, result: Result<PublicKey, WireError>) {
         // The check has seen the cause of the failure, and now its end.
-        if result.is_ok() && matches!(self.checked, Some(Err(_))) {
-            self.forget_failure();
+        if result.is_ok() && matches!(self.last_check, Some(Err(_))) {
+            self.clear_failure();
         }
-        (self.checked, self.doubted_at, self.seen_at) = (Some(result), None, Some(Instant::now()));
+        (self.last_check, self.first_failed_at, self.last_active_at) =
+            (Some(result), None, Some(Instant::now()));
     }
 }

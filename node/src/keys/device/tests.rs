@@ -1,22 +1,26 @@
 //! The two protocols against the stand-in, and when a failure ends.
 
-use test_kit::device::{Device as StandIn, Model, Trouble};
+use test_kit::device::{Device as MockDevice, Model, Trouble};
 use tezos::{Curve, SecretKey};
 use tokio::time::advance;
 
 use super::*;
 use crate::config::SignerAddress;
 
-fn stand_in(model: Model, scheme: &str, curve: Curve) -> (Arc<StandIn>, SignerAddress, PublicKey) {
+fn start_mock(
+    model: Model,
+    scheme: &str,
+    curve: Curve,
+) -> (Arc<MockDevice>, SignerAddress, PublicKey) {
     let secret = SecretKey::generate(curve).unwrap();
     let key = secret.public_key().clone();
-    let device = StandIn::start(model, &format!("{scheme}://127.0.0.1:0"), [secret].into());
+    let device = MockDevice::start(model, &format!("{scheme}://127.0.0.1:0"), [secret].into());
     let address = device.address.parse().unwrap();
     (device, address, key)
 }
 
 #[tokio::test]
-async fn a_check_finds_each_dead_device_without_a_consensus_message() {
+async fn health_check_detects_every_fault_without_a_consensus_message() {
     for (model, scheme, curve) in [
         (Model::OctezSigner, "tcp", Curve::Ed25519),
         (Model::Ledger, "tcp", Curve::Secp256k1),
@@ -26,7 +30,7 @@ async fn a_check_finds_each_dead_device_without_a_consensus_message() {
         (Model::SignatoryDynamodb, "http", Curve::P256),
         (Model::Tacoinfra, "http", Curve::P256),
     ] {
-        let (device, wire, key) = stand_in(model, scheme, curve);
+        let (device, wire, key) = start_mock(model, scheme, curve);
         assert_eq!(wire.public_key(key.hash()).await.as_ref(), Ok(&key));
         assert_eq!(wire.check(&key).await, Ok(()), "{model:?}");
         use Trouble::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
@@ -39,7 +43,7 @@ async fn a_check_finds_each_dead_device_without_a_consensus_message() {
             EndlessAnswer,
         ] {
             device.state().trouble = Some(trouble);
-            let error = timeout(PATIENCE * 3, wire.check(&key))
+            let error = timeout(RESPONSE_TIME_MAX * 3, wire.check(&key))
                 .await
                 .unwrap()
                 .unwrap_err()
@@ -63,14 +67,14 @@ async fn a_check_finds_each_dead_device_without_a_consensus_message() {
 
 /// Sets the 403 message of a signer, and returns whether its key passes the next check.
 async fn passes_check(
-    keys: &DeviceKeys,
-    signer: &StandIn,
+    keys: &DeviceKeystore,
+    signer: &MockDevice,
     key: &PublicKey,
     forbidden: Option<&'static str>,
 ) -> bool {
     signer.state().forbidden = forbidden;
     keys.device
-        .check(&keys.device.turn().await, key.hash())
+        .check(&keys.device.lock_queue().await, key.hash())
         .await;
     keys.is_healthy(&key.hash())
 }
@@ -78,12 +82,12 @@ async fn passes_check(
 #[tokio::test]
 async fn an_unfamiliar_403_passes_the_check_only_if_the_signer_has_always_answered_that_way() {
     const UNFAMILIAR: Option<&str> = Some("only consensus messages, please");
-    let (signer, wire, key) = stand_in(Model::Signatory, "http", Curve::P256);
+    let (signer, wire, key) = start_mock(Model::Signatory, "http", Curve::P256);
     signer.state().forbidden = UNFAMILIAR;
-    let keys = DeviceKeys::start(
+    let keys = DeviceKeystore::start(
         Box::new(wire),
         [key.hash()],
-        PATIENCE,
+        RESPONSE_TIME_MAX,
         watch::Sender::default(),
     );
 
@@ -108,7 +112,7 @@ async fn an_unfamiliar_403_passes_the_check_only_if_the_signer_has_always_answer
 }
 
 #[test]
-fn a_foreign_error_is_one_short_line_without_secrets() {
+fn an_upstream_error_is_reduced_to_one_short_line_without_secrets() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
     let message = format!(
         "<html>\n<b>no</b>\x1b[2J run `reboot` {} {}",
@@ -151,20 +155,20 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
         message: Digest::of(&[1]),
         answer: Answer::Failed,
     };
-    let mut key = Key::default();
-    key.note_failure(attempt, String::new());
+    let mut key = KeyState::default();
+    key.record_failure(attempt, String::new());
     advance(Duration::from_secs(59)).await;
     assert!(!key.is_due_for_trial());
 
     advance(Duration::from_secs(86_400)).await;
-    key.note_check(Ok(public.clone()));
+    key.record_check(Ok(public.clone()));
     assert!(key.failure().is_some() && key.is_due_for_trial());
-    key.note_signature();
+    key.record_signature();
     assert!(key.failure().is_none());
 
-    key.note_failure(attempt, String::new());
-    key.note_check(Err(WireError::Silent(String::new())));
-    key.note_check(Ok(public));
+    key.record_failure(attempt, String::new());
+    key.record_check(Err(WireError::Silent(String::new())));
+    key.record_check(Ok(public));
     assert!(
         key.failure().is_none(),
         "the checks saw the outage and its end"
@@ -173,10 +177,10 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
 
 #[test]
 fn a_device_is_right_to_refuse_only_messages_before_its_highest_signature() {
-    let mut key = Key::default();
-    key.note_position(position(Kind::Attestation, 5));
-    key.note_position(position(Kind::Block, 4));
-    assert!(key.has_passed(position(Kind::Preattestation, 5)));
-    assert!(!key.has_passed(position(Kind::Attestation, 5)));
-    assert!(!key.has_passed(position(Kind::Block, 6)));
+    let mut key = KeyState::default();
+    key.record_position(position(Kind::Attestation, 5));
+    key.record_position(position(Kind::Block, 4));
+    assert!(key.has_signed_after(position(Kind::Preattestation, 5)));
+    assert!(!key.has_signed_after(position(Kind::Attestation, 5)));
+    assert!(!key.has_signed_after(position(Kind::Block, 6)));
 }

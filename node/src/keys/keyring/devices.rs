@@ -6,7 +6,7 @@ use tezos::PublicKeyHash;
 
 use super::Keyring;
 use crate::config::{KeystoreConfig, Times};
-use crate::keys::device::{Attempt, DeviceKeys, Wire};
+use crate::keys::device::{Attempt, DeviceKeystore, Wire};
 use crate::keys::{Keystore as _, SignError};
 
 impl Keyring {
@@ -15,7 +15,7 @@ impl Keyring {
         let keyring = Self::default();
         keyring
             .devices
-            .set(vec![DeviceKeys::start(
+            .set(vec![DeviceKeystore::start(
                 wire,
                 keys,
                 Times::DEVICE_TIMEOUT,
@@ -34,13 +34,13 @@ impl Keyring {
                 .extend(&device.keys);
         }
         let start = |((address, limit), keys)| {
-            DeviceKeys::start(Box::new(address), keys, limit, self.changes.clone())
+            DeviceKeystore::start(Box::new(address), keys, limit, self.changes.clone())
         };
         self.devices
             .get_or_init(|| all.into_iter().map(start).collect());
     }
 
-    pub(super) fn devices(&self) -> impl Iterator<Item = &DeviceKeys> {
+    pub(super) fn devices(&self) -> impl Iterator<Item = &DeviceKeystore> {
         self.devices.get().into_iter().flatten()
     }
 
@@ -54,7 +54,7 @@ impl Keyring {
 
     /// Returns the keys in devices, each with the message that it has failed although it is ready.
     pub(crate) fn device_keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
-        self.devices().flat_map(DeviceKeys::keys).collect()
+        self.devices().flat_map(DeviceKeystore::keys).collect()
     }
 
     /// Describes that failure. The key still has a signer, for the case that no other node can sign.
@@ -64,7 +64,7 @@ impl Keyring {
 
     /// Returns the failed device keys that are due for another try.
     pub(crate) fn trial_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
-        self.devices().flat_map(DeviceKeys::trial_keys)
+        self.devices().flat_map(DeviceKeystore::trial_keys)
     }
 
     /// Returns whether `key` is in a device that passes its checks and has no failure.

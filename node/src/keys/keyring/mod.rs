@@ -14,12 +14,12 @@ use rules::state::{SignatureMode, State};
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
 
-use super::device::DeviceKeys;
+use super::device::DeviceKeystore;
 use super::file_store::FileKeystore;
 use super::pin::PinSource;
-use super::sealed_store::SealedKeys;
+use super::sealed_store::SealedKeystore;
 use super::shared_keys::SharedKeys;
-use super::token::{TokenKeys, token_config};
+use super::token::{TokenKeystore, token_config};
 use super::{KeyStatus, Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{Config, KeystoreConfig};
 use crate::exit::{Exit, ExitError};
@@ -40,7 +40,7 @@ pub struct Keyring {
     node: OnceLock<u64>,
     /// The other keystores. Empty until [`Self::start`].
     stores: OnceLock<Vec<Arc<dyn Keystore>>>,
-    devices: OnceLock<Vec<DeviceKeys>>,
+    devices: OnceLock<Vec<DeviceKeystore>>,
     changes: watch::Sender<()>,
 }
 
@@ -98,8 +98,8 @@ impl Keyring {
                 let pins = Arc::new(PinSource::new(token.pin.clone(), data_dir));
                 let changes = self.changes.clone();
                 stores.push(match dir {
-                    None => Arc::new(TokenKeys::start(config, pins, changes)),
-                    Some(dir) => Arc::new(SealedKeys::start(dir, config, pins, changes)),
+                    None => Arc::new(TokenKeystore::start(config, pins, changes)),
+                    Some(dir) => Arc::new(SealedKeystore::start(dir, config, pins, changes)),
                 });
             }
             stores

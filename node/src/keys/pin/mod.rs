@@ -44,7 +44,7 @@ const FORMAT: u32 = 1;
 pub struct PinSource {
     source: Option<PasswordSource>,
     /// The version of the file from which the last PIN was read.
-    read_from: Mutex<Option<String>>,
+    pin_file_version: Mutex<Option<String>>,
     dir: PathBuf,
     /// The token of the last login.
     token: Mutex<Option<Token>>,
@@ -74,7 +74,7 @@ impl PinSource {
     pub fn new(source: Option<PasswordSource>, data_dir: &Path) -> Self {
         Self {
             source,
-            read_from: Mutex::default(),
+            pin_file_version: Mutex::default(),
             dir: data_dir.join(DIR),
             token: Mutex::default(),
         }
@@ -82,7 +82,7 @@ impl PinSource {
 
     /// Reads the file of a token. If it exists but cannot be read, no PIN may be tried.
     fn rejected(&self, id: &str) -> Result<Option<RejectedPins>, String> {
-        let path = self.file(id, "json");
+        let path = self.path_for(id, "json");
         let failed = |what: String| {
             let path = path.display();
             format!(
@@ -102,28 +102,28 @@ impl PinSource {
         }
     }
 
-    fn file(&self, id: &str, extension: &str) -> PathBuf {
+    fn path_for(&self, id: &str, extension: &str) -> PathBuf {
         let digest = ring::digest::digest(&ring::digest::SHA256, id.as_bytes());
         let short = digest.as_ref().get(..12).unwrap_or_default();
         self.dir.join(hex::encode(short)).with_extension(extension)
     }
 
     /// Returns the file that exists if the token has accepted the PIN that was read last.
-    fn worked_file(&self, token: &Token) -> Option<PathBuf> {
-        let version = self.read_from.lock().clone()?;
-        Some(self.file(&format!("{}\n{version}", token.id()), "worked"))
+    fn accepted_marker(&self, token: &Token) -> Option<PathBuf> {
+        let version = self.pin_file_version.lock().clone()?;
+        Some(self.path_for(&format!("{}\n{version}", token.id()), "worked"))
     }
 }
 
 /// Returns the id of a token before version 0.3. The PINs that were rejected then still count, and a node of that
 /// version may hold its lock.
-fn earlier_id(token: &Token) -> String {
+fn legacy_id(token: &Token) -> String {
     format!("{}\n{}", token.manufacturer, token.serial)
 }
 
 /// Returns a text that changes with the file of a PIN. It leaves out the size, which is the length of the PIN, and the
 /// number of the disk, which a reboot may change.
-fn version(source: &PasswordSource) -> Option<String> {
+fn file_version(source: &PasswordSource) -> Option<String> {
     let changed = |path: PathBuf| {
         let file = path.metadata().ok()?;
         Some((file.ctime(), file.ctime_nsec(), file.ino()))
@@ -133,7 +133,7 @@ fn version(source: &PasswordSource) -> Option<String> {
     if let PasswordSource::Credential(name) = source
         && source.path()?.starts_with("/run/credentials")
     {
-        version = version.min(changed(credential::original(name).path)?);
+        version = version.min(changed(credential::backing_file(name).path)?);
     }
     let (seconds, nanoseconds, inode) = version;
     Some(format!("{inode} {seconds} {nanoseconds}"))
@@ -144,9 +144,10 @@ impl PinStore for PinSource {
         let source = self.source.as_ref().ok_or(
             "the token needs a PIN; write pin_file, pin_credential or pin_variable in its [[keystore]], and restart the node",
         )?;
-        let before = version(source);
+        let before = file_version(source);
         let pin = source.read().map_err(|error| error.to_string())?;
-        *self.read_from.lock() = before.filter(|before| version(source).as_ref() == Some(before));
+        *self.pin_file_version.lock() =
+            before.filter(|before| file_version(source).as_ref() == Some(before));
         match pin.unseen() {
             Some(what) => Err(format!(
                 "the PIN in {source} has {what}, so it was not tried; remove that"
@@ -159,18 +160,19 @@ impl PinStore for PinSource {
         *self.token.lock() = Some(token.clone());
         let files = [
             self.rejected(&token.id())?,
-            self.rejected(&earlier_id(token))?,
+            self.rejected(&legacy_id(token))?,
         ];
         let mut hashes = files.iter().flatten().flat_map(|file| &file.rejected);
         Ok(hashes.any(|hash| hash.matches(pin)))
     }
 
     fn has_worked(&self, token: &Token) -> bool {
-        self.worked_file(token).is_some_and(|file| file.exists())
+        self.accepted_marker(token)
+            .is_some_and(|file| file.exists())
     }
 
     fn set_worked(&self, token: &Token, worked: bool) -> Result<(), String> {
-        let stored = match self.worked_file(token) {
+        let stored = match self.accepted_marker(token) {
             Some(file) if worked => {
                 disk::create_dir(&self.dir).and_then(|()| disk::write_atomically(&file, &[]))
             }
@@ -185,7 +187,7 @@ impl PinStore for PinSource {
         if !self.dir.is_dir() {
             disk::create_dir(&self.dir).map_err(|error| failed(error.to_string()))?;
         }
-        FileLock::try_lock(&self.file(&earlier_id(token), "lock"))
+        FileLock::try_lock(&self.path_for(&legacy_id(token), "lock"))
             .map_err(|error| failed(error.to_string()))
     }
 
@@ -195,7 +197,7 @@ impl PinStore for PinSource {
         }
         // Two keystores may name one library by different links.
         let module = module.canonicalize().unwrap_or_else(|_| module.to_owned());
-        let path = self.file(&module.to_string_lossy(), "lock");
+        let path = self.path_for(&module.to_string_lossy(), "lock");
         let mut options = File::options();
         options.append(true).create(true).mode(0o600);
         options.open(path).ok()
@@ -214,7 +216,7 @@ impl PinStore for PinSource {
         file.rejected.drain(..surplus);
         let text = serde_json::to_vec_pretty(&file).map_err(|error| error.to_string())?;
         disk::create_dir(&self.dir)
-            .and_then(|()| disk::write_atomically(&self.file(&token.id(), "json"), &[&text]))
+            .and_then(|()| disk::write_atomically(&self.path_for(&token.id(), "json"), &[&text]))
             .map_err(|error| error.to_string())
     }
 
@@ -222,8 +224,8 @@ impl PinStore for PinSource {
         let token = self.token.lock();
         let mut ids = token
             .iter()
-            .flat_map(|token| [token.id(), earlier_id(token)]);
-        ids.try_for_each(|id| disk::remove(&self.file(&id, "json")))
+            .flat_map(|token| [token.id(), legacy_id(token)]);
+        ids.try_for_each(|id| disk::remove(&self.path_for(&id, "json")))
             .map_err(|error| format!("cannot delete {error}"))
     }
 }

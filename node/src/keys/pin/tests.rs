@@ -106,12 +106,12 @@ fn an_operator_can_allow_one_more_try() {
 }
 
 #[test]
-fn a_damaged_file_allows_no_pin_and_is_named() {
+fn a_damaged_record_blocks_logins_and_is_named_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let (token, pin) = (token("1"), Pin::new(b"1234"));
     let source = source(dir.path());
     source.reject(&token, &pin).unwrap();
-    let file = source.file(&token.id(), "json");
+    let file = source.path_for(&token.id(), "json");
     disk::write_atomically(&file, &[b"{"]).unwrap();
     let error = source.was_rejected(&token, &pin).unwrap_err();
     assert!(error.contains(&file.display().to_string()), "{error}");
@@ -119,19 +119,19 @@ fn a_damaged_file_allows_no_pin_and_is_named() {
 }
 
 #[test]
-fn the_file_does_not_have_the_pin_r32() {
+fn a_rejected_pin_is_not_stored_in_plaintext_r32() {
     let dir = tempfile::tempdir().unwrap();
     let source = source(dir.path());
     source
         .reject(&token("1"), &Pin::new(b"secret-pin"))
         .unwrap();
-    let text = std::fs::read_to_string(source.file(&token("1").id(), "json")).unwrap();
+    let text = std::fs::read_to_string(source.path_for(&token("1").id(), "json")).unwrap();
     assert!(!text.contains("secret-pin"));
     assert!(!text.contains(&hex::encode("secret-pin")));
 }
 
 #[test]
-fn a_pin_has_worked_until_its_file_changes_r28() {
+fn a_pin_counts_as_accepted_until_its_file_changes_r28() {
     let dir = tempfile::tempdir().unwrap();
     let (file, one) = (dir.path().join("pin"), token("1"));
     let restarted = || {

@@ -270,7 +270,7 @@ fn a_password_may_look_like_another_kind_of_file_r34() {
 
 /// R28. An HSM counts wrong PINs, and nobody sees these characters.
 #[test]
-fn a_pin_with_something_unseen_is_not_tried_r28() {
+fn a_pin_with_stray_characters_is_not_tried_r28() {
     use hsm::parent::PinStore as _;
     let keys = TestKeys::new();
     let source = pin::PinSource::new(Some(PasswordSource::File(keys.password())), keys.dir.path());

@@ -28,7 +28,7 @@ fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
 }
 
 #[test]
-fn a_share_of_format_1_opens_and_is_written_the_same() {
+fn a_format_1_share_round_trips() {
     let keys = TestKeys::new();
     let share = ShareFile::parse(GOLDEN).unwrap();
     let path = share.store(&keys.key_dir(), None).unwrap();
@@ -42,7 +42,7 @@ fn a_share_of_format_1_opens_and_is_written_the_same() {
 }
 
 #[test]
-fn a_share_of_format_2_opens_only_with_its_own_number() {
+fn a_format_2_share_round_trips_and_rejects_an_altered_split_number() {
     let (keys, golden) = (TestKeys::new(), include_str!("format-2.share"));
     let share = ShareFile::parse(golden).unwrap();
     assert_eq!(
@@ -57,7 +57,7 @@ fn a_share_of_format_2_opens_only_with_its_own_number() {
 }
 
 #[test]
-fn the_records_of_format_1_open_and_damaged_ones_do_not() {
+fn format_1_records_load_unless_damaged() {
     let (keys, golden) = (TestKeys::new(), include_str!("shared-keys-format-1.json"));
     let file = keys.key_dir().join(shared_keys::FILE);
     keys.write(&file, golden, 0o600);
@@ -173,7 +173,7 @@ fn a_share_with_any_changed_field_is_refused() {
 }
 
 #[test]
-fn a_node_uses_a_share_only_if_it_is_its_own_and_has_bakers() {
+fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
     let keys = TestKeys::new();
     let share = ShareFile::parse(GOLDEN).unwrap();
     share.store(&keys.key_dir(), None).unwrap();
@@ -201,7 +201,7 @@ fn a_node_uses_a_share_only_if_it_is_its_own_and_has_bakers() {
 }
 
 #[test]
-fn a_new_share_replaces_no_old_one() {
+fn storing_a_new_share_keeps_the_older_ones() {
     let (keys, whole) = (
         TestKeys::new(),
         SecretKey::generate(Curve::Bls12_381).unwrap(),

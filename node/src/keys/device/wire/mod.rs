@@ -75,7 +75,7 @@ const AUTHORIZED_KEYS: u8 = 2;
 const NONCE_HASH: u8 = 4;
 
 /// What a check sends.
-const CHECK: &[u8] = b"Quorate checks this signer.";
+const CHECK_MESSAGE: &[u8] = b"Quorate checks this signer.";
 
 const ERROR_CHARS_MAX: usize = 200;
 
@@ -102,7 +102,7 @@ impl Wire for SignerAddress {
         async move {
             if let Self::Http(_) = self {
                 // An operation that no block accepts: the magic byte, a branch, and the tag of `failing_noop`.
-                let noop = [&[3][..], &[0; 32], &[17], &sized(CHECK)].concat();
+                let noop = [&[3][..], &[0; 32], &[17], &length_prefixed(CHECK_MESSAGE)].concat();
                 return match self.client()?.sign(key, &noop).await {
                     // A device that only bakes has read the request before it refuses it.
                     Ok(_) | Err(ClientError::ErrorResponse { status: 400, .. }) => Ok(()),
@@ -118,9 +118,13 @@ impl Wire for SignerAddress {
             if key.curve() == Curve::Bls12_381 {
                 return self.public_key(key.hash()).await.map(drop);
             }
-            self.ask_about_key(&[&[NONCE_HASH], &key.hash().to_bytes(), &sized(CHECK)])
-                .await
-                .map(drop)
+            self.ask_about_key(&[
+                &[NONCE_HASH],
+                &key.hash().to_bytes(),
+                &length_prefixed(CHECK_MESSAGE),
+            ])
+            .await
+            .map(drop)
         }
         .boxed()
     }
@@ -144,7 +148,7 @@ impl Wire for SignerAddress {
                 tags,
                 &key.hash().to_bytes(),
                 version,
-                &sized(message.bytes()),
+                &length_prefixed(message.bytes()),
             ];
             Signature::from_raw(key.curve(), &ask(self.connect().await?, &request).await?)
                 .map_err(refused)
@@ -251,7 +255,7 @@ fn is_policy_refusal(message: &str) -> bool {
     REFUSALS.iter().any(|refusal| message.contains(refusal))
 }
 
-fn sized(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [
         &u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(),
         bytes,
@@ -262,12 +266,12 @@ fn sized(bytes: &[u8]) -> Vec<u8> {
 fn refused(text: impl ToString) -> WireError {
     WireError::Refused {
         status: None,
-        text: readable(&text.to_string()),
+        text: sanitize(&text.to_string()),
     }
 }
 
 /// Returns the beginning of a foreign text as one line, without HTML tags. Backticks are for our own commands.
-fn readable(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let is_html = text.trim_start().starts_with('<');
     let parts = text.split(|c| c == '<' && is_html);
     let outside = parts.map(|part| {
@@ -297,11 +301,11 @@ impl From<ClientError> for WireError {
                 status, message, ..
             } => Self::Refused {
                 status: Some(status),
-                text: readable(&message),
+                text: sanitize(&message),
             },
             ClientError::InvalidSignature { why, .. } => refused(why),
             ClientError::NoResponse { why, .. } => {
-                Self::Silent(readable(why.rsplit(": ").next().unwrap_or(&why)))
+                Self::Silent(sanitize(why.rsplit(": ").next().unwrap_or(&why)))
             }
             ClientError::AllNodesFailed { mut attempts } => {
                 attempts.pop().map_or_else(|| refused(""), Self::from)

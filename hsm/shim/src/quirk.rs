@@ -72,10 +72,10 @@ pub(crate) unsafe fn search(
     let attributes = unsafe { slice::from_raw_parts(*template, length) };
     let is_type = |attribute: &&CK_ATTRIBUTE| attribute.type_ == CKA_KEY_TYPE;
     if let FaultAction::RefuseKeyType(key_type, code) = action {
-        let asked = attributes.iter().find(is_type)?;
+        let queries = attributes.iter().find(is_type)?;
         // SAFETY: the value of this attribute is a `CK_KEY_TYPE`.
-        let asked = unsafe { asked.pValue.cast::<CK_KEY_TYPE>().read_unaligned() };
-        return (asked == key_type.0).then_some(code.0);
+        let queries = unsafe { queries.pValue.cast::<CK_KEY_TYPE>().read_unaligned() };
+        return (queries == key_type.0).then_some(code.0);
     }
     if *action == FaultAction::IgnoreKeyType {
         let others = attributes.iter().filter(|it| !is_type(it)).copied();
