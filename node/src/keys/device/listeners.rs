@@ -1,4 +1,7 @@
-//! The ports that programs of this machine listen on.
+//! Inspects local sockets to detect an upstream signer that is reachable without Quorate.
+//!
+//! A baker that connects to such a signer directly bypasses the high watermarks and can double
+//! sign.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
@@ -9,17 +12,20 @@ use tezos::printed::shell;
 
 use crate::config::SignerAddress;
 
-/// A TCP socket that waits for connections.
+/// The `TCP_LISTEN` state, as shown in `/proc/net/tcp`.
+const STATE_LISTEN: &str = "0A";
+
+/// A listening TCP socket on this host.
 #[derive(Debug)]
 pub struct Listener {
-    /// Where it waits.
     pub address: SocketAddr,
     inode: u64,
 }
 
 impl Listener {
-    /// Returns all of them. The unit of the node hides `/proc/net`.
+    /// Returns every listening socket in this network namespace.
     pub fn all() -> Vec<Self> {
+        // Go through `/proc/self`, because the node's systemd unit hides `/proc/net`.
         let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(fs::read_to_string);
         tables
             .iter()
@@ -29,72 +35,102 @@ impl Listener {
             .collect()
     }
 
-    /// Returns those of a process.
+    /// Returns the listening sockets of one process.
     pub fn of(pid: impl std::fmt::Display) -> impl Iterator<Item = Self> {
-        let files = fs::read_dir(format!("/proc/{pid}/fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let files = Vec::from_iter(files.flat_map(|file| fs::read_link(file.path())));
-        Self::all()
-            .into_iter()
-            .filter(move |it| files.contains(&PathBuf::from(format!("socket:[{}]", it.inode))))
+        let open_files: Vec<_> = match fs::read_dir(format!("/proc/{pid}/fd")) {
+            Ok(entries) => entries
+                .flatten()
+                .flat_map(|entry| fs::read_link(entry.path()))
+                .collect(),
+            Err(_) => Vec::new(),
+        };
+
+        Self::all().into_iter().filter(move |listener| {
+            open_files.contains(&PathBuf::from(format!("socket:[{}]", listener.inode)))
+        })
     }
 
-    /// Returns whether it has the port of a signer on this machine.
+    /// Returns whether `signer` is a loopback address with this socket's port.
     pub fn is_at(&self, signer: &SignerAddress) -> bool {
         signer
             .socket()
-            .is_some_and(|it| it.ip().is_loopback() && it.port() == self.address.port())
+            .is_some_and(|socket| socket.ip().is_loopback() && socket.port() == self.address.port())
     }
 
+    /// Parses a line of `/proc/net/tcp` or `tcp6`, if it describes a listening socket.
     fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split_whitespace();
         let (ip, port) = fields.nth(1)?.split_once(':')?;
-        let (port, listens) = (u16::from_str_radix(port, 16).ok()?, fields.nth(1)? == "0A");
-        // Linux prints each four bytes as a number of this machine.
-        let printed = hex::decode(ip).ok()?;
-        let words = printed.as_chunks::<4>().0.iter();
-        let bytes: Vec<u8> = words
-            .flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes())
-            .collect();
-        let ip = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
-        let ip = ip
-            .or_else(|_long| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from))
-            .ok()?;
+        let state = fields.nth(1)?;
         let inode = fields.nth(5)?.parse().ok()?;
-        listens.then(|| Self {
-            address: SocketAddr::new(ip.to_canonical(), port),
+        if state != STATE_LISTEN {
+            return None;
+        }
+
+        let ip = parse_ip(ip)?.to_canonical();
+        let port = u16::from_str_radix(port, 16).ok()?;
+        Some(Self {
+            address: SocketAddr::new(ip, port),
             inode,
         })
     }
 }
 
-/// Says how others can ask a signer directly, and what to do about it.
+/// Parses an address that Linux has printed in hex, as 32-bit words in native byte order.
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    let decoded = hex::decode(text).ok()?;
+    let (words, _) = decoded.as_chunks::<4>();
+    let bytes: Vec<u8> = words
+        .iter()
+        .flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes())
+        .collect();
+
+    if let Ok(ipv4) = <[u8; 4]>::try_from(&*bytes) {
+        return Some(ipv4.into());
+    }
+    <[u8; 16]>::try_from(&*bytes).ok().map(IpAddr::from)
+}
+
+/// If other users or hosts can connect to `signer`, returns the problem and its fix.
 pub fn open_to_others(signer: &SignerAddress) -> Option<(String, String)> {
-    let (what, next) = if let SignerAddress::Unix(path) = signer {
-        let (path, lets) = (path.canonicalize().ok()?, |path: &Path, bit| {
-            fs::metadata(path).is_ok_and(|it| it.mode() & bit != 0)
-        });
-        let next = format!(
+    let exposed_to;
+    let fix;
+    if let SignerAddress::Unix(path) = signer {
+        let path = path.canonicalize().ok()?;
+        if !is_world_writable(&path) {
+            return None;
+        }
+        exposed_to = "every user of this machine".to_owned();
+        fix = format!(
             "Run `chmod o-w {}`, and start it with `UMask=0007` from now on",
             shell(&path)
         );
-        let is_open = lets(&path, 0o2) && path.ancestors().skip(1).all(|dir| lets(dir, 0o1));
-        is_open.then(|| ("every user of this machine".to_owned(), next))?
     } else {
-        let open = Listener::all()
+        let listener = Listener::all()
             .into_iter()
-            .find(|it| it.is_at(signer) && !it.address.ip().is_loopback())?;
-        (
-            format!("other machines, at {}", open.address),
-            format!("Let it listen only on {}", signer.socket()?),
-        )
-    };
+            .find(|listener| listener.is_at(signer) && !listener.address.ip().is_loopback())?;
+        exposed_to = format!("other machines, at {}", listener.address);
+        fix = format!("Let it listen only on {}", signer.socket()?);
+    }
+
     Some((
-        format!("The signer at {signer} is open to {what}"),
-        format!("A baker that asks it directly gets you slashed. {next}."),
+        format!("The signer at {signer} is open to {exposed_to}"),
+        format!("A baker that asks it directly gets you slashed. {fix}."),
     ))
+}
+
+/// Returns whether any user can write to `path` and traverse all of its parent directories.
+fn is_world_writable(path: &Path) -> bool {
+    const OTHER_WRITE: u32 = 0o002;
+    const OTHER_EXECUTE: u32 = 0o001;
+
+    let allows =
+        |path: &Path, bit| fs::metadata(path).is_ok_and(|metadata| metadata.mode() & bit != 0);
+    allows(path, OTHER_WRITE)
+        && path
+            .ancestors()
+            .skip(1)
+            .all(|dir| allows(dir, OTHER_EXECUTE))
 }
 
 #[cfg(test)]
@@ -119,8 +155,8 @@ mod tests {
                 " 0: {local} 00000000:0000 {state} 0:0 0:0 0 999 0 42 1"
             ));
             assert_eq!(
-                found.map(|it| (it.address.to_string(), it.inode)),
-                expected.map(|it| (it.to_owned(), 42))
+                found.map(|listener| (listener.address.to_string(), listener.inode)),
+                expected.map(|address| (address.to_owned(), 42))
             );
         }
     }

@@ -1,4 +1,4 @@
-//! What a node knows of its device and of each key in it, and when it checks them.
+//! Tracks the health of a device and its keys, and schedules their health checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,70 +7,231 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, LevelRound, PublicKey, PublicKeyHash, Signature};
 use tokio::time::Instant;
 
-use super::WireError;
+use super::wire::WireError;
 use crate::keys::KeystoreTiming;
 
-/// How long an answer may take. For so long, a silent signer also counts as restarting.
+/// How long we wait for a late response. An unreachable device is also assumed to be restarting for
+/// this long.
 pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
-/// A key is checked after this time without a signature.
+
+/// How long a healthy key can go without signing before it is checked.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The same after an error.
+
+/// How soon a key is checked after an error.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long after a failure a device is tried again although another one works.
+
+/// How long after a failure a device gets another try, even though another node's device works.
 pub(crate) const TRIAL_AFTER: Duration = Duration::from_secs(60);
 
-/// A consensus message that a device was asked for. Later ones are greater.
+/// A consensus message that a device didn't sign in time. Nodes report these to their peers.
+///
+/// Attempts are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Attempt {
-    /// The index of the entry that has granted it.
+    /// The index of the log entry that granted the signature.
     pub entry: u64,
     /// A hash of the key and the message.
     pub message: Digest,
-    /// What has become of it.
     pub answer: Answer,
 }
 
-/// The answer of a device that has not signed in time. The best one is the greatest.
+/// The outcome of an [`Attempt`], ordered from worst to best.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Answer {
-    /// It was an error, or never came.
+    /// The device returned an error or never responded.
     Failed,
-    /// It may still come.
+    /// The device may still respond.
     Pending,
-    /// It was a signature, which is kept.
+    /// The signature arrived late and is cached.
     Kept,
 }
 
 #[derive(Default)]
 pub(super) struct DeviceState {
-    /// Since when the signer has not answered, and why. It then gets only checks.
-    pub(super) silent: Option<(Instant, String)>,
-    /// The consensus message that it works on.
+    /// Set while the device is unreachable, during which it receives only health checks.
+    pub(super) outage: Option<Outage>,
+    /// The consensus message that the device is currently signing.
     pub(super) pending: Option<Attempt>,
     pub(super) timing: KeystoreTiming,
     pub(super) keys: BTreeMap<PublicKeyHash, KeyState>,
 }
 
+impl DeviceState {
+    pub(super) fn key(&mut self, key: PublicKeyHash) -> &mut KeyState {
+        self.keys.entry(key).or_default()
+    }
+
+    /// Starts or continues an outage with the given reason. `None` ends the outage.
+    pub(super) fn set_outage(&mut self, reason: Option<String>) {
+        let since = match &self.outage {
+            Some(outage) => outage.since,
+            None => Instant::now(),
+        };
+        self.outage = reason.map(|reason| Outage { since, reason });
+    }
+
+    /// Returns the public key if the device is reachable and the key passed its last health check.
+    pub(super) fn ready_key(&self, key: &PublicKeyHash) -> Option<&PublicKey> {
+        if self.outage.is_some() {
+            return None;
+        }
+        self.keys.get(key)?.last_check.as_ref()?.as_ref().ok()
+    }
+
+    /// Returns the failed or overdue attempt of a key that passed its last health check.
+    pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<Attempt> {
+        let key = self.keys.get(hash)?;
+        if !matches!(key.last_check, Some(Ok(_))) {
+            return None;
+        }
+
+        let attempt = if self.outage.is_some() {
+            self.pending?
+        } else {
+            key.failure()?.attempt
+        };
+
+        let answer = if key.has_cached(attempt.message) {
+            Answer::Kept
+        } else if self.pending == Some(attempt) {
+            Answer::Pending
+        } else {
+            Answer::Failed
+        };
+        Some(Attempt { answer, ..attempt })
+    }
+
+    /// Returns the time until the next health check, and the key to check.
+    pub(super) fn next_check(&self) -> Option<(Duration, PublicKeyHash)> {
+        let (due, hash) = self
+            .keys
+            .iter()
+            .map(|(hash, key)| (self.check_due_at(hash, key), *hash))
+            .min()?;
+
+        let delay = match due {
+            Some(due) => due.duration_since(Instant::now()),
+            None => Duration::ZERO,
+        };
+        Some((delay, hash))
+    }
+
+    /// Returns `None`, which sorts first, for a key that has never been checked.
+    fn check_due_at(&self, hash: &PublicKeyHash, key: &KeyState) -> Option<Instant> {
+        let is_healthy = key.first_failed_at.is_none() && self.ready_key(hash).is_some();
+        let interval = if is_healthy {
+            IDLE_CHECK_INTERVAL
+        } else {
+            RECHECK_INTERVAL
+        };
+        key.first_failed_at
+            .or(key.last_active_at)?
+            .checked_add(interval)
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Outage {
+    pub(super) since: Instant,
+    pub(super) reason: String,
+}
+
 #[derive(Default)]
 pub(super) struct KeyState {
-    /// The result of the last check, if there was one.
     pub(super) last_check: Option<Result<PublicKey, WireError>>,
     /// Whether a check has ever passed with a response that we recognize.
     pub(super) has_passed_check: bool,
-    /// When it has last signed or was checked.
+    /// When the key last signed or was checked.
     last_active_at: Option<Instant>,
-    /// When it has first failed after that.
+    /// The first signing failure since `last_active_at`. Later failures don't update this, so that
+    /// they can't keep postponing the health check.
     first_failed_at: Option<Instant>,
     failure: Option<Failure>,
-    /// The highest position that it has signed on each chain.
+    /// The highest position that the key has signed on each chain.
     highest: BTreeMap<ChainId, Position>,
-    /// The last signature of each kind, with its [`Attempt::message`]. A device refuses to repeat it.
-    pub(super) kept: BTreeMap<Kind, (Digest, Signature)>,
+    /// The latest signature for each message type, since the device may refuse to sign it again.
+    pub(super) cache: BTreeMap<Kind, CachedSignature>,
 }
 
+impl KeyState {
+    pub(super) const fn failure(&self) -> Option<&Failure> {
+        self.failure.as_ref()
+    }
+
+    pub(super) fn is_due_for_trial(&self) -> bool {
+        self.failure()
+            .is_some_and(|failure| failure.at.elapsed() >= TRIAL_AFTER)
+    }
+
+    /// Returns whether the device has signed a later message.
+    ///
+    /// A Ledger has a single watermark for all message types. It is therefore right to refuse a
+    /// preattestation that arrives after the matching attestation, for example.
+    pub(super) fn has_signed_after(&self, position: Position) -> bool {
+        self.highest
+            .get(&position.chain)
+            .is_some_and(|highest| *highest > position)
+    }
+
+    fn has_cached(&self, message: Digest) -> bool {
+        self.cache.values().any(|cached| cached.message == message)
+    }
+
+    pub(super) fn clear_failure(&mut self) {
+        self.failure = None;
+    }
+
+    pub(super) fn record_failure(&mut self, attempt: Attempt, description: String) {
+        // A late signature can arrive between the timeout and this call.
+        if self.has_cached(attempt.message) {
+            return;
+        }
+
+        self.failure = Some(Failure {
+            attempt,
+            description,
+            at: Instant::now(),
+        });
+        self.first_failed_at.get_or_insert_with(Instant::now);
+    }
+
+    /// Records a valid signature, however late it was.
+    pub(super) fn record_signature(&mut self) {
+        self.failure = None;
+        self.first_failed_at = None;
+        self.last_active_at = Some(Instant::now());
+    }
+
+    /// Records that the device has raised its own watermark to `position`.
+    pub(super) fn record_position(&mut self, position: Position) {
+        if !self.has_signed_after(position) {
+            self.highest.insert(position.chain, position);
+        }
+    }
+
+    pub(super) fn record_check(&mut self, result: Result<PublicKey, WireError>) {
+        // A passing check alone doesn't prove that the key can sign. But if the previous check
+        // failed, the checks have seen both the fault and the recovery.
+        if result.is_ok() && matches!(self.last_check, Some(Err(_))) {
+            self.clear_failure();
+        }
+
+        self.last_check = Some(result);
+        self.first_failed_at = None;
+        self.last_active_at = Some(Instant::now());
+    }
+}
+
+pub(super) struct CachedSignature {
+    /// The same digest as [`Attempt::message`].
+    pub(super) message: Digest,
+    pub(super) signature: Signature,
+}
+
+/// A key's most recent failure to sign a consensus message.
 pub(super) struct Failure {
-    pub(super) attempt: Attempt,
-    pub(super) what: String,
+    attempt: Attempt,
+    pub(super) description: String,
     at: Instant,
 }
 
@@ -94,136 +255,5 @@ impl Position {
             level_round,
             phase,
         }
-    }
-}
-
-impl DeviceState {
-    pub(super) fn key(&mut self, key: PublicKeyHash) -> &mut KeyState {
-        self.keys.entry(key).or_default()
-    }
-
-    /// Notes why the signer has not answered, or that it has.
-    pub(super) fn set_silent(&mut self, why: Option<String>) {
-        let since = self
-            .silent
-            .take()
-            .map_or_else(Instant::now, |(since, _)| since);
-        self.silent = why.map(|why| (since, why));
-    }
-
-    /// Returns the public key, if the device may be asked for a signature.
-    pub(super) fn ready_key(&self, key: &PublicKeyHash) -> Option<&PublicKey> {
-        self.keys
-            .get(key)?
-            .last_check
-            .as_ref()?
-            .as_ref()
-            .ok()
-            .filter(|_| self.silent.is_none())
-    }
-
-    /// Returns the message that a key has failed although it is ready, or whose late answer it waits for.
-    pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<Attempt> {
-        let key = self
-            .keys
-            .get(hash)
-            .filter(|key| matches!(key.last_check, Some(Ok(_))))?;
-        let attempt = if self.silent.is_some() {
-            self.pending?
-        } else {
-            key.failure()?.attempt
-        };
-        let answer = match key.kept.values().any(|(kept, _)| *kept == attempt.message) {
-            true => Answer::Kept,
-            false if self.pending == Some(attempt) => Answer::Pending,
-            false => Answer::Failed,
-        };
-        Some(Attempt { answer, ..attempt })
-    }
-
-    /// Returns how long it is until the next check, and its key.
-    pub(super) fn next_check(&self) -> Option<(Duration, PublicKeyHash)> {
-        let all = self.keys.iter().map(|(hash, key)| {
-            let is_well = key.first_failed_at.is_none() && self.ready_key(hash).is_some();
-            (
-                key.first_failed_at.or(key.last_active_at).and_then(|at| {
-                    at.checked_add(if is_well {
-                        IDLE_CHECK_INTERVAL
-                    } else {
-                        RECHECK_INTERVAL
-                    })
-                }),
-                *hash,
-            )
-        });
-        all.min().map(|(due, key)| {
-            (
-                due.map_or(Duration::ZERO, |due| due.duration_since(Instant::now())),
-                key,
-            )
-        })
-    }
-}
-
-impl KeyState {
-    pub(super) const fn failure(&self) -> Option<&Failure> {
-        self.failure.as_ref()
-    }
-
-    pub(super) fn is_due_for_trial(&self) -> bool {
-        self.failure()
-            .is_some_and(|failure| failure.at.elapsed() >= TRIAL_AFTER)
-    }
-
-    /// Returns whether the device has signed a later message. A Ledger has one watermark for all kinds of message, so
-    /// it is right to refuse a preattestation that arrives after its attestation, for example.
-    pub(super) fn has_signed_after(&self, position: Position) -> bool {
-        self.highest
-            .get(&position.chain)
-            .is_some_and(|highest| *highest > position)
-    }
-
-    pub(super) fn clear_failure(&mut self) {
-        self.failure = None;
-    }
-
-    pub(super) fn record_failure(&mut self, attempt: Attempt, what: String) {
-        // A late signature can arrive between the timeout and this call.
-        if self
-            .kept
-            .values()
-            .any(|(message, _)| *message == attempt.message)
-        {
-            return;
-        }
-        self.failure = Some(Failure {
-            attempt,
-            what,
-            at: Instant::now(),
-        });
-        self.first_failed_at.get_or_insert_with(Instant::now);
-    }
-
-    /// Notes a valid signature, however late it was.
-    pub(super) fn record_signature(&mut self) {
-        self.failure = None;
-        self.first_failed_at = None;
-        self.last_active_at = Some(Instant::now());
-    }
-
-    /// Notes that the device has raised its own watermark to `position`.
-    pub(super) fn record_position(&mut self, position: Position) {
-        if !self.has_signed_after(position) {
-            self.highest.insert(position.chain, position);
-        }
-    }
-
-    pub(super) fn record_check(&mut self, result: Result<PublicKey, WireError>) {
-        // The check has seen the cause of the failure, and now its end.
-        if result.is_ok() && matches!(self.last_check, Some(Err(_))) {
-            self.clear_failure();
-        }
-        (self.last_check, self.first_failed_at, self.last_active_at) =
-            (Some(result), None, Some(Instant::now()));
     }
 }

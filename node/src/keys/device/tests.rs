@@ -1,9 +1,10 @@
-//! The two protocols against the stand-in, and when a failure ends.
+//! Tests health checks against mock devices, and the rules for clearing a key's failure.
 
 use test_kit::device::{Device as MockDevice, Model, Trouble};
-use tezos::{Curve, SecretKey};
-use tokio::time::advance;
+use tezos::{Curve, Digest, Kind, SecretKey};
+use tokio::time::{advance, timeout};
 
+use super::state::{Position, RESPONSE_TIME_MAX};
 use super::*;
 use crate::config::SignerAddress;
 
@@ -33,6 +34,7 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
         let (device, wire, key) = start_mock(model, scheme, curve);
         assert_eq!(wire.public_key(key.hash()).await.as_ref(), Ok(&key));
         assert_eq!(wire.check(&key).await, Ok(()), "{model:?}");
+
         use Trouble::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
         for trouble in [
             Off,
@@ -57,6 +59,7 @@ async fn health_check_detects_every_fault_without_a_consensus_message() {
                 "{error:?}"
             );
         }
+
         let state = device.state();
         assert!(
             state.complaints.is_empty() && state.asked.iter().all(|message| message[0] == 3),
@@ -124,6 +127,7 @@ fn an_upstream_error_is_reduced_to_one_short_line_without_secrets() {
         status: 410,
         message,
     };
+
     let text = WireError::from(error).to_string();
     assert!(
         text.starts_with("410: no [2J run reboot ")
@@ -155,6 +159,7 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
         message: Digest::of(&[1]),
         answer: Answer::Failed,
     };
+
     let mut key = KeyState::default();
     key.record_failure(attempt, String::new());
     advance(Duration::from_secs(59)).await;
@@ -180,6 +185,7 @@ fn a_device_is_right_to_refuse_only_messages_before_its_highest_signature() {
     let mut key = KeyState::default();
     key.record_position(position(Kind::Attestation, 5));
     key.record_position(position(Kind::Block, 4));
+
     assert!(key.has_signed_after(position(Kind::Preattestation, 5)));
     assert!(!key.has_signed_after(position(Kind::Attestation, 5)));
     assert!(!key.has_signed_after(position(Kind::Block, 6)));

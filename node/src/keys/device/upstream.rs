@@ -1,0 +1,254 @@
+//! Queues the requests to one upstream signer, and tracks whether it is reachable and healthy.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tezos::PublicKeyHash;
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio::time::{Instant, timeout};
+
+use super::state::{DeviceState, KeyState, RESPONSE_TIME_MAX};
+use super::wire::{Wire, WireError};
+use crate::keys::SignError;
+
+/// Exclusive permission to send a request to the device.
+pub(super) type QueueGuard = OwnedMutexGuard<()>;
+
+/// An upstream signer, shared by all of its keys and by the health check task.
+pub(super) struct Device {
+    pub(super) wire: Box<dyn Wire>,
+    /// How long a caller waits for a response, not counting the time in the queue.
+    pub(super) timeout: Duration,
+    /// tokio's mutex is fair, so requests reach the device in order of arrival.
+    queue: Arc<Mutex<()>>,
+    pub(super) state: watch::Sender<DeviceState>,
+    changes: watch::Sender<()>,
+}
+
+impl Device {
+    pub(super) fn new(
+        wire: Box<dyn Wire>,
+        keys: impl IntoIterator<Item = PublicKeyHash>,
+        timeout: Duration,
+        changes: watch::Sender<()>,
+    ) -> Self {
+        let keys = keys
+            .into_iter()
+            .map(|key| (key, KeyState::default()))
+            .collect();
+        let state = watch::Sender::new(DeviceState {
+            keys,
+            ..DeviceState::default()
+        });
+        Self {
+            wire,
+            timeout,
+            queue: Arc::default(),
+            state,
+            changes,
+        }
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("the signer at {}", self.wire)
+    }
+
+    /// Updates the state, and tells the node that the set of usable keys may have changed.
+    pub(super) fn update_and_notify(&self, update: impl FnOnce(&mut DeviceState)) {
+        self.state.send_modify(update);
+        self.changes.send_replace(());
+    }
+
+    /// Records that a key has produced a valid consensus signature, which clears its failure.
+    pub(super) fn record_signature(&self, hash: PublicKeyHash) {
+        let had_failed = self
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .is_some_and(|key| key.failure().is_some());
+        self.state
+            .send_modify(|state| state.key(hash).record_signature());
+
+        if had_failed {
+            tracing::info!(key = %hash, "{} is signing again", self.name());
+        }
+    }
+
+    /// Describes what is wrong with a key and how to fix it, if anything is.
+    pub(super) fn problem(&self, state: &DeviceState, hash: &PublicKeyHash) -> Option<SignError> {
+        let key = state.keys.get(hash)?;
+        let error = |problem: &str, restarting| SignError {
+            what: format!("{} {problem}", self.name()),
+            restarting,
+        };
+
+        if let Some(outage) = &state.outage {
+            let problem = format!(
+                "does not answer ({}); it is stopped, or its device is slow or hung",
+                outage.reason
+            );
+            return Some(error(&problem, outage.since.elapsed() < RESPONSE_TIME_MAX));
+        }
+
+        match &key.last_check {
+            None => Some(error("is not checked yet", true)),
+            Some(Err(cause)) => Some(error(&describe_failed_check(hash, cause), false)),
+            Some(Ok(_)) => key
+                .failure()
+                .map(|failure| SignError::new(&failure.description)),
+        }
+    }
+
+    pub(super) async fn lock_queue(&self) -> QueueGuard {
+        Arc::clone(&self.queue).lock_owned().await
+    }
+
+    /// Runs `request`, and records whether the device responded in time.
+    pub(super) async fn exchange<T>(
+        &self,
+        _guard: &QueueGuard,
+        request: impl Future<Output = Result<T, WireError>>,
+    ) -> Result<T, WireError> {
+        let mut request = pin!(request);
+        let started = Instant::now();
+        let response = match timeout(self.timeout, &mut request).await {
+            Ok(response) => response,
+            Err(_elapsed) => {
+                // Declaring an outage releases the callers that wait in `unless_unreachable`.
+                let reason = format!("nothing within {} ms", self.timeout.as_millis());
+                self.update_and_notify(|state| {
+                    state.set_outage(Some(reason.clone()));
+                    state.timing.overdue_request = Some(started);
+                });
+
+                // Keep waiting, because the device may still sign and would then refuse a retry.
+                timeout(RESPONSE_TIME_MAX.saturating_sub(self.timeout), request)
+                    .await
+                    .unwrap_or(Err(WireError::Silent(reason)))
+            }
+        };
+
+        // Any response ends an outage, even a refusal.
+        let outage = match &response {
+            Err(WireError::Silent(reason)) => Some(reason.clone()),
+            Ok(_) | Err(WireError::Refused { .. }) => None,
+        };
+        if outage.is_some() || self.state.borrow().outage.is_some() {
+            self.update_and_notify(|state| {
+                state.set_outage(outage);
+                state.timing.overdue_request = None;
+            });
+        }
+
+        response
+    }
+
+    /// Awaits `work`, but gives up as soon as the device is considered unreachable.
+    pub(super) async fn unless_unreachable<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, WireError> {
+        let mut updates = self.state.subscribe();
+        let outage = async {
+            let state = updates
+                .wait_for(|state| state.outage.is_some())
+                .await
+                .ok()?;
+            state.outage.clone()
+        };
+
+        // Check for an outage first, so that no request starts during one even if the queue is
+        // free.
+        tokio::select! {
+            biased;
+            Some(outage) = outage => Err(WireError::Silent(outage.reason)),
+            output = work => Ok(output),
+        }
+    }
+
+    pub(super) async fn run_health_checks(self: Arc<Self>) {
+        let mut state = self.state.subscribe();
+        loop {
+            // Wait for the queue before consulting the schedule, because a request in progress may
+            // succeed and make the check unnecessary.
+            let guard = self.lock_queue().await;
+            let Some((delay, key)) = state.borrow_and_update().next_check() else {
+                return;
+            };
+
+            if delay.is_zero() {
+                self.check(&guard, key).await;
+            } else {
+                drop(guard);
+                timeout(delay, state.changed()).await.ok();
+            }
+        }
+    }
+
+    /// Runs one health check for a key and records the result.
+    pub(super) async fn check(&self, guard: &QueueGuard, hash: PublicKeyHash) {
+        let previous = self
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .and_then(|key| key.last_check.clone());
+        let has_passed_check = self
+            .state
+            .borrow()
+            .keys
+            .get(&hash)
+            .is_some_and(|key| key.has_passed_check);
+
+        let request = async {
+            let key = match &previous {
+                Some(Ok(key)) => key.clone(),
+                Some(Err(_)) | None => self.wire.public_key(hash).await?,
+            };
+            match self.wire.check(&key).await {
+                Ok(()) => self
+                    .state
+                    .send_modify(|state| state.key(hash).has_passed_check = true),
+                // A policy would refuse the check every time. If the check used to pass, something
+                // has broken instead.
+                Err(error) if error.may_be_policy_refusal() && !has_passed_check => {}
+                Err(error) => return Err(error),
+            }
+            Ok(key)
+        };
+        let result = self.exchange(guard, request).await;
+
+        if previous.is_none_or(|previous| previous.is_ok() != result.is_ok()) {
+            match &result {
+                Ok(_) => tracing::info!(key = %hash, "{} is ready", self.name()),
+                Err(error) => {
+                    tracing::warn!(key = %hash, %error, "{} failed its check", self.name())
+                }
+            }
+        }
+        self.update_and_notify(|state| state.key(hash).record_check(result));
+    }
+}
+
+/// Completes a sentence that starts with the device's name.
+fn describe_failed_check(hash: &PublicKeyHash, error: &WireError) -> String {
+    match error.http_status() {
+        Some(401) => {
+            "wants signed requests; turn that off there, because Quorate checks those of your baker"
+                .to_owned()
+        }
+        Some(404) => {
+            format!("cannot use {hash}; unlock its device, and check that it has this key")
+        }
+        Some(403) => format!(
+            "failed its check of {hash} ({error}); check that its configuration lists the key and \
+             allows failing_noop, and that it can access its vault"
+        ),
+        _ => format!(
+            "failed its check of {hash} ({error}); plug in and unlock the device with this key, \
+             and see devices.md"
+        ),
+    }
+}
