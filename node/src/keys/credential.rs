@@ -1,4 +1,7 @@
-//! Reads the systemd credentials of the node for a command in a shell, to which systemd gives none.
+//! Loads the node's systemd credentials for commands that run outside the service.
+//!
+//! systemd passes credentials only to the service itself. A command that an operator runs in a
+//! shell has to find them in the unit file and decrypt them on its own.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,19 +15,19 @@ use zeroize::Zeroizing;
 use crate::config::{KeystoreConfig, PasswordSource};
 use crate::input;
 
-/// Where systemd looks for units. A later directory counts more.
+/// systemd's unit directories, in increasing order of precedence.
 const UNIT_DIRS: [&str; 3] = [
     "/usr/lib/systemd/system",
     "/run/systemd/system",
     "/etc/systemd/system",
 ];
 
-/// More than a password or PIN has.
+/// A generous limit for a password or PIN.
 const BYTES_MAX: usize = 64 * 1024;
 
 type Content = Result<Zeroizing<Vec<u8>>, String>;
 
-/// The credentials by name. Only root can decrypt them, and a command soon becomes the user of the node.
+/// The credentials that [`load`] has read, by name.
 static LOADED: OnceLock<BTreeMap<String, Content>> = OnceLock::new();
 
 /// The file from which systemd loads a credential.
@@ -34,70 +37,101 @@ pub(super) struct BackingFile {
     encrypted: bool,
 }
 
-/// Reads the credentials of these keystores, unless systemd has passed them. An error shows when one is used.
-pub fn load(keystores: &[KeystoreConfig]) {
-    let mut loaded = BTreeMap::new();
-    for source in keystores.iter().filter_map(KeystoreConfig::secret) {
-        if let (PasswordSource::Credential(name), None) = (source, source.path()) {
-            loaded.entry(name.clone()).or_insert_with(|| read(name));
+impl BackingFile {
+    /// Resolves a relative `path` against systemd's credential store.
+    fn new(path: &str, encrypted: bool) -> Self {
+        let store = if encrypted {
+            "/etc/credstore.encrypted"
+        } else {
+            "/etc/credstore"
+        };
+        Self {
+            path: Path::new(store).join(path),
+            encrypted,
         }
     }
-    LOADED.set(loaded).ok();
+}
+
+/// Reads the credentials that `keystores` need, unless systemd has already provided them.
+///
+/// Only root can decrypt credentials, so call this before switching to the node's user. Errors are
+/// deferred until a credential is used.
+pub fn load(keystores: &[KeystoreConfig]) {
+    let mut credentials = BTreeMap::new();
+    for source in keystores.iter().filter_map(KeystoreConfig::secret) {
+        if let PasswordSource::Credential(name) = source
+            && source.path().is_none()
+        {
+            credentials
+                .entry(name.clone())
+                .or_insert_with(|| read(name));
+        }
+    }
+    LOADED.set(credentials).ok();
 }
 
 /// Returns a credential that [`load`] has read.
 pub(super) fn loaded(name: &str) -> Content {
-    let loaded = LOADED.get().and_then(|loaded| loaded.get(name)).cloned();
-    loaded.unwrap_or_else(|| {
-        Err(format!("$CREDENTIALS_DIRECTORY is not set; add LoadCredentialEncrypted={name}:FILE to the systemd unit"))
-    })
+    match LOADED.get().and_then(|credentials| credentials.get(name)) {
+        Some(content) => content.clone(),
+        None => Err(format!(
+            "$CREDENTIALS_DIRECTORY is not set; add LoadCredentialEncrypted={name}:FILE to the \
+             systemd unit"
+        )),
+    }
 }
 
 fn read(name: &str) -> Content {
     let BackingFile { path, encrypted } = backing_file(name);
-    let content = File::open(&path).map_err(|error| error.to_string());
-    let content = content.and_then(|file| match encrypted {
-        true => decrypt(name, &path),
-        false => input::bytes(file, BYTES_MAX),
-    });
+    let content = match File::open(&path) {
+        Ok(_) if encrypted => decrypt(name, &path),
+        Ok(file) => input::bytes(file, BYTES_MAX),
+        Err(error) => Err(error.to_string()),
+    };
+
     content.map_err(|error| {
         format!(
-            "cannot read the credential {name} from {}: {error}; run this command as root. If the credential is in another \
-             file, run it with `systemd-run -Ptd -p LoadCredentialEncrypted={}:FILE --uid=quorate`",
-            path.display(), shell(name)
+            "cannot read the credential {name} from {}: {error}; run this command as root. If the \
+             credential is in another file, run it with `systemd-run -Ptd -p \
+             LoadCredentialEncrypted={}:FILE --uid=quorate`",
+            path.display(),
+            shell(name)
         )
     })
 }
 
 fn decrypt(name: &str, path: &Path) -> Content {
-    let failed = |error| format!("systemd-creds: {error}");
-    let mut command = Command::new("systemd-creds");
-    command
+    let output = Command::new("systemd-creds")
         .arg("decrypt")
         .arg(format!("--name={name}"))
         .arg(path)
-        .arg("-");
-    let output = command.stdin(Stdio::null()).output().map_err(failed)?;
+        .arg("-")
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| format!("systemd-creds: {error}"))?;
+
+    // Wrap the output first, so that it is zeroized even if the command failed.
     let content = Zeroizing::new(output.stdout);
-    match output.status.success() {
-        true => Ok(content),
-        false => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
     }
+    Ok(content)
 }
 
-/// Finds the file of a credential in `quorate.service` and its drop-ins.
+/// Looks a credential up in `quorate.service` and its drop-ins, skipping unreadable files.
 pub(super) fn backing_file(name: &str) -> BackingFile {
     let units = UNIT_DIRS.map(|dir| Path::new(dir).join("quorate.service"));
-    let drop_ins = units
-        .iter()
-        .flat_map(|unit| fs::read_dir(unit.with_extension("service.d")));
-    let mut drop_ins: Vec<_> = drop_ins
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
-        .collect();
-    drop_ins.retain(|path| path.extension().is_some_and(|ending| ending == "conf"));
-    drop_ins.sort_by(|one, other| one.file_name().cmp(&other.file_name()));
+
+    let mut drop_ins = Vec::new();
+    for unit in &units {
+        if let Ok(entries) = fs::read_dir(unit.with_extension("service.d")) {
+            drop_ins.extend(entries.flatten().map(|entry| entry.path()));
+        }
+    }
+    drop_ins.retain(|path| path.extension() == Some("conf".as_ref()));
+    // systemd orders drop-ins by file name, regardless of their directory.
+    drop_ins.sort_by(|a, b| a.file_name().cmp(&b.file_name()));
+
     let texts: Vec<_> = units
         .iter()
         .chain(&drop_ins)
@@ -106,22 +140,19 @@ pub(super) fn backing_file(name: &str) -> BackingFile {
     find_in_unit(name, &texts.join("\n"))
 }
 
-/// Returns the file of the last line that loads a credential. Without one, it is in systemd's own store.
+/// Finds the last setting that loads the credential, defaulting to systemd's encrypted store.
 fn find_in_unit(name: &str, unit: &str) -> BackingFile {
-    let found = unit.lines().rev().find_map(|line| {
-        let (setting, value) = line.split_once('=')?;
-        let encrypted = setting.trim().strip_prefix("LoadCredential")? == "Encrypted";
+    for (setting, value) in unit.lines().rev().filter_map(|line| line.split_once('=')) {
+        let Some(suffix) = setting.trim().strip_prefix("LoadCredential") else {
+            continue;
+        };
         let (id, path) = value.split_once(':').unwrap_or((value, value));
-        (id.trim() == name).then(|| (encrypted, path.trim()))
-    });
-    let (encrypted, path) = found.unwrap_or((true, name));
-    let store = if encrypted {
-        "/etc/credstore.encrypted"
-    } else {
-        "/etc/credstore"
-    };
-    let path = Path::new(store).join(path);
-    BackingFile { path, encrypted }
+        if id.trim() == name {
+            return BackingFile::new(path.trim(), suffix == "Encrypted");
+        }
+    }
+
+    BackingFile::new(name, true)
 }
 
 #[cfg(test)]

@@ -1,12 +1,18 @@
-//! The two ends of a secret key's way from one node to another. A key file stays a key file, and a key in an HSM
-//! goes into an HSM.
+//! Sends a secret key from one node to another.
+//!
+//! A key file is delivered as a key file, and a key in an HSM is delivered to the receiver's HSM.
+//! In both cases, the secret is encrypted for a single-use key that the receiver generates:
 //!
 //! ```text
-//!   sender ── Offer ──► receiver, which answers with a key for one use: X25519, or RSA in its HSM
-//!   sender ── the secret key, encrypted for that ──► receiver
+//! sender (Source)                             receiver (Inbox)
+//!    ── offer ──────────────────────────────────►
+//!    ◄── X25519 key, or RSA key from its HSM ────
+//!    ── encrypted secret key ───────────────────►
+//!    ◄── stored ─────────────────────────────────
 //! ```
 //!
-//! **Invariant:** the sender begins. No message asks for a key, and no `Receipt` has one.
+//! **Invariant:** only the sender can start a delivery. No message requests a secret key, and no
+//! `Receipt` contains one.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -30,26 +36,30 @@ use crate::config::{Config, KeystoreConfig, PasswordSource, TokenSource};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// A message of the sender.
+const WRONG_KEY: &str = "it got another key than the offered one";
+
+/// A message from the sender.
 #[derive(Deserialize, Serialize)]
 pub(crate) enum Delivery {
     OfferFile,
     OfferHsm,
-    /// The sender's X25519 key, and the secret key in octez's format, with the shared secret as its password.
+    /// The sender's X25519 public key, and the secret key in Octez's `encrypted:` format. The
+    /// password is the X25519 shared secret.
     File(Vec<u8>, String),
     Hsm(Box<WrappedKey>),
 }
 
-/// An answer of the receiver.
+/// The receiver's reply to a [`Delivery`].
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) enum Receipt {
-    /// It can sign with the key.
+    /// The receiver has the key.
     Stored,
+    /// The receiver's X25519 public key.
     ReadyForFile(Vec<u8>),
     ReadyForHsm(CopyRequest),
 }
 
-/// Where the sender has a key.
+/// Where the sender stores the key that it is delivering.
 pub(crate) enum Source {
     File(PathBuf, PasswordSource),
     Hsm(Box<Ceremony>, KeyName),
@@ -63,15 +73,16 @@ impl Source {
                 return Ok(Self::File(path, password.clone()));
             }
         }
+
         for source in tokens(config) {
-            let token = open(config, source).await?;
-            let mut keys = token.keys().await?.into_iter();
-            if let Some(found) =
-                keys.find(|found| found.key.as_ref().is_ok_and(|found| found.hash() == key))
-            {
-                return Ok(Self::Hsm(Box::new(token), found.name));
+            let token = open_token(config, source).await?;
+            for found in token.keys().await? {
+                if found.key.is_ok_and(|public_key| public_key.hash() == key) {
+                    return Ok(Self::Hsm(Box::new(token), found.name));
+                }
             }
         }
+
         Err(
             "it is sealed here, or missing; run `quorate key seal` or `quorate key import` there"
                 .into(),
@@ -85,103 +96,126 @@ impl Source {
         }
     }
 
-    /// Encrypts the key for the answer to [`Self::offer`].
-    pub(crate) async fn encrypt(self, ready: Receipt) -> Result<Delivery> {
-        match (self, ready) {
-            (Self::File(path, password), Receipt::ReadyForFile(other)) => {
-                spawn_blocking(move || {
-                    let secret = password.read()?.open(&file::read(&path)?)?;
-                    let (own, public) = generate_ephemeral_key()?;
-                    let encrypted = secret.encrypt(derive_password(own, &other)?.as_bytes())?;
-                    Ok(Delivery::File(public, encrypted.to_string()))
-                })
-                .await?
+    /// Encrypts the key for the receiver, given its reply to [`Self::offer`].
+    pub(crate) async fn encrypt(self, receipt: Receipt) -> Result<Delivery> {
+        match (self, receipt) {
+            (Self::File(path, password), Receipt::ReadyForFile(receiver_key)) => {
+                spawn_blocking(move || encrypt_file(&path, &password, &receiver_key)).await?
             }
-            (Self::Hsm(mut token, name), Receipt::ReadyForHsm(request)) => match token.send(request, &name).await {
-                Ok(wrapped) => Ok(Delivery::Hsm(Box::new(wrapped))),
-                Err(error) if !error.is_refusal() => Err(error.into()),
-                Err(error) => Err(format!(
-                    "it cannot leave this HSM ({error}).\nCopy it with the tools of the HSM, then run `quorate key reload` there"
-                )
-                .into()),
-            },
+            (Self::Hsm(mut token, name), Receipt::ReadyForHsm(request)) => {
+                match token.send(request, &name).await {
+                    Ok(wrapped) => Ok(Delivery::Hsm(Box::new(wrapped))),
+                    Err(error) if !error.is_refusal() => Err(error.into()),
+                    Err(error) => Err(format!(
+                        "it cannot leave this HSM ({error}).\nCopy it with the tools of the HSM, \
+                         then run `quorate key reload` there"
+                    )
+                    .into()),
+                }
+            }
             _ => Err("that node gave a wrong answer".into()),
         }
     }
 }
 
-/// The offers that this node has answered, by sender and key.
+fn encrypt_file(path: &Path, password: &PasswordSource, receiver_key: &[u8]) -> Result<Delivery> {
+    let secret = password.read()?.open(&file::read(path)?)?;
+
+    let (private_key, public_key) = generate_ephemeral_key()?;
+    let encrypted = secret.encrypt(derive_password(private_key, receiver_key)?.as_bytes())?;
+    Ok(Delivery::File(public_key, encrypted.to_string()))
+}
+
+/// The receiving end of deliveries.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox(BTreeMap<(u64, PublicKeyHash), EphemeralPrivateKey>);
+pub(crate) struct Inbox {
+    /// Our X25519 key for each accepted offer of a key file, by sender and offered key. Offers from
+    /// HSMs need no entry, because the token stores the RSA key.
+    offers: BTreeMap<(u64, PublicKeyHash), EphemeralPrivateKey>,
+}
 
 impl Inbox {
-    /// Answers an offer, or stores a key if it is the offered one.
+    /// Handles one step in the delivery of `key`. Any other key is rejected.
     pub(crate) async fn receive(
         &mut self,
         config: &Config,
-        from: u64,
+        sender: u64,
         key: PublicKeyHash,
-        step: Delivery,
+        delivery: Delivery,
     ) -> Result<Receipt> {
-        let files = file_keystores(config)
-            .next()
-            .ok_or("it has no key files; run `quorate key import` or `quorate key seal` there");
-        let token = tokens(config)
-            .next()
-            .ok_or("it has no HSM; add one as hsm.md says, then run `quorate key send`");
-        let other_key = "it got another key than the offered one";
-        match step {
+        match delivery {
             Delivery::OfferFile => {
-                files?;
-                let (own, public) = generate_ephemeral_key()?;
-                self.0.insert((from, key), own);
-                return Ok(Receipt::ReadyForFile(public));
+                // Decline before the secret is sent if there is nowhere to store it.
+                destination_dir(config)?;
+
+                let (private_key, public_key) = generate_ephemeral_key()?;
+                self.offers.insert((sender, key), private_key);
+                Ok(Receipt::ReadyForFile(public_key))
             }
             Delivery::OfferHsm => {
-                return Ok(Receipt::ReadyForHsm(
-                    open(config, token?).await?.request().await?,
-                ));
+                let mut token = open_destination_token(config).await?;
+                Ok(Receipt::ReadyForHsm(token.request().await?))
             }
-            Delivery::File(other, encrypted) => {
-                let own = self
-                    .0
-                    .remove(&(from, key))
+            Delivery::File(sender_key, encrypted) => {
+                let private_key = self
+                    .offers
+                    .remove(&(sender, key))
                     .ok_or("it got no offer; run `quorate key send`")?;
-                let (dir, password) =
-                    files.map(|(dir, password)| (dir.to_owned(), password.clone()))?;
-                let store = move || -> Result<PathBuf> {
-                    let secret = derive_password(own, &other)?
+                let (dir, password) = destination_dir(config)?;
+
+                spawn_blocking(move || {
+                    let secret = derive_password(private_key, &sender_key)?
                         .open(&encrypted.parse::<EncryptedSecretKey>()?)?;
                     if secret.public_key().hash() != key {
-                        return Err(other_key.into());
+                        return Err(WRONG_KEY.into());
                     }
-                    let encrypted = secret.encrypt(password.read()?.as_bytes())?;
-                    Ok(file::write(&dir, secret.public_key(), &encrypted)?)
-                };
-                spawn_blocking(store).await??;
-            }
-            Delivery::Hsm(wrapped) if wrapped.public_key.hash() != key => {
-                return Err(other_key.into());
+
+                    let reencrypted = secret.encrypt(password.read()?.as_bytes())?;
+                    file::write(&dir, secret.public_key(), &reencrypted)?;
+                    Ok(Receipt::Stored)
+                })
+                .await?
             }
             Delivery::Hsm(wrapped) => {
+                if wrapped.public_key.hash() != key {
+                    return Err(WRONG_KEY.into());
+                }
+
                 let name = wrapped.name.clone();
-                open(config, token?).await?.receive(*wrapped, &name).await?;
+                let mut token = open_destination_token(config).await?;
+                token.receive(*wrapped, &name).await?;
+                Ok(Receipt::Stored)
             }
         }
-        Ok(Receipt::Stored)
     }
+}
+
+fn destination_dir(config: &Config) -> Result<(PathBuf, PasswordSource)> {
+    let (dir, password) = file_keystores(config)
+        .next()
+        .ok_or("it has no key files; run `quorate key import` or `quorate key seal` there")?;
+    Ok((dir.to_owned(), password.clone()))
+}
+
+async fn open_destination_token(config: &Config) -> Result<Ceremony> {
+    let source = tokens(config)
+        .next()
+        .ok_or("it has no HSM; add one as hsm.md says, then run `quorate key send`")?;
+    open_token(config, source).await
 }
 
 fn generate_ephemeral_key() -> Result<(EphemeralPrivateKey, Vec<u8>)> {
     let failed = |_unspecified| "no random numbers";
-    let own = EphemeralPrivateKey::generate(&X25519, &SystemRandom::new()).map_err(failed)?;
-    let public = own.compute_public_key().map_err(failed)?;
-    Ok((own, public.as_ref().to_vec()))
+    let private_key =
+        EphemeralPrivateKey::generate(&X25519, &SystemRandom::new()).map_err(failed)?;
+    let public_key = private_key.compute_public_key().map_err(failed)?;
+    Ok((private_key, public_key.as_ref().to_vec()))
 }
 
-fn derive_password(own: EphemeralPrivateKey, other: &[u8]) -> Result<Password> {
-    let agreed = agree_ephemeral(own, &UnparsedPublicKey::new(&X25519, other), Password::new);
-    agreed.map_err(|_unspecified| "the X25519 key of the other node is invalid".into())
+fn derive_password(private_key: EphemeralPrivateKey, peer_key: &[u8]) -> Result<Password> {
+    let peer_key = UnparsedPublicKey::new(&X25519, peer_key);
+    agree_ephemeral(private_key, &peer_key, Password::new)
+        .map_err(|_unspecified| "the X25519 key of the other node is invalid".into())
 }
 
 fn file_keystores(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> {
@@ -196,7 +230,7 @@ fn file_keystores(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSour
         })
 }
 
-/// Returns the HSMs that sign.
+/// Returns the tokens that hold signing keys, as opposed to those that only unseal files.
 pub fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
     config
         .keystores
@@ -209,7 +243,7 @@ pub fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
         })
 }
 
-async fn open(config: &Config, source: &TokenSource) -> Result<Ceremony> {
+async fn open_token(config: &Config, source: &TokenSource) -> Result<Ceremony> {
     let token = token_config(source, &config.keystores, config.times.sign_timeout);
     let pins = PinSource::new(source.pin.clone(), &config.data_dir);
     Ok(Ceremony::open(token, Arc::new(pins)).await?)
@@ -226,12 +260,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [sender, receiver] = ["a", "b"].map(|name| {
             raft_store::disk::create_dir(&dir.path().join(name).join("keys")).unwrap();
-            raft_store::disk::write_atomically(&dir.path().join(name).join("p"), &[name.as_bytes()]).unwrap();
+            raft_store::disk::write_atomically(
+                &dir.path().join(name).join("p"),
+                &[name.as_bytes()],
+            )
+            .unwrap();
             let text = format!(
-                "data_dir = '{name}'\npeers.address = 'n:1'\n[[keystore]]\nbackend = 'file'\npassword_file = '{name}/p'"
+                "data_dir = '{name}'\npeers.address = 'n:1'\n[[keystore]]\nbackend = \
+                 'file'\npassword_file = '{name}/p'"
             );
             Config::parse(&text, &dir.path().join("node.toml")).unwrap()
         });
+
         let [secret, other] =
             [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
         file::write(
@@ -240,7 +280,9 @@ mod tests {
             &secret.encrypt(b"a").unwrap(),
         )
         .unwrap();
-        let (key, mut inbox) = (secret.public_key().hash(), Inbox::default());
+        let key = secret.public_key().hash();
+
+        let mut inbox = Inbox::default();
         for (offered, from, is_stored) in [
             (other.public_key().hash(), 1, false),
             (key, 2, false),
@@ -254,10 +296,14 @@ mod tests {
             let Ok(Delivery::File(public, text)) = source.encrypt(ready).await else {
                 panic!("no file")
             };
+
+            // The key doesn't travel under the sender's own password.
             text.parse::<EncryptedSecretKey>()
                 .unwrap()
                 .decrypt(b"a")
                 .unwrap_err();
+
+            // A replay of the same delivery always fails.
             for expected in [is_stored, false] {
                 let step = Delivery::File(public.clone(), text.clone());
                 assert_eq!(
@@ -265,6 +311,7 @@ mod tests {
                     expected
                 );
             }
+
             let keys = super::super::Keyring::load(&receiver.keystores)
                 .unwrap()
                 .public_keys();

@@ -1,4 +1,4 @@
-//! Errors of secret keys. None of the texts has a secret in it.
+//! Errors from loading keys and signing with them. No message ever contains a secret.
 
 use std::path::Path;
 
@@ -6,22 +6,19 @@ use tezos::PublicKeyHash;
 
 use crate::exit::{Exit, ExitError};
 
-/// Why a key did not sign a message that it was allowed to sign. The high watermark stays.
+/// A keystore's failure to produce an authorized signature. The high watermark stays raised.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{what}")]
 pub struct SignError {
-    /// What is wrong.
     pub what: String,
-    /// Whether the keystore worked a moment ago, so it may be restarting.
+    /// Whether the keystore may just be restarting, in which case a retry could succeed.
     pub restarting: bool,
 }
 
 impl SignError {
-    /// Creates an error of a keystore that is not restarting.
-    pub fn new(what: impl Into<String>) -> Self {
-        let what = what.into();
+    pub fn new(message: impl Into<String>) -> Self {
         Self {
-            what,
+            what: message.into(),
             restarting: false,
         }
     }
@@ -30,24 +27,29 @@ impl SignError {
     pub fn wrong_signature() -> Self {
         Self::new("the keystore made an invalid signature, which was not released")
     }
+
+    pub(super) fn no_proof_of_possession() -> Self {
+        Self::new("only a tz4 key has a proof of possession")
+    }
 }
 
-/// Joins the errors of several files into one. A wrong password decides the exit code, so that
-/// systemd does not start the node again.
+/// Combines `errors` into one with a line for each, or returns `Ok` if there are none.
 pub(super) fn join(errors: &[ExitError]) -> Result<(), ExitError> {
+    // A wrong password takes precedence, because its exit code keeps systemd from restarting us.
     let exits = errors.iter().map(|error| error.exit);
     let Some(exit) = exits.max_by_key(|exit| *exit == Exit::Password) else {
         return Ok(());
     };
+
     let lines: Vec<&str> = errors.iter().map(|error| error.what.as_str()).collect();
     Err(ExitError::new(exit, lines.join("\n")))
 }
 
-/// Returns the error for a file with invalid content. `what` never repeats the content.
-pub(super) fn damaged(path: &Path, what: &str) -> ExitError {
+/// Returns the error for a file with invalid contents, which `reason` must not quote.
+pub(super) fn damaged(path: &Path, reason: &str) -> ExitError {
     let path = path.display();
-    let what = format!("{path} is damaged: {what}; restore it from a backup");
-    ExitError::new(Exit::Damaged, what)
+    let message = format!("{path} is damaged: {reason}; restore it from a backup");
+    ExitError::new(Exit::Damaged, message)
 }
 
 /// Checks that a file is named after the key in it.
@@ -56,10 +58,11 @@ pub(super) fn check_file_name(path: &Path, key: &PublicKeyHash) -> Result<(), Ex
     if path.file_stem().is_some_and(|stem| *stem == *name) {
         return Ok(());
     }
+
     let extension = path.extension().unwrap_or_default().display();
-    let what = format!(
+    let message = format!(
         "{} has the key {key}; rename it to {name}.{extension}",
         path.display()
     );
-    Err(ExitError::new(Exit::Damaged, what))
+    Err(ExitError::new(Exit::Damaged, message))
 }

@@ -1,6 +1,6 @@
-//! A file lock between the processes of one node.
+//! An advisory file lock that coordinates a node with the commands that run alongside it.
 //!
-//! The kernel releases the lock when its owner ends. The file stays.
+//! The kernel releases the lock when its owner exits, so a leftover lock file is harmless.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -16,17 +16,17 @@ use crate::exit::ExitError;
 /// The maximum length of the owner's name in the file.
 const OWNER_BYTES_MAX: u64 = 64;
 
-/// How often to try a lock that another process has.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A locked file. It is unlocked on drop.
+/// An exclusive lock, which is released on drop.
 #[derive(Debug)]
 pub struct FileLock {
     file: File,
 }
 
 impl FileLock {
-    /// Locks a file, and waits for it at most until the timeout.
+    /// Like [`Self::try_lock`], but blocks for up to `timeout` while another process holds the
+    /// lock.
     pub fn wait(path: &Path, timeout: Duration) -> Result<LoginLock, ExitError> {
         let started = Instant::now();
         loop {
@@ -37,7 +37,7 @@ impl FileLock {
         }
     }
 
-    /// Locks a file if no other process has. Creates the file, but not its directory.
+    /// Locks `path` or reports who holds the lock. Creates the file, but not its directory.
     pub fn try_lock(path: &Path) -> Result<LoginLock, ExitError> {
         let failed = |error: io::Error| {
             ExitError::io(format!(
@@ -45,6 +45,7 @@ impl FileLock {
                 path.display()
             ))
         };
+
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -53,17 +54,19 @@ impl FileLock {
             .mode(0o600)
             .open(path)
             .map_err(failed)?;
+
         match file.try_lock() {
             Ok(()) => {
-                // Only for messages, so an error does not matter.
+                // The owner's name only appears in messages, so failing to write it is harmless.
                 let owner = format!("process {}", std::process::id());
-                let emptied = file.set_len(0);
-                drop(emptied.and_then(|()| file.write_all(owner.as_bytes())));
+                file.set_len(0)
+                    .and_then(|()| file.write_all(owner.as_bytes()))
+                    .ok();
                 Ok(LoginLock::Acquired(Box::new(Self { file })))
             }
             Err(TryLockError::WouldBlock) => {
                 let mut owner = String::new();
-                drop(file.take(OWNER_BYTES_MAX).read_to_string(&mut owner));
+                file.take(OWNER_BYTES_MAX).read_to_string(&mut owner).ok();
                 if owner.is_empty() {
                     "another process of this node".clone_into(&mut owner);
                 }
@@ -76,8 +79,8 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a child process that is being started has it open for a
-        // moment.
+        // Closing the file isn't enough, because a child process shares the descriptor between its
+        // fork and its exec.
         self.file.unlock().ok();
     }
 }
@@ -94,7 +97,9 @@ mod tests {
         let LoginLock::HeldBy(owner) = FileLock::try_lock(&path).unwrap() else {
             panic!("two have one lock");
         };
+
         assert_eq!(owner, format!("process {}", std::process::id()));
+
         drop(held);
         let again = FileLock::try_lock(&path).unwrap();
         assert!(matches!(again, LoginLock::Acquired(_)));

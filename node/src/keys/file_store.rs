@@ -15,15 +15,17 @@ use zeroize::Zeroizing;
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::error::{check_file_name, join};
+use crate::keys::keystore::{Keystore, KeystoreProblems, Signer, Signers};
 use crate::keys::memory::MemorySigner;
 use crate::keys::password::Password;
 use crate::keys::share::{self, Share, Shares};
-use crate::keys::{Keystore, KeystoreProblems, Signer, Signers, file, sealed, share_file};
+use crate::keys::{file, private_file, sealed, share_file};
 
 /// The keys and shares of all key directories.
 #[derive(Default)]
 pub(super) struct FileKeystore {
-    /// Behind one lock, so that a key is never missing while a share replaces its file.
+    /// Keys and shares are swapped under one lock, so that a key never appears to be missing when a
+    /// share replaces its key file.
     secrets: RwLock<Secrets>,
     cache: Mutex<DecryptionCache>,
 }
@@ -39,13 +41,11 @@ impl FileKeystore {
     pub(super) fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
         let mut cache = DecryptionCache::default();
         let (secrets, result) = cache.open(config);
-        (
-            Self {
-                secrets: RwLock::new(secrets),
-                cache: Mutex::new(cache),
-            },
-            result,
-        )
+        let keystore = Self {
+            secrets: RwLock::new(secrets),
+            cache: Mutex::new(cache),
+        };
+        (keystore, result)
     }
 
     /// Reads the files again. The keys change only if every file opens and `before_swap` succeeds.
@@ -54,6 +54,7 @@ impl FileKeystore {
         config: &[KeystoreConfig],
         before_swap: impl FnOnce() -> Result<(), ExitError>,
     ) -> Result<(), ExitError> {
+        // Holding this lock until the end keeps concurrent reloads from swapping out of order.
         let mut cache = self.cache.lock();
         let (secrets, result) = cache.open(config);
         result?;
@@ -65,7 +66,8 @@ impl FileKeystore {
 
     /// Checks that every file opens, without changing the keys in use.
     pub(super) fn check(&self, config: &[KeystoreConfig]) -> Result<(), ExitError> {
-        self.cache.lock().open(config).1
+        let (_secrets, result) = self.cache.lock().open(config);
+        result
     }
 
     pub(super) fn add_share(&self, share: Arc<Share>) {
@@ -112,7 +114,7 @@ impl Keystore for FileKeystore {
     }
 }
 
-/// The secrets of the last time, by a hash of their file's content and its password.
+/// The secrets that the previous load decrypted, indexed by [`cache_key`].
 #[derive(Default)]
 struct DecryptionCache {
     signers: BTreeMap<Digest, Arc<dyn Signer>>,
@@ -126,13 +128,13 @@ impl DecryptionCache {
         let mut shares = Shares::new();
         let mut errors = Vec::new();
 
-        // The secret of a file that is gone leaves the memory with this.
-        let before = std::mem::take(self);
+        // Rebuild the cache from scratch, so that it doesn't retain the secrets of deleted files.
+        let previous = std::mem::take(self);
         for keystore in config {
-            let cache = match keystore {
+            let result = match keystore {
                 KeystoreConfig::File { dir, password } => self
-                    .open_keys(&before, dir, password, &mut signers)
-                    .and_then(|()| self.open_shares(&before, dir, password, &mut shares)),
+                    .open_keys(&previous, dir, password, &mut signers)
+                    .and_then(|()| self.open_shares(&previous, dir, password, &mut shares)),
                 KeystoreConfig::Signer(_) => Ok(()),
                 KeystoreConfig::Pkcs11(token) => check_token(token),
                 KeystoreConfig::Sealed { dir, token, .. } => {
@@ -140,44 +142,42 @@ impl DecryptionCache {
                     check_token(token)
                 }
             };
-            errors.extend(cache.err());
+            errors.extend(result.err());
         }
+
         (Secrets { signers, shares }, join(&errors))
     }
 
     fn open_keys(
         &mut self,
-        before: &Self,
+        previous: &Self,
         dir: &Path,
         password: &PasswordSource,
-        all: &mut Signers,
+        signers: &mut Signers,
     ) -> Result<(), ExitError> {
-        let files = file::list(dir, file::EXTENSION)?;
+        let files = private_file::list(dir, file::EXTENSION)?;
         // An empty directory needs no password: the node may start before it has a key.
         if files.is_empty() {
             return Ok(());
         }
-        let password = password.read()?;
-        let cache = map_in_parallel(&files, |path| before.open_key(path, &password));
-        let mut add = |path: &Path, (cache_key, signer): (Digest, Arc<dyn Signer>)| {
-            self.signers.insert(cache_key, Arc::clone(&signer));
-            let key = signer.public_key().hash();
-            check_file_name(path, &key)?;
 
-            if all.insert(key, signer).is_some() {
-                let message = format!("{key} is in two key directories; remove {}", path.display());
-                return Err(ExitError::new(Exit::Config, message));
+        let password = password.read()?;
+        let results = map_in_parallel(&files, |path| previous.open_key(path, &password));
+
+        let mut errors = Vec::new();
+        for (path, result) in files.iter().zip(results) {
+            match result {
+                Ok((cache_key, signer)) => {
+                    self.signers.insert(cache_key, Arc::clone(&signer));
+                    errors.extend(add_signer(signers, path, signer).err());
+                }
+                Err(error) => errors.push(error),
             }
-            Ok(())
-        };
-        let errors = files
-            .iter()
-            .zip(cache)
-            .filter_map(|(path, key)| key.and_then(|key| add(path, key)).err());
-        join(&Vec::from_iter(errors))
+        }
+        join(&errors)
     }
 
-    /// Decrypts a key file, unless it is already open.
+    /// Returns a key file's cache key and signer, decrypting the file only if it isn't cached.
     fn open_key(
         &self,
         path: &Path,
@@ -189,77 +189,102 @@ impl DecryptionCache {
             return Ok((cache_key, Arc::clone(signer)));
         }
 
-        let signer =
-            MemorySigner::new(file::decrypt(path, &encrypted, password)?).map_err(|error| {
-                ExitError::new(
-                    Exit::Failed,
-                    format!("cannot open {}: {error}", path.display()),
-                )
-            })?;
+        let secret = file::decrypt(path, &encrypted, password)?;
+        let signer = MemorySigner::new(secret).map_err(|error| {
+            ExitError::failed(format!("cannot open {}: {error}", path.display()))
+        })?;
         Ok((cache_key, Arc::new(signer)))
     }
 
     fn open_shares(
         &mut self,
-        before: &Self,
+        previous: &Self,
         dir: &Path,
         password: &PasswordSource,
-        all: &mut Shares,
+        shares: &mut Shares,
     ) -> Result<(), ExitError> {
         for (path, file) in share_file::read_all(dir)? {
             let password = password.read()?;
             let cache_key = cache_key(&file, &password);
-            let share = match before.shares.get(&cache_key) {
-                Some(known) => Arc::clone(known),
+            let share = match previous.shares.get(&cache_key) {
+                Some(cached) => Arc::clone(cached),
                 None => Arc::new(file.decrypt(&path, &password)?),
             };
+
             self.shares.insert(cache_key, Arc::clone(&share));
-            share::add(all, share);
+            share::add(shares, share);
         }
         Ok(())
     }
 }
 
-/// Maps `items` on all cores, and keeps their order.
+fn add_signer(
+    signers: &mut Signers,
+    path: &Path,
+    signer: Arc<dyn Signer>,
+) -> Result<(), ExitError> {
+    let key = signer.public_key().hash();
+    check_file_name(path, &key)?;
+
+    let duplicate = signers.insert(key, signer);
+    if duplicate.is_some() {
+        let message = format!("{key} is in two key directories; remove {}", path.display());
+        return Err(ExitError::new(Exit::Config, message));
+    }
+    Ok(())
+}
+
+/// Maps `items` on all cores, preserving their order.
 fn map_in_parallel<T: Sync, U: Send>(items: &[T], map: impl Fn(&T) -> U + Sync) -> Vec<U> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let map_chunk = |chunk: &[T]| Vec::from_iter(chunk.iter().map(&map));
+    let chunk_size = items.len().div_ceil(cores).max(1);
+    let map_chunk = |chunk: &[T]| chunk.iter().map(&map).collect::<Vec<_>>();
 
     thread::scope(|scope| {
-        let chunks = items.chunks(items.len().div_ceil(cores).max(1));
-        let workers = Vec::from_iter(chunks.map(|chunk| {
-            (
-                chunk,
-                thread::Builder::new().spawn_scoped(scope, move || map_chunk(chunk)),
-            )
-        }));
-        let results = workers
-            .into_iter()
-            .flat_map(|(chunk, worker)| match worker {
+        let mut workers = Vec::new();
+        for chunk in items.chunks(chunk_size) {
+            let worker = thread::Builder::new().spawn_scoped(scope, move || map_chunk(chunk));
+            workers.push((chunk, worker));
+        }
+
+        let mut results = Vec::new();
+        for (chunk, worker) in workers {
+            results.extend(match worker {
                 Ok(worker) => worker
                     .join()
                     .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-                Err(_thread_limit) => map_chunk(chunk),
+                // No thread could be spawned, so do the work on this one.
+                Err(_) => map_chunk(chunk),
             });
-        results.collect()
+        }
+        results
     })
 }
 
+/// Hashes a file's contents together with its password, so that changing either one is a cache
+/// miss. The `Debug` output of `content` must include the ciphertext.
 fn cache_key(content: &impl std::fmt::Debug, password: &Password) -> Digest {
     Digest::of(&Zeroizing::new(
         [format!("{content:?}").as_bytes(), password.as_bytes()].concat(),
     ))
 }
 
-/// Checks what no later attempt can repair: the path of the module, and the source of the PIN.
+/// Catches the configuration errors that retrying in the background can't fix: a missing PKCS#11
+/// module or an unreadable PIN.
 fn check_token(token: &TokenSource) -> Result<(), ExitError> {
-    let module = File::open(&token.module).err().map(|error| {
+    let mut errors = Vec::new();
+
+    if let Err(error) = File::open(&token.module) {
         let module = token.module.display();
-        let what =
-            format!("cannot open the PKCS#11 module {module}: {error}; install it, or correct `module` in node.toml");
-        ExitError::new(Exit::Config, what)
-    });
-    let pin = token.pin.as_ref().and_then(|pin| pin.read().err());
-    let errors: Vec<_> = module.into_iter().chain(pin).collect();
+        let message = format!(
+            "cannot open the PKCS#11 module {module}: {error}; install it, or correct `module` in \
+             node.toml"
+        );
+        errors.push(ExitError::new(Exit::Config, message));
+    }
+    if let Some(pin) = &token.pin {
+        errors.extend(pin.read().err());
+    }
+
     join(&errors)
 }

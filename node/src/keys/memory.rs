@@ -1,9 +1,12 @@
 //! Signs with a secret key in this process's memory, from a key file or a sealed file.
 //!
-//! All curves sign deterministically here: Ed25519 and BLS by definition, ECDSA by RFC 6979 with a
-//! low s. So a consensus message is signed with two copies of the key, and the results are compared.
-//! That is faster than verification, and also catches a fault in the nonce, which would produce a
-//! second *valid* signature.
+//! All curves sign deterministically here: Ed25519 and BLS by definition, and ECDSA through RFC
+//! 6979 with a low s. We therefore check a consensus signature by signing with two copies of the
+//! key and comparing the results. That is faster than verification, and also catches a fault in the
+//! nonce, which would produce a second *valid* signature.
+//!
+//! **Invariant:** apart from a fixed self-test, a key signs only the message in a grant or a
+//! permit.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{Curve, PublicKey, SecretKey};
 use tokio::task::spawn_blocking;
 
-use super::file::{lock_memory, no_proof_of_possession};
+use super::mlock::lock_memory;
 use super::{SignError, Signer};
 
 /// Signed when a key is opened. It is not a Tezos message, and its signature is discarded.
@@ -26,7 +29,7 @@ pub(crate) struct MemorySigner {
 }
 
 impl MemorySigner {
-    /// Copies the key and verifies a signature of each copy. This blocks for a few milliseconds.
+    /// Copies the key and tests both copies, which blocks for a few milliseconds.
     pub(crate) fn new(secret: SecretKey) -> Result<Self, SignError> {
         let failed = || SignError::new("the key failed its self-test; check this machine's memory");
         let copy = secret.duplicate().map_err(|_invalid| failed())?;
@@ -42,6 +45,7 @@ impl MemorySigner {
         {
             return Err(failed());
         }
+
         Ok(Self {
             secret: Arc::new(secret),
             copy: Arc::new(copy),
@@ -61,19 +65,16 @@ impl MemorySigner {
 impl Signer for MemorySigner {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
         let public_key = self.public_key().clone();
-        let [first, second] = [&self.secret, &self.copy].map(|secret| {
-            let secret = Arc::clone(secret);
-            let message = grant.message().to_vec();
-            move || secret.sign(&message)
-        });
 
         // The threads share the grant, so that it stays outstanding for as long as the key is in
         // use, even if the request is canceled.
         let grant = Arc::new(grant);
-        let [first, second] = [first, second].map(|sign| {
+        let [first, second] = [&self.secret, &self.copy].map(|secret| {
+            let secret = Arc::clone(secret);
+            let message = grant.message().to_vec();
             let grant = Arc::clone(&grant);
             compute(public_key.curve(), move || {
-                let signature = sign();
+                let signature = secret.sign(&message);
                 drop(grant);
                 Ok(signature)
             })
@@ -93,12 +94,14 @@ impl Signer for MemorySigner {
     fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         let secret = Arc::clone(&self.secret);
         compute(self.public_key().curve(), move || {
-            let signature = match permit.is_possession() {
-                true => secret
+            let signature = if permit.is_possession() {
+                secret
                     .prove_possession(permit.message())
-                    .ok_or_else(no_proof_of_possession)?,
-                false => secret.sign(permit.message()),
+                    .ok_or_else(SignError::no_proof_of_possession)?
+            } else {
+                secret.sign(permit.message())
             };
+
             permit
                 .into_released(signature)
                 .map_err(|_wrong| SignError::wrong_signature())

@@ -1,20 +1,19 @@
-//! Passwords and PINs, from a file, a systemd credential or an environment variable. Never from an
-//! argument.
+//! Reads passwords and PINs from files, systemd credentials and environment variables.
+//!
+//! Command-line arguments are deliberately unsupported, because other users can see them.
 
 use std::fmt;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
-use tezos::printed::shell;
 use tezos::typed::{is_hidden, trim};
 use tezos::{DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
 use super::credential;
-use super::error::damaged;
+use super::private_file::{self, GROUP_OR_OTHER_ACCESS, OTHER_ACCESS, check_permissions};
 use crate::config::PasswordSource;
 use crate::exit::{Exit, ExitError};
 use crate::input;
@@ -22,45 +21,48 @@ use crate::input;
 /// The maximum length of a password, so that a wrong path does not read a whole disk.
 const PASSWORD_BYTES_MAX: usize = 4_096;
 
-/// A password. It is cleared on drop, and never printed.
+/// A password that is zeroized on drop and redacted in `Debug` output.
 pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
-    /// How versions before 0.3 read the same line: with a byte order mark, for example. They have
-    /// encrypted keys with it.
+    /// The undecoded line, if it differs from `bytes`, for example by a byte order mark. Versions
+    /// before 0.3 encrypted keys with this form.
     legacy_bytes: Option<Zeroizing<Vec<u8>>>,
 }
 
 impl Password {
-    /// Creates a password from the first line of `bytes`. The error names the `source`.
+    /// Takes the first line of `bytes` as the password. `source` names the input in errors.
     pub fn first_line(bytes: &[u8], source: &str) -> Result<Self, ExitError> {
         let decoded = decode(bytes);
         let line = lines(&decoded).next().unwrap_or_default();
+        if line.is_empty() {
+            return Err(no_password(format!("{source} is empty")));
+        }
+
         let legacy_bytes = lines(bytes)
             .next()
-            .filter(|legacy_bytes| *legacy_bytes != line);
-        match line.is_empty() {
-            true => Err(no_password(format!("{source} is empty"))),
-            false => Ok(Self {
-                legacy_bytes: legacy_bytes
-                    .map(|legacy_bytes| Zeroizing::new(legacy_bytes.to_vec())),
-                ..Self::new(line)
-            }),
-        }
+            .filter(|raw| *raw != line)
+            .map(|raw| Zeroizing::new(raw.to_vec()));
+        Ok(Self {
+            legacy_bytes,
+            ..Self::new(line)
+        })
     }
 
-    /// Creates a password from each line of `bytes`, as octez does. Empty lines are left out.
+    /// Takes each non-empty line of `bytes` as a password, as in Octez's password files.
     pub fn all_lines(bytes: &[u8], source: &str) -> Result<Vec<Self>, ExitError> {
         let decoded = decode(bytes);
-        let others = lines(&decoded).skip(1).filter(|line| !line.is_empty());
-        let first = Self::first_line(bytes, source).into_iter();
-        let passwords: Vec<Self> = first.chain(others.map(Self::new)).collect();
-        match passwords.is_empty() {
-            true => Err(no_password(format!("{source} is empty"))),
-            false => Ok(passwords),
+        let mut passwords = Vec::new();
+        passwords.extend(Self::first_line(bytes, source).ok());
+        for line in lines(&decoded).skip(1).filter(|line| !line.is_empty()) {
+            passwords.push(Self::new(line));
         }
+
+        if passwords.is_empty() {
+            return Err(no_password(format!("{source} is empty")));
+        }
+        Ok(passwords)
     }
 
-    /// Creates a password.
     pub fn new(bytes: &[u8]) -> Self {
         Self {
             bytes: Zeroizing::new(bytes.to_vec()),
@@ -68,48 +70,44 @@ impl Password {
         }
     }
 
-    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Decrypts a key.
+    /// Decrypts `key`, falling back to the legacy form of the password.
     pub fn open(&self, key: &EncryptedSecretKey) -> Result<SecretKey, DecryptError> {
-        let opened = key.decrypt(&self.bytes);
-        match (&self.legacy_bytes, &opened) {
-            (Some(legacy_bytes), Err(_)) => key.decrypt(legacy_bytes).or(opened),
-            (Some(_) | None, _) => opened,
+        let result = key.decrypt(&self.bytes);
+        if result.is_err()
+            && let Some(legacy_bytes) = &self.legacy_bytes
+        {
+            return key.decrypt(legacy_bytes).or(result);
         }
+        result
     }
 
-    /// Says what people may not see in this password, if there is anything.
+    /// Describes anything in the password that is easy to overlook and probably unintended.
     pub fn unseen(&self) -> Option<&'static str> {
-        let text = String::from_utf8_lossy(&self.bytes);
-        let text = Zeroizing::new(text.into_owned());
-        match () {
-            () if text.contains(is_hidden) => Some("a character that no editor shows"),
-            () if text.starts_with(' ') => Some("a space at its start"),
-            () if text.ends_with(' ') => Some("a space at its end"),
-            () if trim(&text) != text.as_str() => Some("quotes around it"),
-            () if text.contains('\u{fffd}') => Some("a letter that is not saved as UTF-8"),
-            () if text.contains(|c| ('\u{300}'..='\u{36f}').contains(&c)) => {
-                Some("an accent that is saved apart from its letter")
-            }
-            () if text.starts_with("{\\rtf") => Some("the codes of an RTF file"),
-            () => None,
+        let text = Zeroizing::new(String::from_utf8_lossy(&self.bytes).into_owned());
+        let combining_accents = '\u{300}'..='\u{36f}';
+
+        if text.contains(is_hidden) {
+            Some("a character that no editor shows")
+        } else if text.starts_with(' ') {
+            Some("a space at its start")
+        } else if text.ends_with(' ') {
+            Some("a space at its end")
+        } else if trim(&text) != text.as_str() {
+            Some("quotes around it")
+        } else if text.contains(char::REPLACEMENT_CHARACTER) {
+            Some("a letter that is not saved as UTF-8")
+        } else if text.contains(|c| combining_accents.contains(&c)) {
+            Some("an accent that is saved apart from its letter")
+        } else if text.starts_with("{\\rtf") {
+            Some("the codes of an RTF file")
+        } else {
+            None
         }
     }
-}
-
-/// Converts a saved text. A password may have any bytes, also those that start a compressed file.
-fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
-    input::decode(bytes).unwrap_or_else(|_no_text| Zeroizing::new(bytes.to_vec()))
-}
-
-/// Returns the lines, which may end as on Windows.
-fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = bytes.split(|byte| *byte == b'\n');
-    lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line))
 }
 
 impl fmt::Debug for Password {
@@ -118,34 +116,27 @@ impl fmt::Debug for Password {
     }
 }
 
-fn no_password(what: String) -> ExitError {
-    ExitError::new(Exit::Password, format!("no password: {what}"))
-}
-
 impl PasswordSource {
-    /// Reads the password.
     pub fn read(&self) -> Result<Password, ExitError> {
-        let (path, forbidden) = match self {
-            Self::File(path) => (path.clone(), 0o077),
-            Self::Credential(name) => {
-                let Some(path) = self.path() else {
-                    let bytes = credential::loaded(name).map_err(no_password)?;
-                    return Password::first_line(&bytes, &self.to_string());
-                };
-                // systemd gives the user access with an ACL, which shows as bits of the group.
-                (path, 0o007)
-            }
+        let bytes = match self {
+            Self::File(path) => return read_file(path, GROUP_OR_OTHER_ACCESS),
+            Self::Credential(name) => match self.path() {
+                // systemd grants access through an ACL, which shows up as group permissions.
+                Some(path) => return read_file(&path, OTHER_ACCESS),
+                None => credential::loaded(name).map_err(no_password)?,
+            },
             Self::Variable(name) => {
-                let value = std::env::var_os(name);
-                let value = value.ok_or_else(|| no_password(format!("{self} is not set")))?;
-                return Password::first_line(&Zeroizing::new(value.into_vec()), &self.to_string());
+                let value = std::env::var_os(name)
+                    .ok_or_else(|| no_password(format!("{self} is not set")))?;
+                Zeroizing::new(value.into_vec())
             }
         };
-        let bytes = read_private(&path, forbidden, PASSWORD_BYTES_MAX)?;
-        Password::first_line(&bytes, &path.display().to_string())
+
+        Password::first_line(&bytes, &self.to_string())
     }
 
-    /// Returns the file with the password. Variables, and credentials without systemd, have none.
+    /// Returns the file that contains the password. There is none for an environment variable, or
+    /// for a credential outside the systemd service.
     pub fn path(&self) -> Option<PathBuf> {
         match self {
             Self::File(path) => Some(path.clone()),
@@ -158,53 +149,38 @@ impl PasswordSource {
     }
 }
 
-/// Reads a small secret file, after checking its permissions. `forbidden` are permission bits.
-///
-/// It checks the open file, so the file cannot be replaced between the check and the reading.
-pub(super) fn read_private(
-    path: &Path,
-    forbidden: u32,
-    bytes_max: usize,
-) -> Result<Zeroizing<Vec<u8>>, ExitError> {
-    let unreadable = |error| {
-        let path = path.display();
-        ExitError::io(format!(
-            "cannot read {path}: {error}; check that its disk is mounted, and who may read it"
-        ))
-    };
-    // Non-blocking, because opening a pipe would wait for a writer.
-    let file = OpenOptions::new()
-        .read(true)
-        .custom_flags(OFlags::NONBLOCK.bits().cast_signed())
-        .open(path)
-        .map_err(unreadable)?;
-    let metadata = file.metadata().map_err(unreadable)?;
-    check_permissions(path, metadata.permissions().mode(), forbidden)?;
-    if !metadata.is_file() {
-        return Err(damaged(path, "it is not a file"));
-    }
-    input::bytes(file, bytes_max).map_err(|what| damaged(path, &format!("it {what}")))
-}
-
-/// Reads the passwords in a file that the operator named, which may be a pipe: one in each line.
+/// Reads one password per line from a file or pipe that the operator has named.
 pub fn read_passwords(path: &Path, file: &File) -> Result<Vec<Password>, ExitError> {
     let name = path.display().to_string();
-    let failed = |what: String| ExitError::io(format!("{name} {what}"));
-    let mode = file.metadata().map_err(|error| failed(error.to_string()))?;
-    if mode.is_file() {
-        check_permissions(path, mode.permissions().mode(), 0o077)?;
+    let failed = |reason: String| ExitError::io(format!("{name} {reason}"));
+
+    let metadata = file.metadata().map_err(|error| failed(error.to_string()))?;
+    if metadata.is_file() {
+        check_permissions(path, metadata.permissions().mode(), GROUP_OR_OTHER_ACCESS)?;
     }
+
     let bytes = input::bytes(file, PASSWORD_BYTES_MAX).map_err(failed)?;
     Password::all_lines(&bytes, &name)
 }
 
-/// Checks that a file or directory has none of the `forbidden` permission bits.
-pub(super) fn check_permissions(path: &Path, mode: u32, forbidden: u32) -> Result<(), ExitError> {
-    if mode & forbidden == 0 {
-        return Ok(());
-    }
-    let (path, mode) = (shell(path), mode & 0o7777);
-    let what =
-        format!("other users can access {path} (mode {mode:04o}); run `chmod go-rwx {path}`");
-    Err(ExitError::new(Exit::Config, what))
+fn read_file(path: &Path, forbidden: u32) -> Result<Password, ExitError> {
+    let bytes = private_file::read(path, forbidden, PASSWORD_BYTES_MAX)?;
+    Password::first_line(&bytes, &path.display().to_string())
+}
+
+/// Normalizes the text encoding. A password can be any bytes, so input that doesn't look like text
+/// is returned unchanged.
+fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
+    input::decode(bytes).unwrap_or_else(|_no_text| Zeroizing::new(bytes.to_vec()))
+}
+
+/// Splits `bytes` at LF and CRLF line endings.
+fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes
+        .split(|byte| *byte == b'\n')
+        .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
+}
+
+fn no_password(reason: String) -> ExitError {
+    ExitError::new(Exit::Password, format!("no password: {reason}"))
 }

@@ -1,5 +1,8 @@
-//! Secret keys in files that only one token can decrypt: `<hash>.sealed`, encrypted with a key
-//! that cannot leave the token. Without the token, a stolen disk is worthless.
+//! Reads and writes sealed key files, which are named `<public key hash>.sealed`.
+//!
+//! A sealed file is encrypted with a *sealing key* that can't leave its PKCS#11 token, so a stolen
+//! disk alone doesn't reveal the key. Unlike signing inside the token, this also works for tz4
+//! keys.
 
 use std::path::{Path, PathBuf};
 
@@ -10,30 +13,29 @@ use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash, SecretKey};
 
 use super::error::{check_file_name, damaged};
-use super::file;
-use super::password::read_private;
+use super::private_file::{self, GROUP_OR_OTHER_ACCESS};
 use crate::exit::ExitError;
 
-/// The maximum length of a sealed file. They have 500 to 1,000 bytes.
+/// A generous limit, since a sealed file is 500 to 1,000 bytes long.
 const FILE_BYTES_MAX: usize = 4_096;
 
-/// The extension of sealed files. Other files in the directory are ignored.
 const EXTENSION: &str = "sealed";
 
-/// The formats of [`Sealed`]. The ciphertext is bound to its format. The first one is always AES-GCM, and is
-/// still written for that, so that earlier versions can read it. The second one names its mechanism.
+/// The original format, which implies AES-GCM. We still write it whenever possible, so that older
+/// versions can read the file.
 const FORMAT_AES: u32 = 1;
+
+/// Adds the `mechanism` field.
 const FORMAT_WITH_MECHANISM: u32 = 2;
 
 /// The length of the initialization vector, which the token returns before the ciphertext.
 const IV_BYTES: usize = 12;
 
-/// The content of a sealed file. It is not secret.
+/// The contents of a sealed file, none of which are secret.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sealed {
     format: u32,
-    /// The public key.
     pub public_key: PublicKey,
     /// The label of the sealing key in the token.
     pub sealing_key: String,
@@ -45,7 +47,7 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Encrypts a secret key in a token.
+    /// Encrypts `secret` with the token's key that has the label `sealing_key`.
     pub async fn seal(
         token: &Ceremony,
         sealing_key: &str,
@@ -56,6 +58,7 @@ impl Sealed {
             Some(SealingMechanism::AesGcm) | None => (FORMAT_AES, None, IV_BYTES),
             rsa @ Some(SealingMechanism::RsaOaep) => (FORMAT_WITH_MECHANISM, rsa, 0),
         };
+
         let associated_data = associated_data(format, &public_key.hash());
         let sealed = token
             .seal(sealing_key, &associated_data, secret.reveal().as_bytes())
@@ -63,6 +66,7 @@ impl Sealed {
         let (iv, ciphertext) = sealed
             .split_at_checked(iv_bytes)
             .ok_or_else(|| HsmError::unusable("the token returned too few bytes"))?;
+
         Ok(Self {
             format,
             mechanism,
@@ -77,44 +81,46 @@ impl Sealed {
     /// public key.
     ///
     /// # Errors
-    /// Returns [`hsm::HsmErrorKind::Unusable`] if this file cannot be decrypted, or the error of
-    /// the token.
+    /// An error of kind [`hsm::HsmErrorKind::Unusable`] concerns only this file. Any other kind
+    /// means that the token has failed.
     pub async fn unseal(&self, token: &Ceremony) -> Result<SecretKey, HsmError> {
-        let damaged = |what: &str| HsmError::unusable(format!("it is damaged: {what}"));
+        let damaged = |reason: &str| HsmError::unusable(format!("it is damaged: {reason}"));
+
         let sealed = hex::decode([self.iv.as_str(), self.ciphertext.as_str()].concat())
             .map_err(|_not_hex| damaged("its ciphertext is not hex"))?;
         let associated_data = associated_data(self.format, &self.public_key.hash());
-        let secret = token
+        let plaintext = token
             .unseal(&self.sealing_key, &associated_data, &sealed)
             .await?;
-        let text = std::str::from_utf8(&secret).unwrap_or_default();
+
+        let text = std::str::from_utf8(&plaintext).unwrap_or_default();
         let secret = SecretKey::parse(text).map_err(|_parse| damaged("it has no secret key"))?;
-        match *secret.public_key() == self.public_key {
-            true => Ok(secret),
-            false => Err(damaged("its secret key does not match its public key")),
+        if *secret.public_key() != self.public_key {
+            return Err(damaged("its secret key does not match its public key"));
         }
+        Ok(secret)
     }
 
     /// Reads a sealed file without decrypting the key.
     pub fn read(path: &Path) -> Result<Self, ExitError> {
-        let bytes = read_private(path, 0o077, FILE_BYTES_MAX)?;
+        let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
         let sealed: Self =
             serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
-        let expected = sealed
-            .mechanism
-            .map_or(FORMAT_AES, |_named| FORMAT_WITH_MECHANISM);
+
+        let expected = match sealed.mechanism {
+            Some(_) => FORMAT_WITH_MECHANISM,
+            None => FORMAT_AES,
+        };
         if sealed.format != expected {
-            let what = format!("it has format {}, not {expected}", sealed.format);
-            return Err(damaged(path, &what));
+            let reason = format!("it has format {}, not {expected}", sealed.format);
+            return Err(damaged(path, &reason));
         }
+
         check_file_name(path, &sealed.public_key.hash())?;
         Ok(sealed)
     }
 
-    /// Writes the file durably, named after its key.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written. A failed fsync ends the process.
+    /// Writes the file atomically and returns its path. The process exits if the fsync fails.
     pub fn write(&self, dir: &Path) -> std::io::Result<PathBuf> {
         let path = path(dir, &self.public_key.hash());
         let mut text = serde_json::to_vec_pretty(self)?;
@@ -132,10 +138,10 @@ pub fn path(dir: &Path, key: &PublicKeyHash) -> PathBuf {
 
 /// Lists the sealed files of a directory.
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>, ExitError> {
-    file::list(dir, EXTENSION)
+    private_file::list(dir, EXTENSION)
 }
 
-/// Returns the text that a ciphertext is bound to, so that no file can be used for another key.
+/// Binds a ciphertext to its format and key, so that it can't be passed off as another key's.
 fn associated_data(format: u32, key: &PublicKeyHash) -> String {
     format!("quorate sealed {format} {key}")
 }
@@ -168,6 +174,7 @@ mod tests {
         assert_eq!(Sealed::read(&path).unwrap(), sealed);
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
+
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
         let error = Sealed::read(&path).unwrap_err();
         assert!(error.what.contains("chmod go-rwx"), "{error}");
@@ -183,6 +190,7 @@ mod tests {
         let other = path
             .with_file_name(other.replace("tz4", "tz1"))
             .with_extension(EXTENSION);
+
         for (path, text) in [
             (&path, text.replace("\"format\": 1", "\"format\": 2")),
             (&path, text.replacen('{', "{\"secret\": 1,", 1)),
@@ -197,8 +205,9 @@ mod tests {
 
     #[test]
     fn a_ciphertext_is_bound_to_its_format_and_key() {
-        let [one, two] = [sealed(), sealed()].map(|sealed| sealed.public_key.hash());
-        assert_ne!(associated_data(1, &one), associated_data(1, &two));
-        assert_eq!(associated_data(1, &one), format!("quorate sealed 1 {one}"));
+        let key = sealed().public_key.hash();
+        let other = sealed().public_key.hash();
+        assert_ne!(associated_data(1, &key), associated_data(1, &other));
+        assert_eq!(associated_data(1, &key), format!("quorate sealed 1 {key}"));
     }
 }

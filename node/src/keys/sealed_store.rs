@@ -1,5 +1,7 @@
-//! The keystore of sealed files. It opens them at the start, when an operator asks, and until the
-//! token is available. The module process ends as soon as they are open.
+//! The keystore for sealed files, which a PKCS#11 token decrypts into memory.
+//!
+//! A background task unseals the files at startup and on every reload, retrying until it succeeds.
+//! Signing doesn't involve the token, so the module process exits once the files are unsealed.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -13,33 +15,25 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
+use super::keystore::{Keystore, KeystoreProblems, Signer, Signers};
 use super::memory::MemorySigner;
 use super::sealed::{self, Sealed};
 use super::share::{self, Share, Shares};
 use super::share_file::{self, Locked, ShareFile};
-use super::{Keystore, KeystoreProblems, Signer, Signers};
 
-/// The pause after the token could not be opened. It doubles each time.
+/// The bounds of the exponential backoff while the token is unavailable.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// How often the source of a rejected PIN is read.
+/// How often to check whether a rejected PIN has been corrected.
 const PIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest pause before files that could not be decrypted are tried again.
+/// The longest backoff when the token works but some files can't be unsealed.
 const FILE_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// The keys that are open, and the problems of the others.
-#[derive(Clone, Default)]
-struct UnsealedKeys {
-    signers: Signers,
-    shares: Shares,
-    problems: KeystoreProblems,
-}
-
-/// The keystore of the sealed files in one directory. Dropping it ends its task.
+/// The sealed files in one directory. Dropping the keystore stops its background task.
 pub(super) struct SealedKeystore {
-    // First, so that it ends before the channels close.
+    // Declared first, so that the task is aborted before its channels close.
     _task: JoinSet<()>,
     dir: PathBuf,
     pins: Arc<CachedPinStore>,
@@ -47,18 +41,8 @@ pub(super) struct SealedKeystore {
     refresh: mpsc::UnboundedSender<std_mpsc::Sender<()>>,
 }
 
-/// The task that opens the files.
-struct Unsealer {
-    dir: PathBuf,
-    config: TokenConfig,
-    pins: Arc<CachedPinStore>,
-    keys: watch::Sender<UnsealedKeys>,
-    changes: watch::Sender<()>,
-    refresh: mpsc::UnboundedReceiver<std_mpsc::Sender<()>>,
-}
-
 impl SealedKeystore {
-    /// Starts to open the files. Notifies `changes` when the open keys change.
+    /// Starts unsealing in the background, and notifies `changes` of each new result.
     pub(super) fn start(
         dir: &Path,
         config: TokenConfig,
@@ -67,9 +51,10 @@ impl SealedKeystore {
     ) -> Self {
         let pins = Arc::new(CachedPinStore::new(pins));
         let (refresh, requests) = mpsc::unbounded_channel();
-        let mut start = UnsealedKeys::default();
-        start.problems.errors = vec!["the sealed files are being opened".to_owned()];
-        let (sender, keys) = watch::channel(start);
+        let mut initial = UnsealedKeys::default();
+        initial.problems.errors = vec!["the sealed files are being opened".to_owned()];
+        let (sender, keys) = watch::channel(initial);
+
         let unsealer = Unsealer {
             dir: dir.to_owned(),
             config,
@@ -80,6 +65,7 @@ impl SealedKeystore {
         };
         let mut task = JoinSet::new();
         task.spawn(unsealer.run());
+
         Self {
             dir: dir.to_owned(),
             pins,
@@ -93,8 +79,10 @@ impl SealedKeystore {
 impl Keystore for SealedKeystore {
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
         let keys = self.keys.borrow();
-        let signer = keys.signers.get(key).map(Arc::clone);
-        signer.ok_or_else(|| keys.problems.clone())
+        keys.signers
+            .get(key)
+            .cloned()
+            .ok_or_else(|| keys.problems.clone())
     }
 
     fn shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
@@ -109,10 +97,13 @@ impl Keystore for SealedKeystore {
 
     fn public_keys(&self) -> Vec<PublicKey> {
         let keys = self.keys.borrow();
-        let whole = keys.signers.values().map(|signer| signer.public_key());
-        let shares = keys.shares.values().flatten();
-        let shared = shares.map(|share| share.sharing().public_key());
-        whole.chain(shared).cloned().collect()
+        let full_keys = keys.signers.values().map(|signer| signer.public_key());
+        let threshold_keys = keys
+            .shares
+            .values()
+            .flatten()
+            .map(|share| share.sharing().public_key());
+        full_keys.chain(threshold_keys).cloned().collect()
     }
 
     fn problems(&self) -> KeystoreProblems {
@@ -135,116 +126,108 @@ impl Keystore for SealedKeystore {
     }
 }
 
+/// The background task of a [`SealedKeystore`].
+struct Unsealer {
+    dir: PathBuf,
+    config: TokenConfig,
+    pins: Arc<CachedPinStore>,
+    keys: watch::Sender<UnsealedKeys>,
+    changes: watch::Sender<()>,
+    /// Refresh requests. Each one carries a channel for reporting its completion.
+    refresh: mpsc::UnboundedReceiver<std_mpsc::Sender<()>>,
+}
+
 impl Unsealer {
     async fn run(mut self) {
-        let mut pause = BACKOFF_MIN;
-        let mut waiting: Vec<std_mpsc::Sender<()>> = Vec::new();
+        let mut backoff = BACKOFF_MIN;
+        let mut requester: Option<std_mpsc::Sender<()>> = None;
         loop {
-            let result = self.open().await;
-            if let Err(error) = &result
-                && self.report(error)
-            {
-                let dir = self.dir.display();
-                match error.is_pin_error() {
-                    true => tracing::error!(%dir, %error, "cannot open the sealed keys"),
-                    false => {
-                        tracing::warn!(%dir, %error, "cannot open the sealed keys; trying again");
-                    }
-                }
+            let result = self.unseal_all().await;
+            if let Err(error) = &result {
+                self.report(error);
             }
-            for done in waiting.drain(..) {
+            if let Some(done) = requester.take() {
                 done.send(()).ok();
             }
-            let request = match result {
+
+            // A refresh request cuts any of these waits short.
+            requester = match result {
                 Ok(()) if self.keys.borrow().problems.errors.is_empty() => {
-                    pause = BACKOFF_MIN;
+                    backoff = BACKOFF_MIN;
                     self.refresh.recv().await
                 }
-                // Some tokens report a temporary error in the same way as a damaged file.
+                // Retry failed files too, because some tokens report a transient error in the same
+                // way as a damaged file.
                 Ok(()) => {
-                    pause = pause.saturating_mul(2).clamp(BACKOFF_MAX, FILE_BACKOFF_MAX);
-                    let request = timeout(pause, self.refresh.recv()).await;
-                    request.unwrap_or_default()
+                    backoff = backoff
+                        .saturating_mul(2)
+                        .clamp(BACKOFF_MAX, FILE_BACKOFF_MAX);
+                    timeout(backoff, self.refresh.recv())
+                        .await
+                        .unwrap_or_default()
                 }
                 Err(error) if error.is_pin_error() => self.wait_for_pin().await,
                 Err(_) => {
-                    let request = timeout(pause.min(BACKOFF_MAX), self.refresh.recv()).await;
-                    pause = pause.saturating_mul(2).min(BACKOFF_MAX);
+                    let request = timeout(backoff.min(BACKOFF_MAX), self.refresh.recv()).await;
+                    backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
                     request.unwrap_or_default()
                 }
             };
-            waiting.extend(request);
         }
     }
 
-    /// Opens all files. An error of one file concerns its key only (R41).
-    async fn open(&self) -> Result<(), HsmError> {
+    /// Unseals every file and publishes the result. A bad key file affects only its own key (R41).
+    async fn unseal_all(&self) -> Result<(), HsmError> {
         let files = run_blocking(|| sealed::list(&self.dir))
             .map_err(|error| HsmError::unusable(error.to_string()))?;
-        let mut new = UnsealedKeys::default();
-        let shares = run_blocking(|| share_file::read_all(&self.dir)).unwrap_or_else(|error| {
-            new.problems.errors.push(error.what);
-            new.shares.clone_from(&self.keys.borrow().shares);
-            Vec::new()
-        });
+
+        let mut unsealed = UnsealedKeys::default();
+        let shares = match run_blocking(|| share_file::read_all(&self.dir)) {
+            Ok(shares) => shares,
+            Err(error) => {
+                unsealed.problems.errors.push(error.what);
+                unsealed.shares.clone_from(&self.keys.borrow().shares);
+                Vec::new()
+            }
+        };
+
         // An empty directory needs no token: the node may start before it has a sealed key.
         if !files.is_empty() || !shares.is_empty() {
-            let before = self.keys.borrow().clone();
+            let previous = self.keys.borrow().clone();
             let pins: SharedPinStore = Arc::<CachedPinStore>::clone(&self.pins);
             let token = Ceremony::open(self.config.clone(), pins).await?;
+
             for (path, file) in shares {
-                let mut open = before.shares.get(&file.key()).into_iter().flatten();
-                let keys = match open.find(|share| *share.sharing() == file.sharing) {
-                    Some(open) => Ok(Arc::clone(open)),
-                    None => open_share(&token, &file).await?.map(Arc::new),
-                };
-                match keys {
-                    Ok(keys) => share::add(&mut new.shares, keys),
-                    Err(what) => new
-                        .problems
-                        .errors
-                        .push(format!("cannot open {}: {what}", path.display())),
-                }
+                unsealed.add_share(&token, &path, &file, &previous).await?;
             }
             for path in files {
-                let error = match open_file(&token, &path).await? {
-                    Ok(signer) => {
-                        let key = signer.public_key().hash();
-                        new.signers.insert(key, Arc::new(signer));
-                        continue;
-                    }
-                    Err(error) => error,
-                };
-                if !before.problems.errors.contains(&error) {
-                    tracing::error!(file = %path.display(), error, "cannot open a sealed key");
-                }
-                new.problems.errors.push(error);
-                // A key that is open is in memory, and needs no token to stay open.
-                if let Ok(sealed) = run_blocking(|| Sealed::read(&path))
-                    && let Some(open) = before.signers.get(&sealed.public_key.hash())
-                {
-                    let key = sealed.public_key.hash();
-                    new.signers.insert(key, Arc::clone(open));
-                }
+                unsealed.add_key(&token, &path, &previous).await?;
             }
             tracing::info!(
-                dir = %self.dir.display(), keys = new.signers.len(), "opened the sealed keys"
+                dir = %self.dir.display(), keys = unsealed.signers.len(), "opened the sealed keys"
             );
         }
-        self.publish(new);
+
+        self.publish(unsealed);
         Ok(())
     }
 
-    /// Publishes an error of the token. Returns whether it is new. Keys that are open stay open.
-    fn report(&self, error: &HsmError) -> bool {
+    /// Publishes and logs a token error, unless it is a repeat. Unsealed keys remain usable.
+    fn report(&self, error: &HsmError) {
         let mut keys = self.keys.borrow().clone();
         let errors = vec![error.what.clone()];
-        let is_new = keys.problems.errors != errors;
-        if is_new {
-            keys.problems.errors = errors;
-            self.publish(keys);
+        if keys.problems.errors == errors {
+            return;
         }
-        is_new
+        keys.problems.errors = errors;
+        self.publish(keys);
+
+        let dir = self.dir.display();
+        if error.is_pin_error() {
+            tracing::error!(%dir, %error, "cannot open the sealed keys");
+        } else {
+            tracing::warn!(%dir, %error, "cannot open the sealed keys; trying again");
+        }
     }
 
     fn publish(&self, keys: UnsealedKeys) {
@@ -252,22 +235,90 @@ impl Unsealer {
         self.changes.send_replace(());
     }
 
-    /// Waits for another PIN than the rejected one, or for an operator.
+    /// Waits until the PIN changes or a refresh is requested, and returns the request if any.
     async fn wait_for_pin(&mut self) -> Option<std_mpsc::Sender<()>> {
         loop {
             if let Ok(request) = timeout(PIN_POLL_INTERVAL, self.refresh.recv()).await {
                 return request;
             }
+
             let pins = Arc::clone(&self.pins);
-            let new = spawn_blocking(move || pins.has_new_pin()).await;
-            if new.unwrap_or_default() {
+            let has_new_pin = spawn_blocking(move || pins.has_new_pin()).await;
+            if has_new_pin.unwrap_or_default() {
                 return None;
             }
         }
     }
 }
 
-/// Opens one file. The outer error is that of the token, the inner one that of the file.
+#[derive(Clone, Default)]
+struct UnsealedKeys {
+    signers: Signers,
+    shares: Shares,
+    problems: KeystoreProblems,
+}
+
+impl UnsealedKeys {
+    /// Adds a key, or records why its file is unusable. Fails only if the token does.
+    async fn add_key(
+        &mut self,
+        token: &Ceremony,
+        path: &Path,
+        previous: &Self,
+    ) -> Result<(), HsmError> {
+        let error = match open_file(token, path).await? {
+            Ok(signer) => {
+                let key = signer.public_key().hash();
+                self.signers.insert(key, Arc::new(signer));
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+
+        if !previous.problems.errors.contains(&error) {
+            tracing::error!(file = %path.display(), error, "cannot open a sealed key");
+        }
+        self.problems.errors.push(error);
+
+        // If the key was unsealed earlier, keep signing with the copy in memory.
+        if let Ok(sealed) = run_blocking(|| Sealed::read(path)) {
+            let key = sealed.public_key.hash();
+            if let Some(signer) = previous.signers.get(&key) {
+                self.signers.insert(key, Arc::clone(signer));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a share, or records why its file is unusable. Fails only if the token does.
+    async fn add_share(
+        &mut self,
+        token: &Ceremony,
+        path: &Path,
+        file: &ShareFile,
+        previous: &Self,
+    ) -> Result<(), HsmError> {
+        let cached = previous
+            .shares
+            .get(&file.key())
+            .and_then(|shares| shares.iter().find(|share| *share.sharing() == file.sharing));
+        if let Some(share) = cached {
+            share::add(&mut self.shares, Arc::clone(share));
+            return Ok(());
+        }
+
+        match open_share(token, file).await? {
+            Ok(share) => share::add(&mut self.shares, Arc::new(share)),
+            Err(reason) => {
+                let message = format!("cannot open {}: {reason}", path.display());
+                self.problems.errors.push(message);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Unseals a key file. The outer error concerns the token, and the inner one only this file.
 async fn open_file(
     token: &Ceremony,
     path: &Path,
@@ -276,26 +327,27 @@ async fn open_file(
         Ok(sealed) => sealed,
         Err(error) => return Ok(Err(error.to_string())),
     };
+
     match sealed.unseal(token).await {
         Ok(secret) => {
             let signer = run_blocking(|| MemorySigner::new(secret));
             Ok(signer.map_err(|error| format!("cannot open {}: {error}", path.display())))
         }
         Err(error) if error.kind == HsmErrorKind::Unusable => {
-            let what = format!("cannot open {}: {}", path.display(), error.what);
-            Ok(Err(what))
+            Ok(Err(format!("cannot open {}: {error}", path.display())))
         }
         Err(error) => Err(error),
     }
 }
 
-/// Opens one share, likewise.
+/// Like [`open_file`], but for a share.
 async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, String>, HsmError> {
     let Locked::Sealed(sealed) = &file.secret else {
         return Ok(Err(
             "it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned(),
         ));
     };
+
     match sealed.unseal(token).await {
         Ok(secret) => Ok(file.open(secret).map_err(str::to_owned)),
         Err(error) if error.kind == HsmErrorKind::Unusable => Ok(Err(error.what)),

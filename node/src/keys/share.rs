@@ -1,4 +1,7 @@
-//! This node's share of a key that no node has.
+//! Shares of threshold keys, and the descriptions of them that nodes exchange.
+//!
+//! *Splitting* a key produces one share per node. A key can be split more than once, but only
+//! shares from the same split can sign together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,11 +11,11 @@ use raft_store::replica::PartGrant;
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKeyHash, SecretKey, Sharing, Signature};
 
-use super::file::lock_memory;
+use super::mlock::lock_memory;
 
-/// A decrypted share. Its memory is cleared on drop.
+/// A decrypted share, which is zeroized on drop.
 ///
-/// **Invariant:** it signs only the message of a [`PartGrant`].
+/// **Invariant:** a share signs only the message in a [`PartGrant`].
 pub struct Share {
     sharing: Sharing,
     holder: u64,
@@ -20,36 +23,8 @@ pub struct Share {
     secret: SecretKey,
 }
 
-/// The shares of each key, the newest last. A key has several after it was split again.
-pub(super) type Shares = BTreeMap<PublicKeyHash, Vec<Arc<Share>>>;
-
-/// What a node has of a shared key. It is not secret.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Holding {
-    /// Its shares, the newest last.
-    pub shares: Vec<ShareReport>,
-    /// Whether it still has the whole key too.
-    pub has_whole_key: bool,
-}
-
-/// What a node has of each shared key.
-pub type Holdings = BTreeMap<PublicKeyHash, Holding>;
-
-/// One share, without its secret.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct ShareReport {
-    /// The id of the split. Only shares with the same id sign together.
-    pub id: Digest,
-    /// How many nodes must sign.
-    pub threshold: usize,
-    /// The nodes that the key was split for.
-    pub holders: BTreeSet<u64>,
-    /// The node that this share is for.
-    pub holder: u64,
-}
-
 impl Share {
-    /// Creates a share, and locks its memory.
+    /// Verifies `secret` against the split's public commitments, and locks it into memory.
     pub fn new(
         sharing: Sharing,
         holder: u64,
@@ -66,33 +41,40 @@ impl Share {
         })
     }
 
-    /// Makes this node's part of a signature. This takes half a millisecond.
+    /// Produces a partial signature, or `None` if the grant is for another key. This takes about
+    /// half a millisecond.
     pub fn sign(&self, grant: &PartGrant) -> Option<Signature> {
-        (grant.key() == self.sharing.public_key()).then(|| self.secret.sign(grant.message()))
+        if grant.key() != self.sharing.public_key() {
+            return None;
+        }
+        Some(self.secret.sign(grant.message()))
     }
 
-    /// Returns how the key is split.
     pub const fn sharing(&self) -> &Sharing {
         &self.sharing
     }
 
-    /// Returns the node that this share is for.
     pub const fn holder(&self) -> u64 {
         self.holder
     }
 
-    /// Returns the proof of possession of the whole key, which was made when it was split.
+    /// Returns the full key's proof of possession, which was created when the key was split.
     pub const fn possession(&self) -> &Signature {
         &self.possession
     }
 
-    /// Returns what is public of it.
     pub fn report(&self) -> ShareReport {
         ShareReport::new(&self.sharing, self.holder)
     }
 }
 
-/// Checks that a secret is the share of a holder, and that the proof is that of the whole key.
+impl fmt::Debug for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Share({:?})", self.report())
+    }
+}
+
+/// Checks that `secret` is `holder`'s share, and that `possession` is valid for the full key.
 pub(super) fn check(
     sharing: &Sharing,
     holder: u64,
@@ -102,36 +84,66 @@ pub(super) fn check(
     if sharing.public_share(holder).as_ref() != Some(secret.public_key()) {
         return Err("its secret is not the share of its `holder`");
     }
+
     let key = sharing.public_key();
-    let proven = key.verify_possession(key.as_raw(), possession);
-    proven
+    key.verify_possession(key.as_raw(), possession)
         .map(drop)
         .map_err(|_mismatch| "its proof of possession is not valid")
 }
+
+/// The shares of each key, from oldest to newest.
+pub(super) type Shares = BTreeMap<PublicKeyHash, Vec<Arc<Share>>>;
 
 pub(super) fn add(shares: &mut Shares, share: Arc<Share>) {
     let key = share.sharing.public_key().hash();
     shares.entry(key).or_default().push(share);
 }
 
+pub type Holdings = BTreeMap<PublicKeyHash, Holding>;
+
+/// The public description of what one node holds of a threshold key.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Holding {
+    /// Ordered from oldest to newest.
+    pub shares: Vec<ShareReport>,
+    /// Whether the node also still has the full key.
+    pub has_whole_key: bool,
+}
+
 impl Holding {
-    /// Returns whether the node has its own share of this split.
+    /// Returns whether this includes `node`'s share from the split `id`.
     #[must_use]
     pub fn has(&self, node: u64, id: Digest) -> bool {
-        let mut shares = self.shares.iter();
-        shares.any(|share| (share.holder, share.id) == (node, id))
+        self.shares
+            .iter()
+            .any(|share| share.holder == node && share.id == id)
     }
 
-    /// Returns the ids of all splits but the newest.
+    /// Returns the IDs of all splits except the newest.
     pub fn old(&self) -> BTreeSet<Digest> {
-        let ids = self.shares.iter().map(|share| share.id);
-        let newest = ids.clone().next_back();
-        ids.filter(|id| Some(*id) != newest).collect()
+        let newest = self.shares.last().map(|share| share.id);
+        self.shares
+            .iter()
+            .map(|share| share.id)
+            .filter(|id| Some(*id) != newest)
+            .collect()
     }
 }
 
+/// The public description of one share.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct ShareReport {
+    /// Identifies the split.
+    pub id: Digest,
+    /// How many nodes must sign.
+    pub threshold: usize,
+    /// The nodes that the key was split for.
+    pub holders: BTreeSet<u64>,
+    /// The node that this share is for.
+    pub holder: u64,
+}
+
 impl ShareReport {
-    /// Describes the share of a holder.
     pub fn new(sharing: &Sharing, holder: u64) -> Self {
         Self {
             id: sharing.id(),
@@ -141,26 +153,20 @@ impl ShareReport {
         }
     }
 
-    /// Returns how many of the holders that take part may fail, or `None` if they are too few to sign.
-    pub fn spare(&self, takes_part: impl Fn(u64) -> bool) -> Option<usize> {
-        let holders = self.holders.iter().filter(|id| takes_part(**id));
-        holders.count().checked_sub(self.threshold)
+    /// Returns how many more holders can fail, or `None` if too few are available to sign.
+    pub fn spare(&self, is_available: impl Fn(u64) -> bool) -> Option<usize> {
+        let available = self.holders.iter().filter(|id| is_available(**id)).count();
+        available.checked_sub(self.threshold)
     }
 }
 
-/// Says who can sign.
 impl fmt::Display for ShareReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut nodes: Vec<_> = self.holders.iter().map(u64::to_string).collect();
         let last = nodes.pop().unwrap_or_default();
-        let (threshold, nodes) = (self.threshold, nodes.join(", "));
+        let nodes = nodes.join(", ");
+        let threshold = self.threshold;
         write!(f, "any {threshold} of nodes {nodes} and {last} can sign")
-    }
-}
-
-impl fmt::Debug for Share {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Share({:?})", self.report())
     }
 }
 

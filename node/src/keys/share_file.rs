@@ -1,6 +1,8 @@
-//! Shares in files. The newest share of a key is `<hash>.share`, and earlier ones are `<hash>.old-<number>.share`.
+//! Reads and writes share files, both in a keystore and as the output of `quorate key split`.
 //!
-//! `quorate key split` writes the same format. Only the field `secret` is secret, and it is encrypted or sealed.
+//! In a keystore, a key's newest share is `<hash>.share`, and older ones are
+//! `<hash>.old-<number>.share`. The files are JSON, and all fields are public except `secret`,
+//! which is encrypted or sealed. `docs/dev/shared-keys.md` specifies the format.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,43 +17,46 @@ use tezos::{
 
 use super::error::damaged;
 use super::file;
-use super::password::{Password, read_private};
+use super::password::Password;
+use super::private_file::{self, GROUP_OR_OTHER_ACCESS};
 use super::sealed::Sealed;
 use super::share::{self, Share};
 use crate::config::KeystoreConfig;
 use crate::exit::{Exit, ExitError};
 use crate::input;
 
-/// The maximum length of a share file. They have less than 2,000 bytes.
+/// A generous limit, since a share file is under 2,000 bytes long.
 const FILE_BYTES_MAX: usize = 16_384;
 
-/// The extension of share files.
 pub const EXTENSION: &str = "share";
-/// Format 1 has no `split`.
-const FORMAT: u32 = 2;
 
-/// The content of a share file.
+const FORMAT: u32 = 2;
+const FORMAT_WITHOUT_SPLIT: u32 = 1;
+
+/// The [`file_number`] of `<hash>.share`, which sorts after all numbered files.
+const NEWEST: u32 = u32::MAX;
+
+/// A parsed share file whose secret is still encrypted.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ShareFile {
-    /// How the key is split.
+    /// The split's public commitments and holders.
     pub sharing: Sharing,
     /// The node that this share is for.
     pub holder: u64,
-    /// The proof of possession of the whole key.
+    /// The full key's proof of possession.
     pub possession: Signature,
-    /// The number of the split. Those of version 0.6.0 have none.
+    /// The split's signed sequence number. Version 0.6.0 didn't number its splits.
     pub split: Option<SplitNumber>,
-    /// The share.
     pub secret: Locked,
 }
 
-/// A share on disk.
+/// The encrypted secret of a share.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Locked {
-    /// Under a password, as in a key file.
+    /// Encrypted with a password, like a key file.
     Encrypted(EncryptedSecretKey),
-    /// By an HSM, as in a sealed file.
+    /// Encrypted by an HSM, like a sealed file.
     Sealed(Sealed),
 }
 
@@ -59,7 +64,7 @@ pub enum Locked {
 #[serde(deny_unknown_fields)]
 struct Json {
     format: u32,
-    /// Shows a changed holder, which nothing else would.
+    /// A hash of the split. No other check would detect an edit to `holders`.
     id: Digest,
     coefficients: Vec<PublicKey>,
     holders: BTreeSet<u64>,
@@ -71,63 +76,68 @@ struct Json {
 }
 
 impl ShareFile {
-    /// Returns whether a text is a share file, or a piece of one. Its secret looks like a whole key.
+    /// Returns whether `text` looks like a share file, or a fragment of one.
+    ///
+    /// A share's secret has the same format as a full key, and must not be imported as one.
     #[must_use]
     pub fn is_in(text: &str) -> bool {
-        let has = |field| {
+        let has_field = |name| {
             ['"', '”', '“']
                 .iter()
-                .any(|end| text.contains(&format!("{field}{end}:")))
+                .any(|quote| text.contains(&format!("{name}{quote}:")))
         };
-        let is_last_line =
-            has("secret") && text.contains("BLesk") && !has("value") && !has("public_key");
-        has("coefficients") || has("possession") || is_last_line
+
+        let is_secret_line = has_field("secret")
+            && text.contains("BLesk")
+            && !has_field("value")
+            && !has_field("public_key");
+        has_field("coefficients") || has_field("possession") || is_secret_line
     }
 
-    /// Reads the text of a share file.
-    ///
-    /// # Errors
-    /// Returns what is wrong with it, and never repeats the text.
+    /// Parses and validates a share file. Errors never quote `text`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        // Mail and word processors break lines, and change quotes and spaces. Every field is checked anyway.
-        let mended = || {
-            let json = text
-                .get(text.find('{')?..=text.rfind('}')?)?
-                .replace(['“', '”', '„'], "\"");
-            Self::parse_json(&json.replace(|c: char| c == ' ' || is_hidden(c), "")).ok()
-        };
-        Self::parse_json(text).or_else(|error| mended().ok_or(error))
+        Self::parse_json(text).or_else(|error| Self::parse_mangled(text).ok_or(error))
+    }
+
+    /// Undoes the line breaks, curly quotes and odd spaces that email and word processors
+    /// introduce. This is safe because every field is verified.
+    fn parse_mangled(text: &str) -> Option<Self> {
+        let json = text
+            .get(text.find('{')?..=text.rfind('}')?)?
+            .replace(['“', '”', '„'], "\"")
+            .replace(|c: char| c == ' ' || is_hidden(c), "");
+        Self::parse_json(&json).ok()
     }
 
     fn parse_json(text: &str) -> Result<Self, String> {
         #[derive(Deserialize)]
-        struct Head {
+        struct Header {
             format: u32,
         }
-        let wrong = |error: serde_json::Error| match error.is_eof() {
-            true => "its end is missing".to_owned(),
-            false => format!(
-                "it is wrong at line {} column {}",
-                error.line(),
-                error.column()
-            ),
-        };
+
+        // Read the format on its own first, because a newer one may have fields that we reject.
         let text = input::json(text).map_err(|_other| "it is not JSON")?;
-        let Head { format } = serde_json::from_str(text).map_err(wrong)?;
-        if !(1..=FORMAT).contains(&format) {
+        let Header { format } = serde_json::from_str(text).map_err(describe_json_error)?;
+        if !(FORMAT_WITHOUT_SPLIT..=FORMAT).contains(&format) {
             return Err(format!(
                 "it has format {format}, and this version reads up to {FORMAT}"
             ));
         }
-        let json: Json = serde_json::from_str(text).map_err(wrong)?;
-        let sharing = Sharing::new(&json.coefficients, json.holders).ok();
-        let sharing = sharing.filter(|sharing| sharing.id() == json.id);
-        let sharing = sharing.ok_or("its `id` does not match its coefficients and holders")?;
-        if !json.split.as_ref().map_or(format == 1, |split| {
-            split.id == json.id && split.is_of(sharing.public_key())
-        }) {
+
+        let json: Json = serde_json::from_str(text).map_err(describe_json_error)?;
+        let sharing = Sharing::new(&json.coefficients, json.holders)
+            .ok()
+            .filter(|sharing| sharing.id() == json.id)
+            .ok_or("its `id` does not match its coefficients and holders")?;
+
+        let is_split_valid = match &json.split {
+            Some(split) => split.id == json.id && split.is_of(sharing.public_key()),
+            None => format == FORMAT_WITHOUT_SPLIT,
+        };
+        if !is_split_valid {
             return Err("its key has not signed its `split`".to_owned());
         }
+
         Ok(Self {
             sharing,
             split: json.split,
@@ -137,39 +147,45 @@ impl ShareFile {
         })
     }
 
-    /// Returns the key that is split.
+    /// Returns the hash of the threshold key that this share belongs to.
     pub fn key(&self) -> PublicKeyHash {
         self.sharing.public_key().hash()
     }
 
-    /// Checks that this is its decrypted secret.
+    /// Checks that the decrypted `secret` is the share that this file describes.
     pub fn check(&self, secret: &SecretKey) -> Result<(), &'static str> {
         share::check(&self.sharing, self.holder, &self.possession, secret)
     }
 
-    /// Returns the share, after the same check.
+    /// Like [`Self::check`], but also turns the secret into a usable share.
     pub(super) fn open(&self, secret: SecretKey) -> Result<Share, &'static str> {
-        let (sharing, possession) = (self.sharing.clone(), self.possession.clone());
-        Share::new(sharing, self.holder, possession, secret)
+        Share::new(
+            self.sharing.clone(),
+            self.holder,
+            self.possession.clone(),
+            secret,
+        )
     }
 
-    /// Opens this content of the file at `path` with its password.
+    /// Decrypts a password-protected share. `path` is only used in error messages.
     pub fn decrypt(&self, path: &Path, password: &Password) -> Result<Share, ExitError> {
         let Locked::Encrypted(encrypted) = &self.secret else {
-            let what = format!("{} is sealed; move it to the sealed files", path.display());
-            return Err(ExitError::new(Exit::Config, what));
+            let message = format!("{} is sealed; move it to the sealed files", path.display());
+            return Err(ExitError::new(Exit::Config, message));
         };
+
         let secret = file::decrypt(path, encrypted, password)?;
-        self.open(secret).map_err(|what| damaged(path, what))
+        self.open(secret).map_err(|reason| damaged(path, reason))
     }
 
-    /// Writes the file durably.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be written. A failed fsync ends the process.
+    /// Writes the file atomically. The process exits if the fsync fails.
     pub fn write(&self, path: &Path) -> Result<(), ExitError> {
         let json = Json {
-            format: if self.split.is_some() { FORMAT } else { 1 },
+            format: if self.split.is_some() {
+                FORMAT
+            } else {
+                FORMAT_WITHOUT_SPLIT
+            },
             split: self.split.clone(),
             id: self.sharing.id(),
             coefficients: self.sharing.coefficients().cloned().collect(),
@@ -178,52 +194,72 @@ impl ShareFile {
             possession: self.possession.clone(),
             secret: self.secret.clone(),
         };
+
         let text = serde_json::to_vec_pretty(&json).map_err(ExitError::io)?;
         disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
     }
 
-    /// Stores this as the newest share of its key, and keeps the others. After a crash at any point, all of them are
-    /// there. If `source` is one of them, only its password changes.
+    /// Stores this share in `dir` as the newest one for its key, keeping those from other splits.
+    ///
+    /// `source` is the file that the share was read from. If that is already in `dir`, the operator
+    /// is changing its password, so it is rewritten in place.
     pub fn store(&self, dir: &Path, source: Option<&Path>) -> Result<PathBuf, ExitError> {
+        let key = self.key();
         let mut stored = read_all(dir)?;
-        stored.retain(|(_, other)| other.key() == self.key());
-        let is_same = |other: &Self| other.sharing == self.sharing;
-        let source = source.and_then(|path| path.canonicalize().ok());
-        let is_source = |path: &Path| source.is_some() && path.canonicalize().ok() == source;
-        if let Some((path, _)) = stored
-            .iter()
-            .find(|(path, it)| is_same(it) && is_source(path))
-        {
-            return self.write(path).map(|()| path.clone());
+        stored.retain(|(_, file)| file.key() == key);
+
+        if let Some(source) = source.and_then(|path| path.canonicalize().ok()) {
+            for (path, file) in &stored {
+                if file.sharing == self.sharing
+                    && path.canonicalize().is_ok_and(|path| path == source)
+                {
+                    self.write(path)?;
+                    return Ok(path.clone());
+                }
+            }
         }
-        let newest = dir.join(format!("{}.{EXTENSION}", self.key()));
-        if stored
+
+        // Move the previous share aside, write the new one, and only then remove duplicates. In
+        // this order, a crash at any point loses no share.
+        let newest = dir.join(format!("{key}.{EXTENSION}"));
+        let replaces_other_split = stored
             .iter()
-            .any(|(path, other)| *path == newest && !is_same(other))
-        {
-            let numbers = stored
+            .any(|(path, file)| *path == newest && file.sharing != self.sharing);
+        if replaces_other_split {
+            let highest = stored
                 .iter()
-                .filter_map(|(path, _)| file_number(path, self.key()));
-            let last = numbers.filter(|number| *number != NEWEST).max();
-            let next = last.unwrap_or_default().saturating_add(1);
-            let old = dir.join(format!("{}.old-{next}.{EXTENSION}", self.key()));
+                .filter_map(|(path, _)| file_number(path, key))
+                .filter(|number| *number != NEWEST)
+                .max();
+            let next = highest.unwrap_or_default().saturating_add(1);
+            let old = dir.join(format!("{key}.old-{next}.{EXTENSION}"));
             disk::rename(&newest, &old).map_err(ExitError::io)?;
         }
+
         self.write(&newest)?;
-        for (path, _) in stored
-            .iter()
-            .filter(|(path, it)| *path != newest && is_same(it))
-        {
-            remove(path)?;
+
+        for (path, file) in &stored {
+            if *path != newest && file.sharing == self.sharing {
+                remove(path)?;
+            }
         }
         Ok(newest)
     }
 }
 
-/// The number of the file that has none in its name.
-const NEWEST: u32 = u32::MAX;
+/// Reports only the error's position, because serde's own message can quote the input.
+fn describe_json_error(error: serde_json::Error) -> String {
+    if error.is_eof() {
+        return "its end is missing".to_owned();
+    }
+    format!(
+        "it is wrong at line {} column {}",
+        error.line(),
+        error.column()
+    )
+}
 
-/// Returns the number in the name of a share file, if it is named after its key.
+/// Returns the number in a share file's name, or `None` if the file isn't named after `key`.
 fn file_number(path: &Path, key: PublicKeyHash) -> Option<u32> {
     match path.file_stem()?.to_str()?.strip_prefix(&key.to_string())? {
         "" => Some(NEWEST),
@@ -231,36 +267,47 @@ fn file_number(path: &Path, key: PublicKeyHash) -> Option<u32> {
     }
 }
 
-/// Reads the share files of a directory without decrypting them, the newest last.
+/// Reads the share files in `dir` without decrypting them, from oldest to newest.
 pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
     let mut files = Vec::new();
-    for path in file::list(dir, EXTENSION)? {
-        let bytes = read_private(&path, 0o077, FILE_BYTES_MAX)?;
-        let text = input::text(&bytes).map_err(|what| format!("it {what}"));
-        let file = text.and_then(|text| ShareFile::parse(&text)).map_err(|what| {
-            let path = path.display();
-            let what = format!("{path} is damaged: {what}; move it away, and import the share of this node again");
-            ExitError::new(Exit::Damaged, what)
-        })?;
-        if file_number(&path, file.key()).is_none() {
-            let what = format!(
-                "{} is not named after its key; move it to another directory, and run `quorate key import --file FILE`",
-                path.display()
-            );
-            return Err(ExitError::new(Exit::Damaged, what));
-        }
+    for path in private_file::list(dir, EXTENSION)? {
+        let file = read(&path)?;
         files.push((path, file));
     }
+
+    // Prefer the signed split number. File names only reflect the order of the imports.
     files.sort_by_key(|(path, file)| {
-        (
-            file.split.as_ref().map(|split| split.number),
-            file_number(path, file.key()),
-        )
+        let split_number = file.split.as_ref().map(|split| split.number);
+        (split_number, file_number(path, file.key()))
     });
     Ok(files)
 }
 
-/// Returns the shares in all keystores that can be read.
+fn read(path: &Path) -> Result<ShareFile, ExitError> {
+    let invalid = |reason: String| {
+        let message = format!(
+            "{} is damaged: {reason}; move it away, and import the share of this node again",
+            path.display()
+        );
+        ExitError::new(Exit::Damaged, message)
+    };
+
+    let bytes = private_file::read(path, GROUP_OR_OTHER_ACCESS, FILE_BYTES_MAX)?;
+    let text = input::text(&bytes).map_err(|reason| invalid(format!("it {reason}")))?;
+    let file = ShareFile::parse(&text).map_err(invalid)?;
+
+    if file_number(path, file.key()).is_none() {
+        let message = format!(
+            "{} is not named after its key; move it to another directory, and run `quorate key \
+             import --file FILE`",
+            path.display()
+        );
+        return Err(ExitError::new(Exit::Damaged, message));
+    }
+    Ok(file)
+}
+
+/// Returns the share files of all keystores, skipping any directory that fails to load.
 pub fn stored(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PathBuf, ShareFile)> {
     keystores
         .iter()
@@ -271,14 +318,18 @@ pub fn stored(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PathBuf, Sh
 
 /// Deletes the shares of these splits.
 pub(super) fn delete(dir: &Path, ids: &BTreeSet<Digest>) -> Result<(), ExitError> {
-    let files = read_all(dir)?;
-    let mut old = files
-        .iter()
-        .filter(|(_, file)| ids.contains(&file.sharing.id()));
-    old.try_for_each(|(path, _)| remove(path))
+    for (path, file) in read_all(dir)? {
+        if ids.contains(&file.sharing.id()) {
+            remove(&path)?;
+        }
+    }
+    Ok(())
 }
 
 fn remove(path: &Path) -> Result<(), ExitError> {
-    let removed = disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
-    removed.map_err(ExitError::io)
+    disk::remove(path).map_err(ExitError::io)?;
+    if let Some(dir) = path.parent() {
+        disk::sync_dir(dir).map_err(ExitError::io)?;
+    }
+    Ok(())
 }

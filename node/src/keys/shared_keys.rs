@@ -1,6 +1,11 @@
-//! What a node remembers of each shared key: its splits, and whose requests its share may sign.
+//! A node's local trust state for threshold keys, stored in `shared-keys.json`.
 //!
-//! **Invariant:** what other nodes say can only take trust away. Only a command on this machine adds it.
+//! For each key, the node records which splits are retired, and which authorized keys (the keys
+//! that bakers authenticate with) can request a partial signature. This can't be part of the
+//! replicated state, which a compromised leader controls.
+//!
+//! **Invariant:** information from other nodes can only revoke trust. Only the operator of this
+//! host can grant it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -16,70 +21,150 @@ use super::share_file::{self, ShareFile};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
 
-/// The file in the data directory.
+/// The file's name within the data directory.
 pub const FILE: &str = "shared-keys.json";
+const LOCK_FILE: &str = "shared-keys.lock";
 const FORMAT: u32 = 1;
 
-/// A record for each key that is shared.
+/// The trust state of every threshold key that this node knows about.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SharedKeys(pub BTreeMap<PublicKeyHash, Record>);
 
-#[derive(Deserialize, Serialize)]
-struct Json {
-    format: u32,
-    keys: BTreeMap<PublicKeyHash, Record>,
-}
+impl SharedKeys {
+    /// Reads the file, and merges in the splits of the share files on disk.
+    pub fn load(config: &Config) -> Result<Self, ExitError> {
+        Self::load_with_shares(&config.data_dir, share_file::stored(&config.keystores))
+    }
 
-/// What a node remembers of one shared key.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Record {
-    /// Its splits.
-    pub splits: Splits,
-    /// The request keys that the operator has named for it. If there are none, `bakers` of the configuration counts.
-    trusted: Vec<PublicKey>,
-    /// Those that the key has had as authorized keys.
-    used: BTreeSet<PublicKeyHash>,
-    revoked: BTreeSet<PublicKeyHash>,
-    /// The highest generation of the key so far. After a restart, the state may show earlier ones.
-    generation: u64,
-}
+    /// Like [`Self::load`], for a stopped node whose configuration is unknown. Assumes the default
+    /// keystore directories.
+    pub fn of_disk(data_dir: &Path) -> Result<Self, ExitError> {
+        let shares = ["keys", "sealed"]
+            .into_iter()
+            .flat_map(|dir| share_file::read_all(&data_dir.join(dir)))
+            .flatten();
+        Self::load_with_shares(data_dir, shares)
+    }
 
-/// What tells a retired split from a new one.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Splits {
-    /// The split with the highest number.
-    pub newest: Option<SplitNumber>,
-    /// The splits whose shares were deleted. Those of version 0.6.0 have no number.
-    pub deleted: BTreeSet<Digest>,
-}
+    fn load_with_shares(
+        data_dir: &Path,
+        shares: impl Iterator<Item = (PathBuf, ShareFile)>,
+    ) -> Result<Self, ExitError> {
+        let mut records = read(&data_dir.join(FILE))?;
+        for (_, share) in shares {
+            let record = records.0.entry(share.key()).or_default();
+            record.splits.add(share.split);
+        }
+        Ok(records)
+    }
 
-impl Splits {
-    /// Notes a split whose signature was checked.
-    pub fn add(&mut self, split: Option<SplitNumber>) {
-        if split.as_ref().map(|it| it.number) > self.newest.as_ref().map(|it| it.number) {
-            self.newest = split;
+    /// Applies `change` to the file, and returns the new state.
+    pub fn update(config: &Config, change: impl FnOnce(&mut Self)) -> Result<Self, ExitError> {
+        // Both the node and commands update the file, so lock it from the read until the write.
+        let lock_path = config.data_dir.join(LOCK_FILE);
+        let _lock = lock(&lock_path).map_err(|error| ExitError::io(disk::at(&lock_path, error)))?;
+
+        let mut records = Self::load(config)?;
+        change(&mut records);
+
+        let json = Json {
+            format: FORMAT,
+            keys: records.0.clone(),
+        };
+        let bytes = serde_json::to_vec_pretty(&json).map_err(ExitError::io)?;
+        disk::write_atomically(&config.data_dir.join(FILE), &[&bytes, b"\n"])
+            .map_err(ExitError::io)?;
+        Ok(records)
+    }
+
+    /// Returns the authorized keys that are trusted for `key`. `configured` is the `bakers`
+    /// setting.
+    pub fn bakers(&self, key: &PublicKeyHash, configured: &[PublicKey]) -> Vec<PublicKey> {
+        let Some(record) = self.0.get(key) else {
+            return configured.to_vec();
+        };
+
+        let trusted = if record.trusted.is_empty() {
+            configured
+        } else {
+            &record.trusted
+        };
+        trusted
+            .iter()
+            .filter(|baker| !record.revoked.contains(&baker.hash()))
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn newest_split(&self, key: &PublicKeyHash) -> Option<&SplitNumber> {
+        self.0.get(key)?.splits.newest.as_ref()
+    }
+
+    /// Revokes the authorized keys that a policy has dropped, or that belong to a different baker.
+    pub(super) fn apply_revocations(&mut self, state: &State, configured: &[PublicKey]) {
+        let hashes: Vec<_> = self.0.keys().copied().collect();
+        for hash in hashes {
+            let bakers = self.bakers(&hash, configured);
+            let snapshot = self.clone();
+            let (Some(record), Some(key)) = (self.0.get_mut(&hash), state.keys.get(&hash)) else {
+                continue;
+            };
+
+            let (listed, unlisted): (Vec<_>, Vec<_>) = bakers
+                .iter()
+                .partition(|baker| key.policy.authorized_keys.contains(baker));
+            // A policy without any trusted key may be a mistyped `key edit`. Ignore it, so that the
+            // edit can be undone.
+            if listed.is_empty() || key.generation < record.generation {
+                continue;
+            }
+            record.generation = key.generation;
+            record.used.extend(listed.into_iter().map(PublicKey::hash));
+
+            let revocable = snapshot.revocable_for(record);
+            for baker in unlisted {
+                if revocable.contains(&baker.hash()) {
+                    record.revoked.insert(baker.hash());
+                }
+            }
         }
     }
 
-    /// Adds what another node or a backup knows of this key.
-    pub fn merge(&mut self, other: Self, key: &PublicKey) {
-        self.add(other.newest.filter(|split| split.is_of(key)));
-        self.deleted.extend(other.deleted);
-    }
+    /// Returns the authorized keys that `record` must revoke unless its policy lists them. A key
+    /// that has never been used isn't among them, because it may be about to be added.
+    fn revocable_for(&self, record: &Record) -> BTreeSet<PublicKeyHash> {
+        let mut revocable = record.used.clone();
 
-    /// Returns whether a later split has replaced that of a share.
-    pub fn retires(&self, share: &ShareFile) -> bool {
-        let (id, number) = (share.sharing.id(), share.split.as_ref().map(|it| it.number));
-        self.deleted.contains(&id)
-            || self
-                .newest
-                .as_ref()
-                .is_some_and(|it| it.id != id && Some(it.number) >= number)
+        // The `bakers` setting doesn't say which threshold key each entry is for, so we infer it:
+        // two threshold keys belong to different bakers if they never had an authorized key in
+        // common.
+        if record.trusted.is_empty() {
+            for other in self.0.values() {
+                if other.used.is_disjoint(&record.used) {
+                    revocable.extend(&other.used);
+                }
+            }
+        }
+        revocable
     }
 }
 
+/// The trust state of one threshold key.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Record {
+    pub splits: Splits,
+    /// The authorized keys that the operator has trusted. If empty, the `bakers` setting applies.
+    trusted: Vec<PublicKey>,
+    /// The trusted keys that the key's policy has listed at some point.
+    used: BTreeSet<PublicKeyHash>,
+    revoked: BTreeSet<PublicKeyHash>,
+    /// The newest policy generation seen so far. After a restart, the replicated state can briefly
+    /// show older policies, which must not revoke anything.
+    generation: u64,
+}
+
 impl Record {
-    /// Replaces the request keys.
+    /// Replaces the trusted keys, and forgets all revocations.
     pub fn trust(&mut self, trusted: Vec<PublicKey>) {
         *self = Self {
             splits: self.splits.clone(),
@@ -89,122 +174,82 @@ impl Record {
     }
 }
 
-impl SharedKeys {
-    /// Reads the file, and adds the keys of all share files.
-    pub fn load(config: &Config) -> Result<Self, ExitError> {
-        Self::of(&config.data_dir, share_file::stored(&config.keystores))
-    }
+/// The history needed to recognize a share from a retired split.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Splits {
+    /// The split with the highest number.
+    pub newest: Option<SplitNumber>,
+    /// The splits whose shares were deleted. These are IDs because version 0.6.0 didn't number its
+    /// splits.
+    pub deleted: BTreeSet<Digest>,
+}
 
-    /// The same for the disk of a stopped node, whose configuration is not known.
-    pub fn of_disk(data_dir: &Path) -> Result<Self, ExitError> {
-        Self::of(
-            data_dir,
-            ["keys", "sealed"]
-                .into_iter()
-                .flat_map(|dir| share_file::read_all(&data_dir.join(dir)))
-                .flatten(),
-        )
-    }
-
-    fn of(
-        data_dir: &Path,
-        shares: impl Iterator<Item = (PathBuf, ShareFile)>,
-    ) -> Result<Self, ExitError> {
-        let mut all = read(&data_dir.join(FILE))?;
-        for (_, share) in shares {
-            all.0
-                .entry(share.key())
-                .or_default()
-                .splits
-                .add(share.split);
+impl Splits {
+    /// Records `split` if it is the newest so far. The caller must have verified its signature.
+    pub fn add(&mut self, split: Option<SplitNumber>) {
+        if let Some(split) = split
+            && self
+                .newest
+                .as_ref()
+                .is_none_or(|newest| split.number > newest.number)
+        {
+            self.newest = Some(split);
         }
-        Ok(all)
     }
 
-    /// Changes the file. The node and commands both do that, so it holds a lock.
-    pub fn update(config: &Config, change: impl FnOnce(&mut Self)) -> Result<Self, ExitError> {
-        let (path, lock) = (
-            config.data_dir.join(FILE),
-            config.data_dir.join("shared-keys.lock"),
-        );
-        let locked = File::create_new(&lock)
-            .or_else(|_exists| File::open(&lock))
-            .and_then(|file| file.lock().map(|()| file));
-        let _locked = locked.map_err(|error| ExitError::io(disk::at(&lock, error)))?;
-        let mut all = Self::load(config)?;
-        change(&mut all);
-        let json = serde_json::to_vec_pretty(&Json {
-            format: FORMAT,
-            keys: all.0.clone(),
-        })
-        .map_err(ExitError::io)?;
-        disk::write_atomically(&path, &[&json, b"\n"]).map_err(ExitError::io)?;
-        Ok(all)
+    /// Merges in the history from another node or a backup, ignoring a split that `key` didn't
+    /// sign.
+    pub fn merge(&mut self, other: Self, key: &PublicKey) {
+        self.add(other.newest.filter(|split| split.is_of(key)));
+        self.deleted.extend(other.deleted);
     }
 
-    /// Returns the keys whose requests the share of a key signs.
-    pub fn bakers(&self, key: &PublicKeyHash, configured: &[PublicKey]) -> Vec<PublicKey> {
-        let Some(record) = self.0.get(key) else {
-            return configured.to_vec();
-        };
-        let all = if record.trusted.is_empty() {
-            configured
-        } else {
-            &record.trusted
-        };
-        all.iter()
-            .filter(|baker| !record.revoked.contains(&baker.hash()))
-            .cloned()
-            .collect()
-    }
-
-    /// Revokes each request key that a key no longer authorizes, or that belongs to another baker. Two keys are of one
-    /// baker if they have ever had an authorized key in common.
-    pub(super) fn follow(&mut self, state: &State, configured: &[PublicKey]) {
-        for hash in Vec::from_iter(self.0.keys().copied()) {
-            let (bakers, others) = (self.bakers(&hash, configured), self.clone());
-            let (Some(record), Some(key)) = (self.0.get_mut(&hash), state.keys.get(&hash)) else {
-                continue;
-            };
-            let (authorized, rest): (Vec<_>, _) = bakers
-                .iter()
-                .partition(|it| key.policy.authorized_keys.contains(it));
-            // A mistyped `key edit` replaces nothing, and can be undone.
-            if authorized.is_empty() || key.generation < record.generation {
-                continue;
-            }
-            record.generation = key.generation;
-            record
-                .used
-                .extend(authorized.into_iter().map(PublicKey::hash));
-            // The operator has said nothing about this key, if `bakers` of the configuration counts.
-            let foreign = others
-                .0
-                .values()
-                .filter(|it| record.trusted.is_empty() && it.used.is_disjoint(&record.used));
-            let taken: BTreeSet<_> = foreign
-                .flat_map(|other| &other.used)
-                .chain(&record.used)
-                .collect();
-            record.revoked.extend(
-                rest.into_iter()
-                    .map(PublicKey::hash)
-                    .filter(|baker| taken.contains(baker)),
-            );
+    /// Returns whether `share` belongs to a split that was deleted or superseded.
+    pub fn retires(&self, share: &ShareFile) -> bool {
+        let id = share.sharing.id();
+        if self.deleted.contains(&id) {
+            return true;
         }
+
+        // An unnumbered split counts as older than any numbered one.
+        let number = share.split.as_ref().map(|split| split.number);
+        self.newest
+            .as_ref()
+            .is_some_and(|newest| newest.id != id && Some(newest.number) >= number)
     }
 }
 
+#[derive(Deserialize, Serialize)]
+struct Json {
+    format: u32,
+    keys: BTreeMap<PublicKeyHash, Record>,
+}
+
 fn read(path: &Path) -> Result<SharedKeys, ExitError> {
-    let json = match fs::read(path) {
+    let bytes = match fs::read(path) {
+        Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(SharedKeys::default()),
-        bytes => {
-            serde_json::from_slice(&bytes.map_err(|error| ExitError::io(disk::at(path, error)))?)
-        }
+        Err(error) => return Err(ExitError::io(disk::at(path, error))),
     };
-    json.ok().filter(|json: &Json| json.format == FORMAT).map(|json| SharedKeys(json.keys)).ok_or_else(|| {
-        let what = "is damaged, or of a later version; move it away, then run `quorate key trust` for each shared key";
-        // After `Exit::Damaged`, the advice would be to replace the node.
-        ExitError::new(Exit::Config, format!("{} {what}", path.display()))
-    })
+
+    if let Ok(json) = serde_json::from_slice::<Json>(&bytes)
+        && json.format == FORMAT
+    {
+        return Ok(SharedKeys(json.keys));
+    }
+
+    // Not `Exit::Damaged`, which would advise the operator to replace the whole node.
+    let message = format!(
+        "{} is damaged, or of a later version; move it away, then run `quorate key trust` for \
+         each shared key",
+        path.display()
+    );
+    Err(ExitError::new(Exit::Config, message))
+}
+
+/// Blocks until `path` is locked. Dropping the returned file releases the lock.
+fn lock(path: &Path) -> io::Result<File> {
+    let file = File::create_new(path).or_else(|_exists| File::open(path))?;
+    file.lock()?;
+    Ok(file)
 }

@@ -1,5 +1,7 @@
-//! Secret keys in a PKCS#11 token. They never leave it, and most tokens make a different signature
-//! each time.
+//! The keystore for keys that sign inside a PKCS#11 token, such as an HSM.
+//!
+//! The `hsm` crate runs the vendor's library in a child process and restarts it when necessary.
+//! This module sends it the digests of authorized messages, and verifies what comes back.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,18 +19,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::file::no_proof_of_possession;
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{KeystoreConfig, TokenSource};
 
 /// The hidden command that runs this program as a module process.
 pub const COMMAND: &str = "pkcs11-module";
 
-/// How long each step of connecting may take. A network HSM opens connections, and a login may be
-/// slow on purpose.
+/// The timeout for each step of connecting. It is generous because a network HSM has to open its
+/// own connections, and a login can be deliberately slow.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The keystore of one token.
+/// Environment variables that systemd and `quorate dev` set for the node alone.
+const NODE_ONLY_VARIABLES: [&str; 3] = [
+    "CREDENTIALS_DIRECTORY",
+    "NOTIFY_SOCKET",
+    "QUORATE_PARENT_PID",
+];
+
 pub(super) struct TokenKeystore {
     module: Arc<Module>,
     timing: Arc<Mutex<KeystoreTiming>>,
@@ -36,13 +43,14 @@ pub(super) struct TokenKeystore {
 }
 
 impl TokenKeystore {
-    /// Starts the module of a token. Notifies `changes` when its status changes.
+    /// Starts the token's module process, and notifies `changes` when its status changes.
     pub(super) fn start(
         config: TokenConfig,
         pins: SharedPinStore,
         changes: watch::Sender<()>,
     ) -> Self {
         let module = Arc::new(Module::start(config, pins));
+
         let mut status = module.status();
         let mut notifier = JoinSet::new();
         notifier.spawn(async move {
@@ -50,6 +58,7 @@ impl TokenKeystore {
                 changes.send_replace(());
             }
         });
+
         Self {
             module,
             timing: Arc::default(),
@@ -64,12 +73,14 @@ impl TokenKeystore {
             problems.errors.push(format!("{name}: {error}"));
             problems.restarting = status.may_be_restarting();
         }
+
         for key in &status.rejected {
-            let what = format!("{name}, {}: {}", key.name, key.reason);
-            let mut configured = self.module.config().keys.iter();
-            match configured.any(|wanted| wanted.name == key.name) {
-                true => problems.errors.push(what),
-                false => problems.warnings.push(what),
+            let message = format!("{name}, {}: {}", key.name, key.reason);
+            let configured = &self.module.config().keys;
+            if configured.iter().any(|wanted| wanted.name == key.name) {
+                problems.errors.push(message);
+            } else {
+                problems.warnings.push(message);
             }
         }
         problems
@@ -90,7 +101,7 @@ impl Keystore for TokenKeystore {
         }
     }
 
-    /// Many tokens sign with random numbers, and a new firmware may start to.
+    /// Many tokens use random nonces, and any other could start to after a firmware update.
     fn is_deterministic(&self) -> bool {
         false
     }
@@ -122,7 +133,6 @@ impl Keystore for TokenKeystore {
     }
 }
 
-/// One key of a token.
 struct TokenSigner {
     module: Arc<Module>,
     timing: Arc<Mutex<KeystoreTiming>>,
@@ -131,27 +141,34 @@ struct TokenSigner {
 
 impl Signer for TokenSigner {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
-        let (module, key) = (Arc::clone(&self.module), self.public_key.hash());
+        let module = Arc::clone(&self.module);
+        let key = self.public_key.hash();
         let timing = Arc::clone(&self.timing);
+
         async move {
             let started = Instant::now();
             let signature = sign(&module, key, grant.message()).await?;
             timing.lock().record_signature(started);
-            let signed = grant.into_signed(signature);
-            signed.map_err(|_wrong| wrong_signature(&module, key))
+
+            grant
+                .into_signed(signature)
+                .map_err(|_wrong| report_bad_signature(&module, key))
         }
         .boxed()
     }
 
     fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
-        let (module, key) = (Arc::clone(&self.module), self.public_key.hash());
+        let module = Arc::clone(&self.module);
+        let key = self.public_key.hash();
+
         async move {
             if permit.is_possession() {
-                return Err(no_proof_of_possession());
+                return Err(SignError::no_proof_of_possession());
             }
             let signature = sign(&module, key, permit.message()).await?;
-            let released = permit.into_released(signature);
-            released.map_err(|_wrong| wrong_signature(&module, key))
+            permit
+                .into_released(signature)
+                .map_err(|_wrong| report_bad_signature(&module, key))
         }
         .boxed()
     }
@@ -163,33 +180,27 @@ impl Signer for TokenSigner {
 
 async fn sign(module: &Module, key: PublicKeyHash, message: &[u8]) -> Result<Signature, SignError> {
     let digest = *Digest::of(message).as_bytes();
-    let signature = module.sign(key, digest).await;
-    signature.map_err(|error| SignError {
+    module.sign(key, digest).await.map_err(|error| SignError {
         what: error.what,
         restarting: module.status().borrow().may_be_restarting(),
     })
 }
 
-fn wrong_signature(module: &Module, key: PublicKeyHash) -> SignError {
+/// Has the module process replaced, and returns the error for the caller.
+fn report_bad_signature(module: &Module, key: PublicKeyHash) -> SignError {
     module.report_bad_signature(key);
     SignError::wrong_signature()
 }
 
-/// Returns how to open a token. Its module process gets none of the variables with secrets of
-/// `keystores`.
+/// Builds the configuration for a token's module process.
+///
+/// The process doesn't inherit any environment variable that holds a secret for one of `keystores`.
 #[must_use]
 pub fn token_config(
     token: &TokenSource,
     keystores: &[KeystoreConfig],
     sign_timeout: Duration,
 ) -> TokenConfig {
-    // These are for the node only: credentials and sockets of systemd, and the parent in `quorate
-    // dev`.
-    let own = [
-        "CREDENTIALS_DIRECTORY",
-        "NOTIFY_SOCKET",
-        "QUORATE_PARENT_PID",
-    ];
     let secrets = keystores.iter().filter_map(KeystoreConfig::secret_variable);
     TokenConfig {
         module: token.module.clone(),
@@ -201,7 +212,11 @@ pub fn token_config(
             program: PathBuf::from("/proc/self/exe"),
             arguments: vec![OsString::from(COMMAND)],
             set: token.environment.clone(),
-            remove: own.into_iter().chain(secrets).map(str::to_owned).collect(),
+            remove: NODE_ONLY_VARIABLES
+                .into_iter()
+                .chain(secrets)
+                .map(str::to_owned)
+                .collect(),
         },
         timeouts: Timeouts {
             sign: sign_timeout,

@@ -1,141 +1,207 @@
-//! All secret keys of this node.
+//! Looks keys up across all of a node's keystores.
+//!
+//! A node holds either a *full key*, which has a [`Signer`], or a [`Share`] of a threshold key. It
+//! can hold both while a key is being converted.
 
-mod devices;
-mod shares;
+mod trust;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, RwLock};
+use raft_store::replica::Replica;
+use raft_store::state_machine::run_blocking;
 use rules::mutant::{self, Mutant};
-use rules::state::{SignatureMode, State};
-use tezos::{PublicKey, PublicKeyHash};
+use rules::state::{Policy, SignatureMode, State};
+use serde::{Deserialize, Serialize};
+use tezos::printed::read_some_line;
+use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 use tokio::sync::watch;
 
-use super::device::DeviceKeystore;
+pub use self::trust::no_bakers;
+use self::trust::{TrustStore, check_authorized_keys};
+use super::device::{Attempt, DeviceKeystore, Wire};
 use super::file_store::FileKeystore;
 use super::pin::PinSource;
+use super::scan::whole_key_files;
 use super::sealed_store::SealedKeystore;
+use super::share::{Holding, Holdings, Share};
 use super::shared_keys::SharedKeys;
 use super::token::{TokenKeystore, token_config};
-use super::{KeyStatus, Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
-use crate::config::{Config, KeystoreConfig};
+use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer, share_file};
+use crate::config::{Config, KeystoreConfig, Times, TokenSource};
 use crate::exit::{Exit, ExitError};
-pub use shares::no_bakers;
 
-/// All secret keys of this node.
+/// All of a node's keystores, along with the trust state that its shares depend on.
 #[derive(Default)]
 pub struct Keyring {
     config: Vec<KeystoreConfig>,
     files: FileKeystore,
-    /// `bakers` of this node's configuration.
-    bakers: Vec<PublicKey>,
-    /// Where [`Self::records`] are stored.
-    home: Option<Config>,
-    records: RwLock<SharedKeys>,
-    remembering: Mutex<()>,
-    /// The id of this node, once it is in a cluster.
-    node: OnceLock<u64>,
-    /// The other keystores. Empty until [`Self::start`].
-    stores: OnceLock<Vec<Arc<dyn Keystore>>>,
+    /// The HSM and sealed-file keystores. Unset until [`Self::start`].
+    tokens: OnceLock<Vec<Arc<dyn Keystore>>>,
+    /// Unset until [`Self::start`].
     devices: OnceLock<Vec<DeviceKeystore>>,
+    trust: TrustStore,
+    /// Unset until this node belongs to a cluster.
+    node_id: OnceLock<u64>,
     changes: watch::Sender<()>,
 }
 
-impl std::fmt::Debug for Keyring {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let keys = self.public_keys();
-        f.debug_set()
-            .entries(keys.iter().map(|key| key.hash().to_string()))
-            .finish()
-    }
-}
-
+/// Construction and reloading.
 impl Keyring {
-    /// Opens all key files, each of which takes some tens of milliseconds. Checks the configuration
-    /// of the other keystores.
+    /// Decrypts all key files and checks the configuration of the other keystores. This blocks for
+    /// tens of milliseconds per file.
     pub fn load(config: &[KeystoreConfig]) -> Result<Self, ExitError> {
-        let (keyring, opened) = Self::open(config);
-        opened.map(|()| keyring)
+        let (keyring, result) = Self::open(config);
+        result?;
+        Ok(keyring)
     }
 
-    /// Does what [`Self::load`] does, but also returns the keyring if some files cannot be opened.
+    /// Like [`Self::load`], but returns the keyring even if some files can't be opened.
     pub fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
-        let (files, opened) = FileKeystore::open(config);
-        (
-            Self {
-                config: config.to_vec(),
-                files,
-                ..Self::default()
-            },
-            opened,
-        )
+        let (files, result) = FileKeystore::open(config);
+        let keyring = Self {
+            config: config.to_vec(),
+            files,
+            ..Self::default()
+        };
+        (keyring, result)
     }
 
-    /// Creates a keyring with these keystores only.
+    /// Creates a keyring from existing keystores, without a configuration.
     pub fn of(stores: impl IntoIterator<Item = Arc<dyn Keystore>>) -> Self {
         Self {
-            stores: OnceLock::from(Vec::from_iter(stores)),
+            tokens: OnceLock::from(Vec::from_iter(stores)),
             ..Self::default()
         }
     }
 
-    /// Starts the keystores that open in the background. Does nothing the second time. Needs a
-    /// tokio runtime.
+    /// Creates a keyring with a single device. Must be called within a tokio runtime.
+    pub fn of_device(wire: Box<dyn Wire>, keys: impl IntoIterator<Item = PublicKeyHash>) -> Self {
+        let keyring = Self::default();
+        let device =
+            DeviceKeystore::start(wire, keys, Times::DEVICE_TIMEOUT, keyring.changes.clone());
+        keyring.devices.set(vec![device]).ok();
+        keyring
+    }
+
+    /// Sets the authorized keys that shares trust by default, like the `bakers` setting.
+    #[must_use]
+    pub fn with_bakers(mut self, bakers: Vec<PublicKey>) -> Self {
+        self.trust.set_default_bakers(bakers);
+        self
+    }
+
+    /// Loads the trust state from the data directory, and saves later changes there.
+    pub fn with_records(mut self, config: &Config) -> Result<Self, ExitError> {
+        self.trust = TrustStore::load(config)?;
+        Ok(self)
+    }
+
+    /// Adds shares that exist only in memory.
+    #[must_use]
+    pub fn with_shares(self, shares: impl IntoIterator<Item = Arc<Share>>) -> Self {
+        for share in shares {
+            self.files.add_share(share);
+        }
+        self
+    }
+
+    /// Sets this node's ID. From then on, shares that belong to other nodes aren't used.
+    pub fn set_node(&self, id: u64) {
+        self.node_id.set(id).ok();
+    }
+
+    /// Starts the keystores that connect in the background, unless they are already running. Must
+    /// be called within a tokio runtime.
     pub fn start(&self, data_dir: &Path, sign_timeout: Duration) {
-        self.start_devices();
-        self.stores.get_or_init(|| {
-            let mut stores: Vec<Arc<dyn Keystore>> = Vec::new();
-            for config in &self.config {
-                let (dir, token) = match config {
-                    KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => continue,
-                    KeystoreConfig::Pkcs11(token) => (None, token),
-                    KeystoreConfig::Sealed { dir, token, .. } => (Some(dir), token),
-                };
-                let config = token_config(token, &self.config, sign_timeout);
-                let pins = Arc::new(PinSource::new(token.pin.clone(), data_dir));
-                let changes = self.changes.clone();
-                stores.push(match dir {
-                    None => Arc::new(TokenKeystore::start(config, pins, changes)),
-                    Some(dir) => Arc::new(SealedKeystore::start(dir, config, pins, changes)),
-                });
+        self.devices.get_or_init(|| self.start_devices());
+        self.tokens
+            .get_or_init(|| self.start_tokens(data_dir, sign_timeout));
+    }
+
+    fn start_devices(&self) -> Vec<DeviceKeystore> {
+        // Merge `[[keystore]]` tables that name the same device, so that they share one queue.
+        let mut keys_by_device = BTreeMap::<_, BTreeSet<_>>::new();
+        for device in self.config.iter().filter_map(KeystoreConfig::device) {
+            keys_by_device
+                .entry((device.address.clone(), device.timeout))
+                .or_default()
+                .extend(&device.keys);
+        }
+
+        keys_by_device
+            .into_iter()
+            .map(|((address, timeout), keys)| {
+                DeviceKeystore::start(Box::new(address), keys, timeout, self.changes.clone())
+            })
+            .collect()
+    }
+
+    fn start_tokens(&self, data_dir: &Path, sign_timeout: Duration) -> Vec<Arc<dyn Keystore>> {
+        let config = |token| token_config(token, &self.config, sign_timeout);
+        let pins = |token: &TokenSource| Arc::new(PinSource::new(token.pin.clone(), data_dir));
+
+        let mut stores: Vec<Arc<dyn Keystore>> = Vec::new();
+        for keystore in &self.config {
+            let changes = self.changes.clone();
+            match keystore {
+                KeystoreConfig::Pkcs11(token) => {
+                    let store = TokenKeystore::start(config(token), pins(token), changes);
+                    stores.push(Arc::new(store));
+                }
+                KeystoreConfig::Sealed { dir, token, .. } => {
+                    let store = SealedKeystore::start(dir, config(token), pins(token), changes);
+                    stores.push(Arc::new(store));
+                }
+                KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => {}
             }
-            stores
-        });
+        }
+        stores
     }
 
-    /// Notifies when the keys that this node can sign with may have changed.
-    pub fn changes(&self) -> watch::Receiver<()> {
-        self.changes.subscribe()
-    }
-
-    /// Opens all keystores again to find new keys. With `retry_pins`, also tries rejected PINs and
-    /// failed devices once more. Blocks until all keystores have finished, at most until the timeout.
+    /// Reopens every keystore to pick up new keys, waiting up to `timeout` for HSMs and devices.
+    /// With `retry_pins`, rejected PINs and failed devices get another try.
     ///
     /// # Errors
-    /// Returns all errors of key files. Then nothing has changed.
+    /// If any key file can't be opened, reports all such files and leaves the keys unchanged.
     pub fn reload(
         &self,
         retry_pins: bool,
         timeout: Duration,
     ) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
-            self.files.reload(&self.config, || self.reload_records())?;
+            self.files.reload(&self.config, || self.trust.reload())?;
         }
-        // All before the first refresh: if two keystores share a token, the second must not try the
-        // PIN again that the token has just rejected.
+
+        // Reset every keystore before refreshing any. If two of them share a token, the second
+        // reset could otherwise clear the record of a PIN that the token has just rejected again.
         if retry_pins {
-            let retried = self.stores().try_for_each(|store| store.try_again());
-            retried.map_err(|what| ExitError::new(Exit::Password, what))?;
+            for store in self.stores() {
+                store
+                    .try_again()
+                    .map_err(|error| ExitError::new(Exit::Password, error))?;
+            }
         }
+
+        let mut problems = self.refresh_stores(timeout);
+        self.changes.send_replace(());
+
+        problems.warnings.extend(self.share_problems());
+        problems.warnings.extend(self.full_key_warning());
+        Ok(problems)
+    }
+
+    fn refresh_stores(&self, timeout: Duration) -> KeystoreProblems {
+        // Start all refreshes before waiting, so that they run concurrently.
         let refreshes: Vec<_> = self.stores().map(|store| store.refresh()).collect();
         let started = Instant::now();
+
         let mut problems = KeystoreProblems::default();
         for (store, done) in self.stores().zip(refreshes) {
-            let left = timeout.saturating_sub(started.elapsed());
-            match done.recv_timeout(left) {
+            let remaining = timeout.saturating_sub(started.elapsed());
+            match done.recv_timeout(remaining) {
                 Ok(()) => problems.extend(store.problems()),
                 Err(_) => problems.errors.push(format!(
                     "{} did not open within {timeout:?}; check it later with `quorate key check`",
@@ -143,57 +209,21 @@ impl Keyring {
                 )),
             }
         }
-        self.changes.send_replace(());
-        problems.warnings.extend(self.share_problems());
-        let whole = Vec::from_iter(
-            self.whole_keys()
-                .filter(|_| !self.records.read().0.is_empty()),
-        );
-        let whole = (!whole.is_empty()).then(|| status::words::and(whole));
-        problems.warnings.extend(
-            whole.map(|keys| format!("it has the whole key of {keys}; see `quorate key check`")),
-        );
-        Ok(problems)
+        problems
     }
 
-    /// Checks that a start could open the files, and changes no key.
+    /// Checks that the key files would open after a restart, without changing the keys in use.
     pub fn check_files(&self) -> Result<(), ExitError> {
         self.files.check(&self.config)
     }
+}
 
-    /// Returns whether this node can sign with each of these keys, as `state` has them enrolled.
-    #[must_use]
-    pub fn status(&self, keys: &[PublicKeyHash], state: Option<&State>) -> Vec<KeyStatus> {
-        let status = |key: &PublicKeyHash| {
-            let found = self.find(key);
-            let mut deterministic = found
-                .as_ref()
-                .ok()
-                .map(|(store, _)| store.is_deterministic());
-            let policy = state.and_then(|state| Some(&state.keys.get(key)?.policy));
-            let mut error = match policy {
-                Some(policy) => self.signer(key, policy.signatures).err(),
-                None => found.err(),
-            }
-            .or_else(|| self.device_failure(key));
-            // Also beside the whole key, so that the share is known to work before that is deleted.
-            if self.holding(key).is_some() {
-                deterministic = deterministic.or(Some(true));
-                error = self.check_shared(key, policy).err();
-            }
-            KeyStatus {
-                key: *key,
-                deterministic,
-                error: error.map(|error| error.to_string()),
-            }
-        };
-        keys.iter().map(status).collect()
-    }
-
-    /// Returns the signer of a key.
+/// Key lookup and status.
+impl Keyring {
+    /// Returns the signer for a full key that is enrolled with the given signature mode.
     ///
-    /// **Invariant:** this is the only way to a signer, so a keystore that makes different
-    /// signatures never signs with a key that is set to `deterministic` ones.
+    /// **Invariant:** this is the only way to obtain a signer, so a nondeterministic keystore never
+    /// signs with a key in `deterministic` mode.
     pub fn signer(
         &self,
         key: &PublicKeyHash,
@@ -205,19 +235,12 @@ impl Keyring {
             && !mutant::active(Mutant::AnyKeystoreSigns)
         {
             return Err(SignError::new(format!(
-                "{key} is set to `deterministic` signatures, but the keystore of this node cannot repeat \
-                 a signature; run `quorate key edit {key} --signatures recorded`"
+                "{key} is set to `deterministic` signatures, but the keystore of this node cannot \
+                 repeat a signature; run `quorate key edit {key} --signatures recorded`"
             )));
         }
-        Ok(signer)
-    }
 
-    /// Returns whether this node holds a key in a deterministic keystore, or holds a share of it.
-    pub(crate) fn is_deterministic(&self, key: &PublicKeyHash) -> bool {
-        self.find(key).map_or_else(
-            |_| self.is_shared(key),
-            |(store, _)| store.is_deterministic(),
-        )
+        Ok(signer)
     }
 
     fn find(&self, key: &PublicKeyHash) -> Result<(&dyn Keystore, Arc<dyn Signer>), SignError> {
@@ -228,34 +251,103 @@ impl Keyring {
                 Err(other) => problems.extend(other),
             }
         }
-        problems.errors.dedup(); // two keystores may share a token
-        let what = [problems.errors, problems.warnings].concat().join("; ");
-        match what.is_empty() {
-            true if self.votes_only() => Err(SignError::new("this node only votes")),
-            true => Err(SignError::new("this node does not have the secret key")),
-            false => Err(SignError {
-                what,
+
+        // Keystores that share a token report the same error.
+        problems.errors.dedup();
+        let message = [problems.errors, problems.warnings].concat().join("; ");
+        if !message.is_empty() {
+            Err(SignError {
+                what: message,
                 restarting: problems.restarting,
-            }),
+            })
+        } else if self.votes_only() {
+            Err(SignError::new("this node only votes"))
+        } else {
+            Err(SignError::new("this node does not have the secret key"))
+        }
+    }
+
+    fn has_full_key(&self, key: &PublicKeyHash) -> bool {
+        self.find(key).is_ok()
+    }
+
+    /// Returns whether this node holds a key in a deterministic keystore, or holds a share of it.
+    pub(crate) fn is_deterministic(&self, key: &PublicKeyHash) -> bool {
+        match self.find(key) {
+            Ok((store, _)) => store.is_deterministic(),
+            Err(_) => self.is_shared(key),
         }
     }
 
     /// Returns the public keys that this node can sign with now, alone or with other nodes.
     pub fn public_keys(&self) -> Vec<PublicKey> {
-        let keys = self
+        let unique: BTreeMap<_, _> = self
             .stores()
             .flat_map(Keystore::public_keys)
-            .map(|key| (key.hash(), key));
-        let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
+            .map(|key| (key.hash(), key))
+            .collect();
         unique.into_values().collect()
     }
 
-    /// Returns why HSMs and devices cannot be used now, and what is left to do about shares.
+    /// Returns this node's full keys, including those in files that it hasn't opened.
+    pub fn whole_keys(&self) -> impl Iterator<Item = PublicKeyHash> + use<> {
+        let mut keys: BTreeSet<_> =
+            run_blocking(|| whole_key_files(&self.config).map(|(key, _)| key).collect());
+        keys.extend(
+            self.public_keys()
+                .iter()
+                .map(PublicKey::hash)
+                .filter(|key| self.has_full_key(key)),
+        );
+        keys.into_iter()
+    }
+
+    /// Returns a receiver that is notified whenever the set of usable keys may have changed.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Reports whether this node can sign with each key, under the key's policy in `state`.
+    #[must_use]
+    pub fn status(&self, keys: &[PublicKeyHash], state: Option<&State>) -> Vec<KeyStatus> {
+        keys.iter().map(|key| self.key_status(key, state)).collect()
+    }
+
+    fn key_status(&self, key: &PublicKeyHash, state: Option<&State>) -> KeyStatus {
+        let policy = state
+            .and_then(|state| state.keys.get(key))
+            .map(|enrolled| &enrolled.policy);
+
+        let found = self.find(key);
+        let mut deterministic = found
+            .as_ref()
+            .ok()
+            .map(|(store, _)| store.is_deterministic());
+        let lookup_error = match policy {
+            Some(policy) => self.signer(key, policy.signatures).err(),
+            None => found.err(),
+        };
+        let mut error = lookup_error.or_else(|| self.device_failure(key));
+
+        // Report on a share even if the full key is still here, so that the operator knows that the
+        // share works before deleting the full key.
+        if self.holding(key).is_some() {
+            deterministic = deterministic.or(Some(true));
+            error = self.check_shared(key, policy).err();
+        }
+
+        KeyStatus {
+            key: *key,
+            deterministic,
+            error: error.map(|error| error.to_string()),
+        }
+    }
+
+    /// Lists the problems with keystores and shares that need an operator's attention.
     pub fn errors(&self) -> Vec<String> {
-        let stores = self.stores();
-        let errors = stores.flat_map(|store| store.problems().errors);
-        errors
-            .chain(self.unused_devices())
+        self.stores()
+            .flat_map(|store| store.problems().errors)
+            .chain(self.shadowed_device_problems())
             .chain(self.share_problems())
             .collect()
     }
@@ -266,16 +358,259 @@ impl Keyring {
             .fold(KeystoreTiming::default(), KeystoreTiming::merge)
     }
 
+    /// Returns whether this node has no keystore of any kind.
+    pub(crate) fn votes_only(&self) -> bool {
+        self.config.is_empty()
+            && self.devices().next().is_none()
+            && self.tokens.get().is_none_or(Vec::is_empty)
+            && self.files.public_keys().is_empty()
+    }
+
     /// Returns the keystores in lookup order: a key file takes precedence over an HSM or a device.
     fn stores(&self) -> impl Iterator<Item = &dyn Keystore> {
         let files: &dyn Keystore = &self.files;
         let devices = self.devices().map(|device| -> &dyn Keystore { device });
         let tokens = self
-            .stores
+            .tokens
             .get()
             .into_iter()
             .flatten()
             .map(|store| -> &dyn Keystore { &**store });
         std::iter::once(files).chain(tokens).chain(devices)
     }
+}
+
+/// Keys in devices.
+impl Keyring {
+    /// Returns every device key, along with its failed or overdue attempt if it has one.
+    pub(crate) fn device_keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
+        self.devices().flat_map(DeviceKeystore::keys).collect()
+    }
+
+    /// Returns the last signing error of a device key that passes its health checks.
+    ///
+    /// Such a key still has a signer, in case no other node can sign.
+    pub(crate) fn device_failure(&self, key: &PublicKeyHash) -> Option<SignError> {
+        self.devices().find_map(|device| device.failure(key))
+    }
+
+    /// Returns the failed device keys that are due for another try.
+    pub(crate) fn trial_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
+        self.devices().flat_map(DeviceKeystore::trial_keys)
+    }
+
+    /// Returns whether `key` is in a device that passes its checks and has no failure.
+    pub(crate) fn has_healthy_device(&self, key: &PublicKeyHash) -> bool {
+        self.devices().any(|device| device.is_healthy(key))
+    }
+
+    /// Reports device keys that go unused because a key file takes precedence.
+    fn shadowed_device_problems(&self) -> impl Iterator<Item = String> {
+        self.device_keys()
+            .into_keys()
+            .filter(|key| self.files.signer(key).is_ok())
+            .map(|key| {
+                format!(
+                    "a key file has {key} too, so its device is not asked; move that file and a \
+                     copy of its password to an offline medium, then run `quorate key reload`"
+                )
+            })
+    }
+
+    fn devices(&self) -> impl Iterator<Item = &DeviceKeystore> {
+        self.devices.get().into_iter().flatten()
+    }
+}
+
+/// Threshold keys.
+impl Keyring {
+    /// Returns whether this node holds a share of `key` but not the full key.
+    pub fn is_shared(&self, key: &PublicKeyHash) -> bool {
+        !self.all_shares(key).is_empty() && !self.has_full_key(key)
+    }
+
+    /// Returns whether `key` is known to be a threshold key, even if this node holds no share of
+    /// it.
+    pub(crate) fn knows_as_shared(&self, key: &PublicKeyHash) -> bool {
+        self.trust.contains(key)
+    }
+
+    /// Returns the shares of `key` that this node can use, from oldest to newest.
+    pub fn shares(&self, key: &PublicKeyHash) -> Result<Vec<Arc<Share>>, SignError> {
+        let mut shares = self.all_shares(key);
+        let Some(newest_holder) = shares.last().map(|share| share.holder()) else {
+            return Err(SignError::new("this node has no share of the key"));
+        };
+
+        if let Some(&node_id) = self.node_id.get() {
+            shares.retain(|share| share.holder() == node_id);
+        }
+        if shares.is_empty() {
+            return Err(SignError::new(format!(
+                "this node has only the share of node {newest_holder}"
+            )));
+        }
+
+        if self.bakers(key).is_empty() {
+            return Err(SignError::new(no_bakers(key)));
+        }
+        Ok(shares)
+    }
+
+    /// Returns the authorized keys that this node trusts to request partial signatures for `key`.
+    pub fn bakers(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
+        self.trust.bakers(key)
+    }
+
+    /// Returns a copy of the local trust state.
+    pub fn records(&self) -> SharedKeys {
+        self.trust.snapshot()
+    }
+
+    /// Updates the local trust state from the replicated state and the splits that peers report.
+    pub(crate) fn follow(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
+        self.trust.follow(replica, splits);
+    }
+
+    /// Describes this node's shares of `key`, if it has any.
+    pub fn holding(&self, key: &PublicKeyHash) -> Option<Holding> {
+        let shares = self.all_shares(key);
+        if shares.is_empty() {
+            return None;
+        }
+
+        Some(Holding {
+            shares: shares.iter().map(|share| share.report()).collect(),
+            has_whole_key: self.has_full_key(key),
+        })
+    }
+
+    pub fn holdings(&self) -> Holdings {
+        self.public_keys()
+            .iter()
+            .map(PublicKey::hash)
+            .filter_map(|key| Some((key, self.holding(&key)?)))
+            .collect()
+    }
+
+    /// Like [`Self::holding`], but only if some request could satisfy both `policy` and the local
+    /// trust state.
+    pub fn usable_holding(&self, key: &PublicKeyHash, policy: &Policy) -> Option<Holding> {
+        let authorized = &policy.authorized_keys;
+        let accepts_requests = authorized.is_empty()
+            || authorized
+                .iter()
+                .any(|baker| self.bakers(key).contains(baker));
+
+        let holding = self.holding(key)?;
+        if !accepts_requests || self.shares(key).is_err() {
+            return None;
+        }
+        Some(holding)
+    }
+
+    /// Returns the keys for which this node holds shares, but none from the newest known split.
+    pub(crate) fn retired(&self) -> Vec<PublicKeyHash> {
+        let mut retired = Vec::new();
+        for (key, holding) in self.holdings() {
+            if let Some(newest) = self.trust.newest_split(&key)
+                && holding.shares.iter().all(|share| share.id != newest)
+            {
+                retired.push(key);
+            }
+        }
+        retired
+    }
+
+    /// Deletes the shares of these splits, on disk and in memory. Blocks like [`Self::reload`].
+    pub(crate) fn delete_shares(
+        &self,
+        ids: &BTreeSet<Digest>,
+        timeout: Duration,
+    ) -> Result<(), ExitError> {
+        // Record the deletion first, so that even after a crash the shares can't be imported again.
+        for (key, holding) in self.holdings() {
+            let old = holding.old();
+            self.trust.update(|records| {
+                let splits = &mut records.0.entry(key).or_default().splits;
+                splits.deleted.extend(old.intersection(ids));
+            })?;
+        }
+
+        for dir in self.config.iter().filter_map(KeystoreConfig::dir) {
+            share_file::delete(dir, ids)?;
+        }
+        self.reload(false, timeout)?;
+        Ok(())
+    }
+
+    /// Checks that this node's share of `key` would sign the baker's requests, and only those.
+    fn check_shared(&self, key: &PublicKeyHash, policy: Option<&Policy>) -> Result<(), SignError> {
+        self.shares(key)?;
+
+        let bakers = self.bakers(key);
+        if let Some(baker) = bakers.iter().find(|baker| self.has_full_key(&baker.hash())) {
+            return Err(SignError::new(format!(
+                "this node has the secret key of {baker}, which signs requests, so it could pass \
+                 as your baker; create another key on the baker's machine"
+            )));
+        }
+
+        match policy {
+            Some(policy) => check_authorized_keys(key, &policy.authorized_keys, &bakers),
+            None => Ok(()),
+        }
+    }
+
+    fn share_problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (key, holding) in self.holdings() {
+            if self.bakers(&key).is_empty() {
+                problems.push(no_bakers(&key));
+            } else if !holding.old().is_empty() {
+                problems.push(format!(
+                    "this node has an old share of {key}; when every node has the new one, run \
+                     `quorate key check`"
+                ));
+            }
+        }
+        problems
+    }
+
+    /// Warns about any full keys on a node that also knows of threshold keys.
+    fn full_key_warning(&self) -> Option<String> {
+        let full_keys: Vec<_> = self.whole_keys().collect();
+        if full_keys.is_empty() || self.trust.is_empty() {
+            return None;
+        }
+
+        let keys = status::words::and(full_keys);
+        Some(format!(
+            "it has the whole key of {keys}; see `quorate key check`"
+        ))
+    }
+
+    fn all_shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
+        self.stores().flat_map(|store| store.shares(key)).collect()
+    }
+}
+
+impl std::fmt::Debug for Keyring {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let keys = self.public_keys();
+        f.debug_set()
+            .entries(keys.iter().map(|key| key.hash().to_string()))
+            .finish()
+    }
+}
+
+/// Whether one node can sign with one key.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct KeyStatus {
+    pub key: PublicKeyHash,
+    /// Whether the keystore signs deterministically, or `None` if the key is unavailable.
+    pub deterministic: Option<bool>,
+    /// Why the node cannot sign with the key as it is enrolled.
+    #[serde(deserialize_with = "read_some_line")]
+    pub error: Option<String>,
 }

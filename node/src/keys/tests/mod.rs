@@ -1,3 +1,5 @@
+//! Tests loading key files and passwords into a keyring.
+
 mod shares;
 
 use std::fs::{self, Permissions};
@@ -6,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rules::state::SignatureMode;
 use tempfile::TempDir;
-use tezos::{Curve, SecretKey};
+use tezos::{Curve, PublicKey, SecretKey};
 
 use super::*;
 use crate::config::{KeystoreConfig, PasswordSource};
@@ -85,6 +87,7 @@ fn one_directory_can_have_keys_on_all_curves() {
         .iter()
         .map(|curve| keys.key(*curve, PASSWORD).0)
         .collect();
+
     let keyring = keys.load().unwrap();
     for key in &public_keys {
         let signer = keyring
@@ -96,24 +99,25 @@ fn one_directory_can_have_keys_on_all_curves() {
             Some(true)
         );
     }
+
     public_keys.sort_by_key(PublicKey::hash);
     assert_eq!(keyring.public_keys(), public_keys);
 }
 
 #[test]
 fn only_its_owner_can_access_a_key_file() {
-    let (_key, path) = {
-        let keys = TestKeys::new();
-        let (key, path) = keys.key(Curve::Ed25519, PASSWORD);
-        let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
-        assert_eq!(mode, 0o600);
-        assert!(
-            fs::read_to_string(&path)
-                .unwrap()
-                .starts_with("encrypted:edesk")
-        );
-        (key, path)
-    };
+    let keys = TestKeys::new();
+    let (_key, path) = keys.key(Curve::Ed25519, PASSWORD);
+
+    let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
+    assert_eq!(mode, 0o600);
+    assert!(
+        fs::read_to_string(&path)
+            .unwrap()
+            .starts_with("encrypted:edesk")
+    );
+
+    drop(keys);
     assert!(!path.exists());
 }
 
@@ -121,6 +125,7 @@ fn only_its_owner_can_access_a_key_file() {
 fn a_wrong_password_gives_exit_77_and_the_file_name() {
     let keys = TestKeys::new();
     let (_key, path) = keys.key(Curve::P256, "another");
+
     let (exit, text) = keys.load_error();
     assert_eq!(exit, Exit::Password);
     assert!(text.contains(&path.display().to_string()), "{text}");
@@ -139,11 +144,14 @@ fn files_that_other_users_can_access_are_an_error_r32() {
         let (exit, text) = keys.load_error();
         assert_eq!(exit, Exit::Config, "{mode:o}");
         assert!(text.contains("chmod go-rwx"), "{text}");
+
         set_mode(&path, 0o600);
         assert!(keys.load().is_ok());
+
         set_mode(&keys.password(), mode);
         assert_eq!(keys.load_error().0, Exit::Config, "{mode:o}");
     }
+
     let keys = TestKeys::new();
     set_mode(&keys.key_dir(), 0o770);
     assert_eq!(keys.load_error().0, Exit::Config);
@@ -159,6 +167,7 @@ fn an_invalid_key_file_is_an_error_without_its_content_r32() {
     let last = flipped.pop().unwrap();
     flipped.push(if last == '1' { '2' } else { '1' });
     let plain = format!("unencrypted:{}", &*secret.reveal());
+
     for (text, exit) in [
         (flipped.as_str(), Exit::Damaged),
         ("", Exit::Damaged),
@@ -171,8 +180,10 @@ fn an_invalid_key_file_is_an_error_without_its_content_r32() {
         assert_eq!(found, exit, "{text}");
         assert!(!text.contains(&**secret.reveal()), "{text}");
     }
+
     keys.write(&path, &"x".repeat(2_000), 0o600);
     assert_eq!(keys.load_error().0, Exit::Damaged);
+
     fs::remove_file(&path).unwrap();
     let other = keys.key_dir().join("tz1other.key");
     keys.write(&other, &good, 0o600);
@@ -188,6 +199,7 @@ fn loading_returns_all_errors() {
     keys.key(Curve::P256, "another");
     let (_key, exposed) = keys.key(Curve::Secp256k1, PASSWORD);
     set_mode(&exposed, 0o644);
+
     let (exit, text) = keys.load_error();
     assert_eq!(text.lines().count(), 3, "{text}");
     assert_eq!(exit, Exit::Password);
@@ -198,10 +210,13 @@ fn only_an_empty_directory_needs_no_password() {
     let keys = TestKeys::new();
     fs::remove_file(keys.password()).unwrap();
     assert!(keys.load().is_ok());
+
     keys.key(Curve::Ed25519, PASSWORD);
     assert_eq!(keys.load_error().0, Exit::Io);
+
     keys.write(&keys.password(), "\n", 0o600);
     assert_eq!(keys.load_error().0, Exit::Password);
+
     fs::remove_dir_all(keys.key_dir()).unwrap();
     assert_eq!(keys.load_error().0, Exit::Config);
 }
@@ -214,10 +229,12 @@ fn a_failed_reload_keeps_the_loaded_keys() {
     let keys = TestKeys::new();
     let (first, _path) = keys.key(Curve::Ed25519, PASSWORD);
     let keyring = keys.load().unwrap();
+
     let (second, path) = keys.key(Curve::P256, PASSWORD);
     set_mode(&path, 0o644);
     assert!(keyring.reload(false, TIMEOUT).is_err());
     assert_eq!(keyring.public_keys(), std::slice::from_ref(&first));
+
     set_mode(&path, 0o600);
     keyring.reload(false, TIMEOUT).unwrap();
     assert_eq!(keyring.public_keys(), [first, second]);
@@ -235,11 +252,13 @@ fn a_password_is_not_printed_r32() {
     assert_eq!(format!("{password:?}"), "Password(..)");
 }
 
-/// R34. Earlier versions took a byte order mark for a part of the password, and have encrypted key files with it.
+/// Older versions treated a byte order mark as part of the password, and their key files must still
+/// open.
 #[test]
 fn a_password_is_the_same_however_it_was_saved_r34() {
     let keys = TestKeys::new();
     keys.key(Curve::Ed25519, PASSWORD);
+
     let utf16 =
         |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
     for saved in [
@@ -249,13 +268,15 @@ fn a_password_is_the_same_however_it_was_saved_r34() {
         raft_store::disk::write_atomically(&keys.password(), &[&saved]).unwrap();
         keys.load().unwrap();
     }
+
     keys.write(&keys.password(), &format!("\u{feff}{PASSWORD}\r\n"), 0o600);
     keys.key(Curve::P256, &format!("\u{feff}{PASSWORD}"));
     keys.load().unwrap();
+
     keys.write(&keys.password(), &format!("{PASSWORD} \n"), 0o600);
-    let (exit, what) = keys.load_error();
+    let (exit, text) = keys.load_error();
     assert_eq!(exit, Exit::Password);
-    assert!(what.contains("a space at its end"), "{what}");
+    assert!(text.contains("a space at its end"), "{text}");
 }
 
 #[test]
@@ -268,12 +289,14 @@ fn a_password_may_look_like_another_kind_of_file_r34() {
     }
 }
 
-/// R28. An HSM counts wrong PINs, and nobody sees these characters.
+/// An HSM counts wrong PINs, and the operator is unlikely to have noticed these characters.
 #[test]
 fn a_pin_with_stray_characters_is_not_tried_r28() {
     use hsm::parent::PinStore as _;
+
     let keys = TestKeys::new();
     let source = pin::PinSource::new(Some(PasswordSource::File(keys.password())), keys.dir.path());
+
     for (saved, unseen) in [
         ("12345678\n", None),
         ("\u{feff}12345678\r\n", None),

@@ -1,6 +1,7 @@
-//! Shares in files.
+//! Tests share files and the trust state for threshold keys.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tezos::Sharing;
@@ -9,7 +10,7 @@ use super::*;
 use crate::keys::share_file::{self, Locked, ShareFile};
 use crate::keys::shared_keys::{self, SharedKeys};
 
-/// A share of format 1, as version 0.6.0 has written it under [`PASSWORD`].
+/// A format 1 share that version 0.6.0 wrote, encrypted with [`PASSWORD`].
 const GOLDEN: &str = include_str!("format-1.share");
 
 fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
@@ -34,6 +35,7 @@ fn a_format_1_share_round_trips() {
     let path = share.store(&keys.key_dir(), None).unwrap();
     assert_eq!(path, keys.key_dir().join(format!("{}.share", share.key())));
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
+
     let holding = keys.load().unwrap().holding(&share.key()).unwrap();
     assert_eq!(
         holding.shares[0].to_string(),
@@ -43,12 +45,14 @@ fn a_format_1_share_round_trips() {
 
 #[test]
 fn a_format_2_share_round_trips_and_rejects_an_altered_split_number() {
-    let (keys, golden) = (TestKeys::new(), include_str!("format-2.share"));
+    let keys = TestKeys::new();
+    let golden = include_str!("format-2.share");
     let share = ShareFile::parse(golden).unwrap();
     assert_eq!(
         fs::read_to_string(share.store(&keys.key_dir(), None).unwrap()).unwrap(),
         golden
     );
+
     assert!(
         ShareFile::parse(&golden.replace(r#""number": 1"#, r#""number": 9"#))
             .unwrap_err()
@@ -58,9 +62,11 @@ fn a_format_2_share_round_trips_and_rejects_an_altered_split_number() {
 
 #[test]
 fn format_1_records_load_unless_damaged() {
-    let (keys, golden) = (TestKeys::new(), include_str!("shared-keys-format-1.json"));
+    let keys = TestKeys::new();
+    let golden = include_str!("shared-keys-format-1.json");
     let file = keys.key_dir().join(shared_keys::FILE);
     keys.write(&file, golden, 0o600);
+
     let records = SharedKeys::of_disk(&keys.key_dir()).unwrap();
     let share = ShareFile::parse(include_str!("format-2.share")).unwrap();
     assert_eq!(records.0[&share.key()].splits.newest, share.split);
@@ -69,6 +75,7 @@ fn format_1_records_load_unless_damaged() {
         bakers.len() == 1 && golden.matches("edpk").count() == 2,
         "one of two is revoked"
     );
+
     for damaged in [
         &golden[..golden.len() / 2],
         &golden.replace(r#""format": 1"#, r#""format": 2"#),
@@ -114,10 +121,16 @@ fn a_reload_decrypts_only_what_has_changed() {
             keyring.shares(&key).unwrap().remove(0),
         )
     };
-    let (before, again) = (open(), open());
-    assert!(Arc::ptr_eq(&before.0, &again.0) && Arc::ptr_eq(&before.1, &again.1));
+
+    let (signer, share) = open();
+    let (cached_signer, cached_share) = open();
+    assert!(Arc::ptr_eq(&signer, &cached_signer));
+    assert!(Arc::ptr_eq(&share, &cached_share));
+
     write();
-    assert!(!Arc::ptr_eq(&before.0, &open().0));
+    let (new_signer, _) = open();
+    assert!(!Arc::ptr_eq(&signer, &new_signer));
+
     let KeystoreConfig::File { password, .. } = &keys.sources()[0] else {
         panic!("no key files")
     };
@@ -135,6 +148,7 @@ fn a_share_with_any_changed_field_is_refused() {
         .unwrap();
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     let encrypted = other.encrypt(PASSWORD.as_bytes()).unwrap();
+
     for (field, value, why) in [
         ("/format", 3.into(), "format 3"),
         ("/format", 2.into(), "has not signed its `split`"),
@@ -167,6 +181,7 @@ fn a_share_with_any_changed_field_is_refused() {
             "{field}: {text}"
         );
     }
+
     for end in 0..GOLDEN.trim_end().len() {
         ShareFile::parse(&GOLDEN[..end]).unwrap_err();
     }
@@ -191,6 +206,7 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
             .map(|shares| shares.len())
             .map_err(|error| error.what)
     };
+
     let bakers = [baker.public_key().clone()];
     assert_eq!(shares(1, &bakers), Ok(1));
     assert_eq!(shares(1, &[]), Err(no_bakers(&share.key())));
@@ -202,25 +218,30 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
 
 #[test]
 fn storing_a_new_share_keeps_the_older_ones() {
-    let (keys, whole) = (
-        TestKeys::new(),
-        SecretKey::generate(Curve::Bls12_381).unwrap(),
-    );
-    let (dir, key) = (keys.key_dir(), whole.public_key().hash());
-    let shares = [(); 3].map(|()| split(&whole).remove(&1).unwrap());
-    let order = || {
-        let stored = share_file::read_all(&dir).unwrap().into_iter();
-        Vec::from_iter(stored.map(|(_, file)| shares.iter().position(|one| *one == file).unwrap()))
+    let keys = TestKeys::new();
+    let dir = keys.key_dir();
+    let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
+    let key = full_key.public_key().hash();
+    let shares = [(); 3].map(|()| split(&full_key).remove(&1).unwrap());
+    let order = || -> Vec<_> {
+        share_file::read_all(&dir)
+            .unwrap()
+            .into_iter()
+            .map(|(_, file)| shares.iter().position(|share| *share == file).unwrap())
+            .collect()
     };
+
     for share in [&shares[0], &shares[1], &shares[1]] {
         share.store(&dir, None).unwrap();
     }
     assert_eq!(order(), [0, 1]);
-    // A new password for the old one does not make it the newest.
+
+    // Changing an old share's password doesn't make it the newest.
     let old = dir.join(format!("{key}.old-1.share"));
     shares[0].store(&dir, Some(&old)).unwrap();
     assert_eq!(order(), [0, 1]);
-    // An import is killed between its two steps, and repeated.
+
+    // Simulate an import that is killed after its rename, and then repeated.
     raft_store::disk::rename(
         &dir.join(format!("{key}.share")),
         &dir.join(format!("{key}.old-2.share")),
@@ -229,6 +250,7 @@ fn storing_a_new_share_keeps_the_older_ones() {
     assert_eq!(keys.load().unwrap().holding(&key).unwrap().shares.len(), 2);
     shares[2].store(&dir, None).unwrap();
     assert_eq!(order(), [0, 1, 2]);
+
     shares[0].store(&dir, None).unwrap();
     assert_eq!(order(), [1, 2, 0]);
 
@@ -236,8 +258,6 @@ fn storing_a_new_share_keeps_the_older_ones() {
     keyring
         .delete_shares(&keyring.holding(&key).unwrap().old(), Duration::ZERO)
         .unwrap();
-    assert_eq!(
-        (order(), keyring.holding(&key).unwrap().shares.len()),
-        (vec![0], 1)
-    );
+    assert_eq!(order(), [0]);
+    assert_eq!(keyring.holding(&key).unwrap().shares.len(), 1);
 }

@@ -1,0 +1,192 @@
+//! The running node's copy of its trust state for threshold keys.
+//!
+//! Every partial signature consults this state, so it is cached in memory and written through to
+//! disk. [`SharedKeys`] defines the file and the rules for changing it.
+
+use parking_lot::{Mutex, RwLock};
+use raft_store::replica::Replica;
+use raft_store::state_machine::{lock_blocking, run_blocking};
+use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
+
+use crate::config::Config;
+use crate::exit::ExitError;
+use crate::keys::SignError;
+use crate::keys::shared_keys::SharedKeys;
+
+#[derive(Default)]
+pub(super) struct TrustStore {
+    /// The `bakers` setting, which applies to keys that have no trusted keys of their own.
+    default_bakers: Vec<PublicKey>,
+    /// Locates the file. Without a configuration, the records exist only in memory.
+    config: Option<Config>,
+    records: RwLock<SharedKeys>,
+    /// Serializes updates. Unlike `records`, this lock is held during disk access, so that readers
+    /// never wait for the disk.
+    update_lock: Mutex<()>,
+}
+
+impl TrustStore {
+    pub(super) fn load(config: &Config) -> Result<Self, ExitError> {
+        Ok(Self {
+            default_bakers: config.signer.bakers.clone(),
+            config: Some(config.clone()),
+            records: RwLock::new(SharedKeys::load(config)?),
+            update_lock: Mutex::default(),
+        })
+    }
+
+    pub(super) fn set_default_bakers(&mut self, bakers: Vec<PublicKey>) {
+        self.default_bakers = bakers;
+    }
+
+    /// Picks up the changes that commands have made to the file.
+    pub(super) fn reload(&self) -> Result<(), ExitError> {
+        if let Some(config) = &self.config {
+            let _guard = self.update_lock.lock();
+            let records = SharedKeys::load(config)?;
+            *self.records.write() = records;
+        }
+        Ok(())
+    }
+
+    pub(super) fn snapshot(&self) -> SharedKeys {
+        self.records.read().clone()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.read().0.is_empty()
+    }
+
+    pub(super) fn contains(&self, key: &PublicKeyHash) -> bool {
+        self.records.read().0.contains_key(key)
+    }
+
+    /// Returns the authorized keys that are trusted to request partial signatures for `key`.
+    pub(super) fn bakers(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
+        self.records.read().bakers(key, &self.default_bakers)
+    }
+
+    pub(super) fn newest_split(&self, key: &PublicKeyHash) -> Option<Digest> {
+        self.records.read().newest_split(key).map(|split| split.id)
+    }
+
+    /// Records any newer splits that peers report, and applies revocations from the replicated
+    /// state.
+    pub(super) fn follow(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
+        let result = self.update(|records| {
+            let state = replica.state();
+            for (hash, split) in splits {
+                let is_newer = records
+                    .newest_split(hash)
+                    .is_none_or(|known| known.number < split.number);
+
+                // A peer could lie, so the split must be signed by the key itself. That check is
+                // expensive and therefore comes last.
+                if is_newer
+                    && let Some(key) = state.keys.get(hash)
+                    && split.is_of(&key.public_key)
+                {
+                    let record = records.0.entry(*hash).or_default();
+                    record.splits.add(Some(split.clone()));
+                }
+            }
+            records.apply_revocations(&state, &self.default_bakers);
+        });
+
+        if let Err(error) = result {
+            tracing::error!(%error, "cannot store what is known of shared keys");
+        }
+    }
+
+    /// Applies `change` in memory and, if it had any effect, to the file as well.
+    pub(super) fn update(&self, change: impl Fn(&mut SharedKeys)) -> Result<(), ExitError> {
+        let _guard = lock_blocking(&self.update_lock);
+        let mut records = self.snapshot();
+        change(&mut records);
+        if records == *self.records.read() {
+            return Ok(());
+        }
+
+        // Update the memory first, so that a revocation takes effect even if the disk is full.
+        *self.records.write() = records;
+
+        // A command may have edited the file, so repeat the change there instead of overwriting it.
+        if let Some(config) = &self.config {
+            let saved = run_blocking(|| SharedKeys::update(config, change))?;
+            *self.records.write() = saved;
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a key's policy lists at least one authorized key, and only `trusted` ones.
+pub(super) fn check_authorized_keys(
+    key: &PublicKeyHash,
+    authorized: &[PublicKey],
+    trusted: &[PublicKey],
+) -> Result<(), SignError> {
+    let options: String = trusted
+        .iter()
+        .map(|baker| format!(" --authorized-key {baker}"))
+        .collect();
+    let edit = format!("`quorate key edit {key}{options}`");
+
+    if authorized.is_empty() {
+        return Err(SignError::new(format!(
+            "the key has no authorized key, so octez does not sign its requests; run {edit}"
+        )));
+    }
+    if let Some(untrusted) = authorized.iter().find(|baker| !trusted.contains(baker)) {
+        return Err(SignError::new(format!(
+            "this node does not trust the authorized key {untrusted}. If your baker has a new \
+             key, {}. Only if it has the keys in this command, run {edit}",
+            trust_instructions(key)
+        )));
+    }
+    Ok(())
+}
+
+/// Explains that a share is unusable until the node trusts an authorized key.
+pub fn no_bakers(key: &PublicKeyHash) -> String {
+    format!(
+        "a shared key signs only what your baker has asked for; {}",
+        trust_instructions(key)
+    )
+}
+
+/// The command deliberately contains a placeholder. Suggesting a key from the replicated state
+/// would let a compromised node choose it.
+fn trust_instructions(key: &PublicKeyHash) -> String {
+    format!(
+        "copy the public key that signs its requests from the baker's machine, and run `quorate \
+         key trust {key} --authorized-key PUBLIC_KEY` on this node"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn waiting_for_a_hung_write_does_not_stall_other_tasks() {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .build()
+            .unwrap();
+        let store = Arc::new(TrustStore::default());
+        let _hung_write = store.update_lock.lock();
+
+        let (sender, receiver) = mpsc::channel();
+        let waiting = Arc::clone(&store);
+        runtime.spawn(async move {
+            tokio::spawn(async move { sender.send(()) });
+            waiting.update(|_| {})
+        });
+        receiver
+            .recv_timeout(Duration::from_secs(20))
+            .expect("the worker is blocked");
+    }
+}
