@@ -7,8 +7,11 @@ use tezos::{Curve, PublicKey, Signature};
 
 use crate::{HsmError, HsmErrorKind};
 
-/// `CKA_EC_PARAMS`: an object identifier, or for Ed25519 also the name of the curve. The first one
-/// of each curve is for new keys.
+const DER_BIT_STRING: u8 = 0x03;
+const DER_OCTET_STRING: u8 = 0x04;
+
+/// The `CKA_EC_PARAMS` values that we recognize: object identifiers, and for Ed25519 also the
+/// curve's name. New keys use the first entry for their curve.
 const PARAMS: [(Curve, &[u8]); 5] = [
     (Curve::P256, b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07"),
     (Curve::Secp256k1, b"\x06\x05\x2b\x81\x04\x00\x0a"),
@@ -21,38 +24,39 @@ const PARAMS: [(Curve, &[u8]); 5] = [
     ),
 ];
 
-/// Returns the curve of a key.
 pub(crate) fn from_ec_params(params: &[u8]) -> Option<Curve> {
-    let known = PARAMS.iter().find(|(_, known)| *known == params);
-    known.map(|(curve, _)| *curve)
+    let (curve, _) = PARAMS.iter().find(|(_, known)| *known == params)?;
+    Some(*curve)
 }
 
 /// Returns the `CKA_EC_PARAMS` of a new key.
 pub(crate) fn params(curve: Curve) -> Result<Vec<u8>, HsmError> {
-    let known = PARAMS.iter().find(|(known, _)| *known == curve);
-    known.map(|(_, params)| params.to_vec()).ok_or_else(|| {
-        HsmError::unusable(format!(
+    match PARAMS.iter().find(|(known, _)| *known == curve) {
+        Some((_, params)) => Ok(params.to_vec()),
+        None => Err(HsmError::unusable(format!(
             "PKCS#11 has no keys on {curve}; use a [[keystore]] with backend = \"sealed\""
-        ))
-    })
+        ))),
+    }
 }
 
 /// Reads a public key from a `CKA_EC_POINT`.
 ///
-/// The standard wants a DER octet string around the point. Some tokens leave it out or write a bit
-/// string. The bare point is tried first: it may start with the same bytes as an octet string.
+/// The standard wraps the point in a DER octet string, but some tokens use a bit string or no
+/// wrapper at all.
 pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmError> {
-    let wrapped = match value {
-        [0x04, length, point @ ..] if usize::from(*length) == point.len() => point,
-        [0x03, length, 0x00, point @ ..]
+    let unwrapped = match value {
+        [DER_OCTET_STRING, length, point @ ..] if usize::from(*length) == point.len() => point,
+        [DER_BIT_STRING, length, 0x00, point @ ..]
             if usize::from(*length) == point.len().saturating_add(1) =>
         {
             point
         }
         _ => &[],
     };
+
+    // Try the bare point first, because it can start with the same bytes as an octet string.
     let read = |point| PublicKey::from_raw(curve, &convert_point(curve, point, true)?).ok();
-    read(value).or_else(|| read(wrapped)).ok_or_else(|| {
+    read(value).or_else(|| read(unwrapped)).ok_or_else(|| {
         let length = value.len();
         HsmError::unusable(format!(
             "its CKA_EC_POINT ({length} bytes) is not a public key on {curve}"
@@ -63,13 +67,12 @@ pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmErr
 /// Returns the `CKA_EC_POINT` of a public key: a DER octet string with the uncompressed point, or
 /// with the 32 bytes of an Ed25519 key (PKCS#11 v3.0, sections 2.3.3 and 2.3.5).
 pub(crate) fn point(key: &PublicKey) -> Result<Vec<u8>, HsmError> {
-    let point = convert_point(key.curve(), key.as_raw(), false);
-    // A point has at most 96 bytes, so its length fits into one byte.
-    let encoded = point.and_then(|point| {
-        let length = u8::try_from(point.len()).ok()?;
-        Some([&[0x04, length], point.as_slice()].concat())
-    });
-    encoded.ok_or_else(|| HsmError::unusable(format!("{} is not a point", key.hash())))
+    let invalid = || HsmError::unusable(format!("{} is not a point", key.hash()));
+    let point = convert_point(key.curve(), key.as_raw(), false).ok_or_else(invalid)?;
+
+    // A point is at most 96 bytes long, so DER's one-byte length form is enough.
+    let length = u8::try_from(point.len()).map_err(|_long| invalid())?;
+    Ok([&[DER_OCTET_STRING, length], point.as_slice()].concat())
 }
 
 /// Compresses or decompresses a point. An Ed25519 key has only one form.
@@ -87,8 +90,9 @@ fn convert_point(curve: Curve, point: &[u8], compress: bool) -> Option<Vec<u8>> 
     })
 }
 
-/// Reads a signature of `C_Sign`, and gives it a low s. The standard wants r and s side by side;
-/// some modules write DER.
+/// Parses the output of `C_Sign`, and normalizes an ECDSA signature to a low s.
+///
+/// The standard concatenates r and s, but some modules return DER.
 pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmError> {
     let raw = match (curve, value.len()) {
         (_, 64) | (Curve::Ed25519 | Curve::Bls12_381, _) => value.to_vec(),
@@ -99,10 +103,11 @@ pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmErro
             .map(|signature| signature.to_bytes().to_vec())
             .unwrap_or_default(),
     };
+
     let signature = Signature::from_raw(curve, &raw).map_err(|_invalid| {
         let length = value.len();
-        let what = format!("C_Sign returned {length} bytes that are not a signature on {curve}");
-        HsmError::new(HsmErrorKind::Device, what)
+        let message = format!("C_Sign returned {length} bytes that are not a signature on {curve}");
+        HsmError::new(HsmErrorKind::Device, message)
     })?;
     Ok(signature.normalized())
 }
@@ -130,6 +135,7 @@ mod tests {
         for value in [point, octets, bits, key.as_raw().to_vec()] {
             assert_eq!(public_key(Curve::P256, &value), Ok(key.clone()));
         }
+
         let key = secret(Curve::Ed25519).public_key().clone();
         for value in [key.as_raw().to_vec(), [&[0x04, 32], key.as_raw()].concat()] {
             assert_eq!(public_key(Curve::Ed25519, &value), Ok(key.clone()));
@@ -153,6 +159,7 @@ mod tests {
             let raw = [r, high.as_slice()].concat();
             let der = [integer(r), integer(&high)].concat();
             let der = [&[0x30, u8::try_from(der.len()).unwrap()], der.as_slice()].concat();
+
             assert_eq!(signature(curve, &raw), Ok(low.clone()), "{curve} raw");
             assert_eq!(signature(curve, &der), Ok(low), "{curve} DER");
         }
@@ -172,6 +179,7 @@ mod tests {
             Curve::P256 => "ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551",
             _ => "fffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141",
         };
+
         let mut borrow = 0_i16;
         let order = hex::decode(order).unwrap();
         let mut difference: Vec<u8> = order
@@ -188,6 +196,7 @@ mod tests {
         difference
     }
 
+    /// Encodes an unsigned big-endian number as a DER integer.
     fn integer(value: &[u8]) -> Vec<u8> {
         let digits: Vec<u8> = value
             .iter()

@@ -9,13 +9,13 @@ use crate::KeyName;
 /// The format of [`CopyRequest`] and [`WrappedKey`].
 pub(crate) const FORMAT: u32 = 1;
 
-/// An RSA public key. Its private half is in the token that needs a key.
+/// A request for a key, in the form of an RSA public key whose private half is on the target token.
 ///
-/// Whoever replaces the request on its way gets the key, so people compare its fingerprint.
+/// An attacker who substitutes their own request receives the key, so operators must compare
+/// fingerprints.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct CopyRequest {
-    /// The format of this message.
     pub format: u32,
     /// `CKA_ID` of the RSA key pair, in hex.
     pub id: String,
@@ -33,8 +33,8 @@ impl CopyRequest {
         hash.update(self.modulus.as_bytes());
         hash.update(b"\n");
         hash.update(self.exponent.as_bytes());
-        let groups = hash.finalize();
-        let groups: Vec<String> = groups.chunks(4).map(hex::encode).collect();
+
+        let groups: Vec<String> = hash.finalize().chunks(4).map(hex::encode).collect();
         groups.join("-")
     }
 }
@@ -43,13 +43,11 @@ impl CopyRequest {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct WrappedKey {
-    /// The format of this message.
     pub format: u32,
     /// The fingerprint of the request that it answers.
     pub request: String,
     /// The name of the key in the token that sent it.
     pub name: KeyName,
-    /// The public key.
     pub public_key: PublicKey,
     /// The AES key under `CKM_RSA_PKCS_OAEP` with SHA-1, in hex.
     pub wrapping_key: String,

@@ -5,12 +5,15 @@
 //!          deadlines, PIN, restarts       sessions, handles
 //! ```
 //!
-//! A vendor's library may hang, crash or corrupt memory, and a thread that hangs in it cannot be
-//! stopped. So no node loads one: a [`child`] process does. The [`parent`] sends it requests with a
-//! deadline, and replaces it if it is late or has ended.
+//! A vendor's library can hang, crash or corrupt memory, and a thread that is stuck inside it can't
+//! be stopped. The node therefore leaves loading it to a [`child`] process. The [`parent`] gives
+//! each request a deadline, and replaces the child if it exits or stops responding.
 //!
-//! **Invariant:** this crate decides nothing about what may be signed, and releases no signature.
-//! The node sends the digest of the message that its grant owns, and verifies the signature.
+//! As in PKCS#11, a *module* is the vendor's library, and a *token* is a device or partition that
+//! holds keys. Use [`parent::Module`] to sign, and [`parent::Ceremony`] to manage keys.
+//!
+//! **Invariant:** this crate never decides what can be signed, and releases no signatures. The node
+//! sends it the digest of the message in a grant, and verifies the result.
 
 pub mod child;
 mod curve;
@@ -18,6 +21,7 @@ mod error;
 mod key_copy;
 pub mod parent;
 mod protocol;
+mod random;
 mod token;
 mod uri;
 

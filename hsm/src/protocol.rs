@@ -1,7 +1,8 @@
 //! The protocol between a node and its module process.
 //!
-//! A frame has the length of its JSON part, the length of its secret part, and the two parts. PINs,
-//! keys and signatures travel in the secret part: no parser copies it, and both sides clear it.
+//! A frame consists of two little-endian `u32` lengths, a JSON part and a raw *secret part*. PINs,
+//! keys and signatures travel in the secret part, where no parser copies them and both sides can
+//! zeroize them.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -15,10 +16,12 @@ use zeroize::Zeroizing;
 
 use crate::{CopyRequest, HsmError, KeyName, TokenName, WrappedKey};
 
+pub(crate) const HEADER_BYTES: usize = 8;
+
 /// The maximum length of each part of a frame.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of signatures that a module makes at the same time.
+/// The maximum number of sessions, and therefore of concurrent signatures.
 pub(crate) const SESSIONS_MAX: usize = 16;
 
 /// The secret part of a frame.
@@ -30,67 +33,66 @@ pub(crate) type NumberedRequest = (u64, HsmRequest);
 /// The number of a request, and its result.
 pub(crate) type NumberedResponse = (u64, Result<Value, HsmError>);
 
-/// A request to the module process. The type after the arrow is in the JSON part of the response.
+/// A request to the module process. Responses are in the JSON part unless noted otherwise.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) enum HsmRequest {
-    /// Loads the module, or closes all its sessions, and finds the token → `Token`.
+    /// Loads the module or closes its existing sessions, and returns the matching `Token`.
     Open { module: PathBuf, token: TokenName },
-    /// Logs in with the PIN in the secret part → `()`.
+    /// Logs in with the PIN in the secret part.
     Login,
-    /// Finds these keys and has each sign a challenge. Keeps this many sessions → `Vec<FoundKey>`.
+    /// Verifies the `wanted` keys and fills the session pool. Returns a `Vec<FoundKey>`.
     FindKeys {
         wanted: Vec<KeyName>,
         sessions: usize,
     },
-    /// Signs the digest in the secret part → `()`, secret part.
+    /// Signs the digest in the secret part, and returns the signature in the secret part.
     Sign { key: PublicKeyHash },
-    /// Checks the session, and now and then the device and a key → `()`.
+    /// Runs a health check.
     Check,
-    /// Initializes a new token. The secret part has the length of the security officer's PIN in one
-    /// byte, that PIN, and the user PIN → `Token`.
+    /// Initializes and returns a `Token`. The secret part contains the security officer's PIN,
+    /// prefixed with a length byte, followed by the user PIN.
     Initialize { module: PathBuf, label: String },
-    /// Generates a key pair → `NewKey`.
+    /// Generates a key pair, and returns a `NewKey`.
     Generate {
         curve: Curve,
         name: KeyName,
         copyable: bool,
     },
-    /// Imports the secret key in the secret part. A new key gets `id` if its name has none → `NewKey`.
+    /// Imports the key in the secret part, and returns a `NewKey`. `id` applies if `name` has none.
     Import {
         public_key: PublicKey,
         name: KeyName,
         id: Vec<u8>,
     },
-    /// Generates the RSA key pair that a key can be wrapped for → `CopyRequest`.
+    /// Generates an RSA key pair for receiving a key, and returns a `CopyRequest`.
     RequestCopy { id: Vec<u8> },
-    /// Deletes that key pair → `()`.
+    /// Deletes the key pair of a `CopyRequest`.
     CloseCopy { fingerprint: String },
-    /// Wraps a key for a request → `WrappedKey`.
+    /// Exports a key as a `WrappedKey`.
     Wrap { request: CopyRequest, name: KeyName },
-    /// Unwraps a key → `NewKey`.
+    /// Imports a wrapped key, and returns a `NewKey`.
     Unwrap {
         wrapped: Box<WrappedKey>,
         name: KeyName,
     },
-    /// Makes it impossible to copy a key → `NewKey`.
+    /// Makes a key non-extractable, and returns it as a `NewKey`.
     Lock { name: KeyName },
-    /// Looks for a sealing key → `Option<SealingMechanism>`.
+    /// Returns the sealing key's mechanism as an `Option<SealingMechanism>`.
     FindSealingKey { label: String },
-    /// Creates a sealing key → `()`.
+    /// Creates and tests a sealing key.
     CreateSealingKey {
         label: String,
         id: Vec<u8>,
         kind: SealingKind,
     },
-    /// Deletes the keys with this id → `()`.
+    /// Deletes the keys with this ID, to roll back a failed change.
     Discard { id: Vec<u8> },
-    /// Encrypts the secret part, bound to a text → `()`, secret part.
+    /// Encrypts the secret part, and returns the result in the secret part.
     Seal { label: String, bound_to: String },
-    /// Decrypts the secret part → `()`, secret part.
+    /// Reverses `Seal`.
     Unseal { label: String, bound_to: String },
 }
 
-/// A kind of sealing key.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) enum SealingKind {
     Aes,
@@ -98,7 +100,7 @@ pub(crate) enum SealingKind {
 }
 
 impl SealingKind {
-    /// All kinds, the strongest first. Most TPMs have only the last one.
+    /// Ordered from strongest to weakest. Most TPMs support only the last one.
     pub(crate) const ALL: [Self; 3] = [
         Self::Aes,
         Self::Rsa { bits: 3072 },
@@ -107,38 +109,59 @@ impl SealingKind {
 }
 
 impl fmt::Display for SealingKind {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Aes => out.write_str("AES-256"),
-            Self::Rsa { bits } => write!(out, "RSA-{bits}"),
+            Self::Aes => f.write_str("AES-256"),
+            Self::Rsa { bits } => write!(f, "RSA-{bits}"),
         }
     }
 }
 
 pub(crate) fn encode(json: &impl Serialize, secret: &[u8]) -> io::Result<Secret> {
     let json = serde_json::to_vec(json)?;
-    let length = |part: &[u8]| match u32::try_from(part.len()) {
-        Ok(length) if part.len() <= FRAME_BYTES_MAX => Ok(length.to_le_bytes()),
-        Ok(_) | Err(_) => Err(too_long()),
-    };
-    let lengths = [length(&json)?, length(secret)?].concat();
-    // Reserved completely: a growing buffer leaves copies of the secret behind.
-    let total = [lengths.len(), json.len(), secret.len()];
-    let mut frame = Zeroizing::new(Vec::with_capacity(total.iter().sum()));
-    frame.extend_from_slice(&lengths);
-    frame.extend_from_slice(&json);
-    frame.extend_from_slice(secret);
+    let header = [encode_length(&json)?, encode_length(secret)?].concat();
+
+    // Allocate the whole frame up front, because growing it would leave copies of the secret
+    // behind.
+    let parts = [header.as_slice(), json.as_slice(), secret];
+    let capacity = parts.iter().map(|part| part.len()).sum();
+    let mut frame = Zeroizing::new(Vec::with_capacity(capacity));
+    for part in parts {
+        frame.extend_from_slice(part);
+    }
     Ok(frame)
 }
 
-/// Decodes the lengths of the two parts, the first 8 bytes of a frame.
-pub(crate) fn lengths(head: [u8; 8]) -> io::Result<(usize, usize)> {
-    let [a, b, c, d, e, f, g, h] = head;
-    let length = |part| usize::try_from(u32::from_le_bytes(part)).unwrap_or(usize::MAX);
-    let (json, secret) = (length([a, b, c, d]), length([e, f, g, h]));
-    match json.max(secret) > FRAME_BYTES_MAX {
-        true => Err(too_long()),
-        false => Ok((json, secret)),
+/// Buffers of the right size to receive the two parts of a frame.
+pub(crate) struct FrameBuffers {
+    pub(crate) json: Vec<u8>,
+    pub(crate) secret: Secret,
+}
+
+impl FrameBuffers {
+    pub(crate) fn for_header(header: [u8; HEADER_BYTES]) -> io::Result<Self> {
+        let [a, b, c, d, e, f, g, h] = header;
+        let json_length = decode_length([a, b, c, d])?;
+        let secret_length = decode_length([e, f, g, h])?;
+
+        Ok(Self {
+            json: vec![0; json_length],
+            secret: Zeroizing::new(vec![0; secret_length]),
+        })
+    }
+}
+
+fn encode_length(part: &[u8]) -> io::Result<[u8; 4]> {
+    match u32::try_from(part.len()) {
+        Ok(length) if part.len() <= FRAME_BYTES_MAX => Ok(length.to_le_bytes()),
+        Ok(_) | Err(_) => Err(too_long()),
+    }
+}
+
+fn decode_length(bytes: [u8; 4]) -> io::Result<usize> {
+    match usize::try_from(u32::from_le_bytes(bytes)) {
+        Ok(length) if length <= FRAME_BYTES_MAX => Ok(length),
+        Ok(_) | Err(_) => Err(too_long()),
     }
 }
 
@@ -146,20 +169,27 @@ fn too_long() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the frame is too long")
 }
 
-pub(crate) fn write(out: &mut impl Write, json: &impl Serialize, secret: &[u8]) -> io::Result<()> {
-    out.write_all(&encode(json, secret)?)
+pub(crate) fn write(
+    writer: &mut impl Write,
+    json: &impl Serialize,
+    secret: &[u8],
+) -> io::Result<()> {
+    writer.write_all(&encode(json, secret)?)
 }
 
-/// Reads one frame. Returns `None` at the end.
-pub(crate) fn read<T: DeserializeOwned>(from: &mut impl Read) -> io::Result<Option<(T, Secret)>> {
-    let mut head = [0; 8];
-    match from.read_exact(&mut head) {
+/// Reads one frame, or returns `None` at EOF.
+pub(crate) fn read<T: DeserializeOwned>(reader: &mut impl Read) -> io::Result<Option<(T, Secret)>> {
+    let mut header = [0; HEADER_BYTES];
+    match reader.read_exact(&mut header) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-        read => read?,
+        result => result?,
     }
-    let (json, secret) = lengths(head)?;
-    let (mut json, mut secret) = (vec![0; json], Zeroizing::new(vec![0; secret]));
-    from.read_exact(&mut json)?;
-    from.read_exact(&mut secret)?;
+
+    let FrameBuffers {
+        mut json,
+        mut secret,
+    } = FrameBuffers::for_header(header)?;
+    reader.read_exact(&mut json)?;
+    reader.read_exact(&mut secret)?;
     Ok(Some((serde_json::from_slice(&json)?, secret)))
 }

@@ -1,4 +1,5 @@
-//! `pkcs11:` URIs (RFC 7512). One line names a module, a token, a key and the file with the PIN.
+//! Parses `pkcs11:` URIs (RFC 7512), which identify a module, token, key and PIN file in one
+//! string.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -7,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::{KeyName, TokenName};
 
-/// A `pkcs11:` URI.
+/// The attributes of a `pkcs11:` URI that Quorate supports. Any others are rejected.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Uri {
     /// The module (`?module-path=`).
@@ -20,10 +21,17 @@ pub struct Uri {
     pub pin_file: Option<PathBuf>,
 }
 
-/// Why a text is not a `pkcs11:` URI that Quorate can use.
+/// The error for a malformed or unsupported URI.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseUriError(String);
+
+/// The part of a URI that an attribute appears in.
+#[derive(Clone, Copy)]
+enum Component {
+    Path,
+    Query,
+}
 
 impl FromStr for Uri {
     type Err = ParseUriError;
@@ -34,19 +42,24 @@ impl FromStr for Uri {
             .strip_prefix("pkcs11:")
             .ok_or_else(|| ParseUriError("it does not start with `pkcs11:`".to_owned()))?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let attributes = path
+            .split(';')
+            .map(|part| (part, Component::Path))
+            .chain(query.split('&').map(|part| (part, Component::Query)))
+            .filter(|(part, _)| !part.is_empty());
+
         let mut uri = Self::default();
-        let path = path.split(';').map(|part| (part, false));
-        let query = query.split('&').map(|part| (part, true));
         let mut seen = Vec::new();
-        for (part, in_query) in path.chain(query).filter(|(part, _)| !part.is_empty()) {
+        for (part, component) in attributes {
             let (name, value) = part
                 .split_once('=')
                 .ok_or_else(|| ParseUriError(format!("attribute `{part}` has no value")))?;
             if seen.contains(&name) {
                 return Err(ParseUriError(format!("attribute `{name}` is given twice")));
             }
+
             seen.push(name);
-            uri.set_attribute(name, value, in_query)?;
+            uri.set_attribute(name, value, component)?;
         }
         Ok(uri)
     }
@@ -57,26 +70,29 @@ impl Uri {
         &mut self,
         name: &str,
         value: &str,
-        in_query: bool,
+        component: Component,
     ) -> Result<(), ParseUriError> {
+        use Component::{Path, Query};
+
         let error = |expected| ParseUriError(format!("attribute `{name}` must be {expected}"));
         let bytes: Vec<u8> = percent_decode_str(value).collect();
         let text = || String::from_utf8(bytes.clone()).map_err(|_binary| error("UTF-8"));
-        match (name, in_query) {
-            ("token", false) => self.token.label = Some(text()?),
-            ("serial", false) => self.token.serial = Some(text()?),
-            ("manufacturer", false) => self.token.manufacturer = Some(text()?),
-            ("model", false) => self.token.model = Some(text()?),
-            ("slot-id", false) => {
+
+        match (name, component) {
+            ("token", Path) => self.token.label = Some(text()?),
+            ("serial", Path) => self.token.serial = Some(text()?),
+            ("manufacturer", Path) => self.token.manufacturer = Some(text()?),
+            ("model", Path) => self.token.model = Some(text()?),
+            ("slot-id", Path) => {
                 let slot = text()?.parse().map_err(|_text| error("a number"))?;
                 self.token.slot = Some(slot);
             }
-            ("id", false) => self.key.id = Some(bytes),
-            ("object", false) => self.key.label = Some(text()?),
-            ("type", false) if value == "private" => {}
-            ("type", false) => return Err(error("`private`")),
-            ("module-path", true) => self.module = Some(PathBuf::from(text()?)),
-            ("pin-source", true) => {
+            ("id", Path) => self.key.id = Some(bytes),
+            ("object", Path) => self.key.label = Some(text()?),
+            ("type", Path) if value == "private" => {}
+            ("type", Path) => return Err(error("`private`")),
+            ("module-path", Query) => self.module = Some(PathBuf::from(text()?)),
+            ("pin-source", Query) => {
                 let source = text()?;
                 let path = source.strip_prefix("file:").unwrap_or(&source);
                 if path.starts_with('|') {
@@ -86,8 +102,10 @@ impl Uri {
                 self.pin_file = Some(PathBuf::from(path));
             }
             ("pin-value", _) => {
-                let what = "it holds a PIN (`pin-value`); name a file with `pin-source` instead";
-                return Err(ParseUriError(what.to_owned()));
+                return Err(ParseUriError(
+                    "it holds a PIN (`pin-value`); name a file with `pin-source` instead"
+                        .to_owned(),
+                ));
             }
             (other, _) => return Err(ParseUriError(format!("attribute `{other}` is unknown"))),
         }
@@ -111,6 +129,7 @@ mod tests {
         assert_eq!(uri.key.label.as_deref(), Some("k"));
         assert_eq!(uri.module, Some(PathBuf::from("/usr/lib/m.so")));
         assert_eq!(uri.pin_file, Some(PathBuf::from("/etc/pin")));
+
         let uri: Uri = "pkcs11:slot-id=3?pin-source=/etc/pin".parse().unwrap();
         assert_eq!(uri.token.slot, Some(3));
         assert_eq!(uri.pin_file, Some(PathBuf::from("/etc/pin")));

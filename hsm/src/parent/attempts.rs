@@ -1,36 +1,70 @@
-//! Decides whether a PIN may be tried again after logins that failed without rejecting it.
+//! Limits retries after logins that failed without clearly rejecting the PIN.
 //!
-//! Some modules return one code for a wrong PIN and for a device that is starting. The token counts wrong
-//! PINs, but the node must not give up on a device that comes back. So a failed login counts if:
+//! Some modules return the same code for a wrong PIN and for a device that is still starting.
+//! Retrying forever could lock the token, but giving up would prolong an outage. A failed login
+//! therefore counts as a *strike* only in these cases:
 //!
-//! 1. its error is unclear, and the PIN has never worked or the token reports a wrong one; or
-//! 2. the token reports a wrong PIN, and ours has never worked, or the report began after our failed login.
+//! 1. The error is ambiguous, and either the PIN has never worked or the token flags a wrong PIN.
+//! 2. The token flags a wrong PIN, and either ours has never worked or the flag appeared right
+//!    after one of our failures.
 //!
-//! All other logins are repeated without a limit.
+//! A PIN is given up after three strikes. All other failures are retried indefinitely.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{HsmError, HsmErrorKind, Pin, PinState, Token};
 
-/// How many failed logins may count.
 const STRIKES_MAX: u32 = 3;
 
-/// The pause after the first one, in which a device can start. The second is twice as long.
-const PAUSE: Duration = Duration::from_secs(10);
+/// How much each strike adds to the delay before the next login, giving the device time to start.
+const BACKOFF_STEP: Duration = Duration::from_secs(10);
 
-/// The logins to one token with one PIN.
+/// A token's login history, with one entry per PIN.
+///
+/// The mutex is held throughout a login, so that concurrent logins with the same wrong PIN cost
+/// only one of the token's attempts.
+type TokenHistory = Arc<tokio::sync::Mutex<Vec<LoginAttempts>>>;
+
+/// The histories by [`Token::id`]. They are global because several keystores can share a token.
+static HISTORIES: Mutex<BTreeMap<String, TokenHistory>> = Mutex::new(BTreeMap::new());
+
+pub(super) fn login_history(token: &Token) -> TokenHistory {
+    Arc::clone(HISTORIES.lock().entry(token.id()).or_default())
+}
+
+/// Clears the strikes for the given tokens, at an operator's request.
+pub(super) fn reset_login_attempts(token_ids: &BTreeSet<String>) {
+    let histories = HISTORIES.lock();
+    for history in token_ids.iter().filter_map(|id| histories.get(id)) {
+        // If a login is in progress, it will record its own result.
+        if let Ok(mut history) = history.try_lock() {
+            history.iter_mut().for_each(LoginAttempts::reset);
+        }
+    }
+}
+
+/// The history of one PIN on one token.
 #[derive(Debug)]
 pub(super) struct LoginAttempts {
     pub(super) pin: Pin,
+    /// Whether the token has accepted this PIN before.
     worked: bool,
-    /// The last failed login, and the state of the PIN before it.
-    failure: Option<(HsmError, PinState)>,
-    /// Whether the token took one of our failed logins for a wrong PIN.
+    last_failure: Option<FailedLogin>,
+    /// Whether the token started flagging a wrong PIN after one of our failures.
     suspect: bool,
     strikes: u32,
-    pause_until: Option<Instant>,
+    retry_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct FailedLogin {
+    error: HsmError,
+    pin_state_before: PinState,
 }
 
 impl LoginAttempts {
@@ -38,53 +72,71 @@ impl LoginAttempts {
         Self {
             pin,
             worked,
-            failure: None,
+            last_failure: None,
             suspect: false,
             strikes: 0,
-            pause_until: None,
+            retry_at: None,
         }
     }
 
-    /// Forgets the failures, but not that the PIN has worked: operators ask for this while a device is away.
+    /// Clears the failures, but remembers whether the PIN has worked. Operators often reload during
+    /// an outage, which must not make a good PIN look untested.
     pub(super) fn reset(&mut self) {
         *self = Self::new(self.pin.clone(), self.worked);
     }
 
-    /// Checks that the PIN may be tried now. `worked` is what other processes have stored about it.
-    pub(super) fn allow(&mut self, token: &Token, worked: bool) -> Result<(), HsmError> {
+    /// Takes the token's current flags into account, and fails if the PIN must not be tried now.
+    ///
+    /// `worked` is the PIN store's record, which another process may have updated.
+    pub(super) fn begin_login(&mut self, token: &Token, worked: bool) -> Result<(), HsmError> {
         if worked && !self.worked {
             *self = Self::new(self.pin.clone(), true);
         }
-        let Some((error, before)) = &self.failure else {
+        let Some(FailedLogin {
+            error,
+            pin_state_before,
+        }) = &self.last_failure
+        else {
             return Ok(());
         };
-        if (*before, token.pin) == (PinState::Fine, PinState::WrongTried) {
+
+        if *pin_state_before == PinState::Fine && token.pin == PinState::WrongTried {
             self.suspect = true;
             self.strikes = self.strikes.max(1);
         }
+
         if self.strikes >= STRIKES_MAX {
-            let what = format!(
-                "logging in to {token} failed {STRIKES_MAX} times for an unclear reason, maybe a wrong PIN ({error}); \
-                 check the log of the HSM, then correct the PIN or run `quorate key reload`"
+            let message = format!(
+                "logging in to {token} failed {STRIKES_MAX} times for an unclear reason, maybe a \
+                 wrong PIN ({error}); check the log of the HSM, then correct the PIN or run \
+                 `quorate key reload`"
             );
-            return Err(HsmError::new(HsmErrorKind::PinLocked, what));
+            return Err(HsmError::new(HsmErrorKind::PinLocked, message));
         }
-        match self.pause_until.is_some_and(|end| Instant::now() < end) {
-            true => Err(error.clone()),
-            false => Ok(()),
+        if self
+            .retry_at
+            .is_some_and(|retry_at| Instant::now() < retry_at)
+        {
+            return Err(error.clone());
         }
+        Ok(())
     }
 
-    /// Records a login that failed without rejecting the PIN. A hang and a crash are unclear too.
-    pub(super) fn failed(&mut self, token: &Token, error: &HsmError) {
-        let is_unclear = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
+    /// Records a login that failed without rejecting the PIN.
+    pub(super) fn record_failure(&mut self, token: &Token, error: &HsmError) {
+        // Hangs and crashes are ambiguous too, because the token may already have seen the PIN.
+        let is_ambiguous = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
         let may_be_wrong = !self.worked || token.pin == PinState::WrongTried;
         let looks_wrong = !self.worked && token.pin == PinState::WrongTried;
-        if self.suspect || looks_wrong || is_unclear && may_be_wrong {
+        if self.suspect || looks_wrong || (is_ambiguous && may_be_wrong) {
             self.strikes = self.strikes.saturating_add(1);
-            self.pause_until = Instant::now().checked_add(PAUSE.saturating_mul(self.strikes));
+            self.retry_at = Instant::now().checked_add(BACKOFF_STEP.saturating_mul(self.strikes));
         }
-        self.failure = Some((error.clone(), token.pin));
+
+        self.last_failure = Some(FailedLogin {
+            error: error.clone(),
+            pin_state_before: token.pin,
+        });
     }
 }
 
@@ -107,8 +159,8 @@ mod tests {
                 pin: if second == 0 { first } else { later },
                 ..Token::default()
             };
-            if attempts.allow(&token, false).is_ok() {
-                attempts.failed(&token, &HsmError::new(kind, ""));
+            if attempts.begin_login(&token, false).is_ok() {
+                attempts.record_failure(&token, &HsmError::new(kind, ""));
                 tries.push(second);
             }
             tokio::time::advance(Duration::from_secs(1)).await;

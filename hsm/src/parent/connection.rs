@@ -1,4 +1,4 @@
-//! A connection to a token: a module process that has logged in and found the keys.
+//! Establishes a connection to a token: starts a module process, logs in and finds the keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use super::{CachedPinStore, SharedPinStore, TokenConfig};
 use crate::protocol::HsmRequest;
 use crate::{FoundKey, HsmError, Token, curve};
 
-/// A connection that can sign.
+/// A logged-in module process that is ready to sign.
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// Counts the connections: an error of an earlier one says nothing about this one.
+    /// Starts at 1 and increases with each reconnect, so that stale errors can be ignored.
     pub(super) number: u64,
     pub(super) process: Arc<Process>,
     pub(super) token: Token,
     pub(super) keys: BTreeMap<PublicKeyHash, PublicKey>,
-    /// One permit for each session. So no request waits for another one in the module, and one that
-    /// is late hangs. Closed after an error.
+    /// One permit per session, closed when the connection fails. Requests queue here rather than
+    /// inside the module, so a late response indicates a hang and not just load.
     pub(super) permits: Arc<Semaphore>,
 }
 
@@ -36,40 +36,47 @@ impl Connection {
         permit: OwnedSemaphorePermit,
     ) -> Result<Signature, HsmError> {
         let request = HsmRequest::Sign { key: key.hash() };
-        let response = self.process.send(request, digest, timeout, Some(permit));
-        let (_, signature) = response.await?;
+        let (_, signature) = self
+            .process
+            .send(request, digest, timeout, Some(permit))
+            .await?;
         curve::signature(key.curve(), &signature)
     }
 
-    /// Checks the session and the keys. If all sessions are busy, the requests themselves are the
-    /// check.
+    /// Runs a health check.
     pub(super) async fn check(&self, timeout: Duration) -> Result<(), HsmError> {
         if let Some(error) = self.process.overdue() {
             return Err(error);
         }
+
+        // If every session is busy, the requests in flight will reveal any failure.
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
-            let request = HsmRequest::Check;
-            let response = self.process.send(request, &[], timeout, Some(permit));
-            response.await?;
+            self.process
+                .send(HsmRequest::Check, &[], timeout, Some(permit))
+                .await?;
         }
         Ok(())
     }
 }
 
-/// Connects in `process`. If that fails, connects in a new process.
+/// The result of [`connect`], whose keys the supervisor has yet to accept.
+pub(super) struct OpenedToken {
+    pub(super) process: Arc<Process>,
+    pub(super) token: Token,
+    pub(super) keys: Vec<FoundKey>,
+}
+
+/// Connects to the token, reusing `process` if possible and starting a new one otherwise.
 pub(super) async fn connect(
     process: Option<Arc<Process>>,
     config: Arc<TokenConfig>,
     pins: Arc<CachedPinStore>,
-) -> Result<(Arc<Process>, Token, Vec<FoundKey>), HsmError> {
+) -> Result<OpenedToken, HsmError> {
     let pins: SharedPinStore = pins;
+
     if let Some(process) = process {
-        let again = async {
-            let token = find_token(&process, &config).await?;
-            find_keys(&process, token, &config, &pins).await
-        };
-        match again.await {
-            Ok((token, found)) => return Ok((process, token, found)),
+        match reopen(&process, &config, &pins).await {
+            Ok(opened) => return Ok(opened),
             Err(error) => {
                 process.kill();
                 if error.is_pin_error() {
@@ -78,42 +85,47 @@ pub(super) async fn connect(
             }
         }
     }
+
     let (process, token) = load(&config, &pins).await?;
-    let (token, found) = find_keys(&process, token, &config, &pins).await?;
-    Ok((Arc::new(process), token, found))
+    log_in_and_find_keys(Arc::new(process), token, &config, &pins).await
 }
 
-/// Starts a process that has loaded the module and found the token. It is killed when it is dropped.
+/// Starts a module process and finds the token, without logging in.
 pub(super) async fn load(
     config: &TokenConfig,
     pins: &SharedPinStore,
 ) -> Result<(Process, Token), HsmError> {
     let _lock = ModuleLock::open(config, pins).await.lock_shared().await;
     let process = Process::start(&config.launch).await?;
-    let token = find_token(&process, config).await?;
+    let token = process.open_token(config).await?;
     Ok((process, token))
 }
 
-async fn find_keys(
-    process: &Process,
+async fn reopen(
+    process: &Arc<Process>,
+    config: &TokenConfig,
+    pins: &SharedPinStore,
+) -> Result<OpenedToken, HsmError> {
+    let token = process.open_token(config).await?;
+    log_in_and_find_keys(Arc::clone(process), token, config, pins).await
+}
+
+async fn log_in_and_find_keys(
+    process: Arc<Process>,
     token: Token,
     config: &TokenConfig,
     pins: &SharedPinStore,
-) -> Result<(Token, Vec<FoundKey>), HsmError> {
-    let token = log_in(process, token, config, pins).await?;
+) -> Result<OpenedToken, HsmError> {
+    let token = log_in(&process, token, config, pins).await?;
+
     let request = HsmRequest::FindKeys {
         wanted: config.keys.iter().map(|key| key.name.clone()).collect(),
         sessions: config.sessions,
     };
-    let found = process.call(request, &[], config.timeouts.connect).await?;
-    Ok((token, found))
-}
-
-/// Loads the module and finds the token.
-pub(super) async fn find_token(process: &Process, config: &TokenConfig) -> Result<Token, HsmError> {
-    let request = HsmRequest::Open {
-        module: config.module.clone(),
-        token: config.token.clone(),
-    };
-    process.call(request, &[], config.timeouts.connect).await
+    let keys = process.call(request, &[], config.timeouts.connect).await?;
+    Ok(OpenedToken {
+        process,
+        token,
+        keys,
+    })
 }

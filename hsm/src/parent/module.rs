@@ -1,7 +1,11 @@
-//! A PKCS#11 module that signs.
+//! Signs with a token's keys, retrying across reconnects.
+//!
+//! A background [`Supervisor`] owns the connection. Requests use whichever connection it has
+//! published last, and report failures back to it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc as std_mpsc};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tezos::{PublicKeyHash, Signature};
@@ -10,18 +14,17 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::Connection;
-use super::status::{KnownKeys, ModuleStatus};
-use super::supervisor::{Supervisor, SupervisorCommand, mark_working};
+use super::status::{ModuleStatus, mark_working};
+use super::supervisor::{Supervisor, SupervisorCommand};
 use super::{CachedPinStore, PinStore as _, SharedPinStore, TokenConfig};
 use crate::{HsmError, HsmErrorKind};
 
-/// How often a request is tried. Each try may create a signature.
 const ATTEMPTS_MAX: usize = 3;
 
-/// A request with this share of the timeout left is late only if the module hangs.
-const NEARLY_ALL: f64 = 0.9;
+/// The fraction of the timeout that must remain for a missed deadline to count as a hang.
+const HANG_THRESHOLD: f64 = 0.9;
 
-/// A PKCS#11 module that signs. Dropping it ends its process.
+/// A handle to a supervised PKCS#11 module. Dropping it kills the module process.
 #[derive(Debug)]
 pub struct Module {
     config: Arc<TokenConfig>,
@@ -35,116 +38,116 @@ pub struct Module {
 }
 
 impl Module {
-    /// Starts a module, and keeps it running. Needs a tokio runtime.
+    /// Starts connecting in the background. Must be called within a tokio runtime.
     pub fn start(config: TokenConfig, pins: SharedPinStore) -> Self {
-        let (config, pins) = (Arc::new(config), Arc::new(CachedPinStore::new(pins)));
-        let loading = HsmError::new(HsmErrorKind::Process, "the module is being loaded");
-        let status = watch::Sender::new(ModuleStatus {
-            error: Some(loading.clone()),
-            ..ModuleStatus::default()
-        });
-        let (current, connection) = watch::channel(None);
-        let (commands, received) = mpsc::unbounded_channel();
-        let supervisor = Supervisor {
-            known: KnownKeys::new(&config.keys),
-            config: Arc::clone(&config),
-            pins: Arc::clone(&pins),
-            status: status.clone(),
-            connection: current,
-            commands: received,
-            connections: 0,
-            report_at: Instant::now(),
-            last_error: loading,
-            waiting: Vec::new(),
-        };
+        let config = Arc::new(config);
+        let pins = Arc::new(CachedPinStore::new(pins));
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let supervisor = Supervisor::new(Arc::clone(&config), Arc::clone(&pins), receiver);
+
         Self {
             config,
             pins,
-            status,
-            connection,
+            status: supervisor.status(),
+            connection: supervisor.connection(),
             commands,
             signed_by: Mutex::default(),
             task: tokio::spawn(supervisor.run()),
         }
     }
 
-    /// Returns the configuration.
     pub fn config(&self) -> &TokenConfig {
         &self.config
     }
 
-    /// Returns the status, and notifies of changes.
     pub fn status(&self) -> watch::Receiver<ModuleStatus> {
         self.status.subscribe()
     }
 
-    /// Signs a digest.
+    /// Signs a digest, reconnecting and retrying after errors until the signing timeout expires.
     ///
-    /// After an error it reconnects and signs again, so there may be more signatures than the one
-    /// that it returns. The caller must never release two signatures of one message.
+    /// A failed attempt may still have produced a signature, so the token can sign more than once.
+    /// The caller must never release two signatures for one message.
     pub async fn sign(&self, key: PublicKeyHash, digest: [u8; 32]) -> Result<Signature, HsmError> {
-        let (now, timeout) = (Instant::now(), self.config.timeouts.sign);
-        let deadline = now.checked_add(timeout).unwrap_or(now);
-        let mut after = None;
-        let mut tries = ATTEMPTS_MAX;
+        let now = Instant::now();
+        let deadline = now.checked_add(self.config.timeouts.sign).unwrap_or(now);
+        let mut last_connection = None;
+        let mut attempts_left = ATTEMPTS_MAX;
+
         loop {
-            let connection = self.connection(after, deadline).await?;
-            let Some(found) = connection.keys.get(&key) else {
+            let connection = self.wait_for_connection(last_connection, deadline).await?;
+            let Some(public_key) = connection.keys.get(&key) else {
                 return Err(HsmError::unusable(format!("the token does not have {key}")));
             };
-            after = Some(connection.number);
-            let permit = Arc::clone(&connection.permits).acquire_owned();
-            let permit = match timeout_at(deadline, permit).await {
+            last_connection = Some(connection.number);
+
+            let permits = Arc::clone(&connection.permits);
+            let permit = match timeout_at(deadline, permits.acquire_owned()).await {
                 Ok(Ok(permit)) => permit,
-                // The connection has failed meanwhile.
+                // The connection failed while we were queued, which doesn't count as an attempt.
                 Ok(Err(_closed)) => continue,
                 Err(_elapsed) => return Err(busy()),
             };
-            // After waiting for a permit, the rest of the time may be too short for a signature.
-            // Then the module hangs only if it needs more than the full timeout, which `check`
-            // notices.
-            let left = deadline.saturating_duration_since(Instant::now());
-            let timeout = match left < timeout.mul_f64(NEARLY_ALL) {
-                true => timeout,
-                false => left,
-            };
-            let signature = connection.sign(found, &digest, timeout, permit);
-            let error = match timeout_at(deadline, signature).await {
+
+            let request = connection.sign(public_key, &digest, self.hang_timeout(deadline), permit);
+            let error = match timeout_at(deadline, request).await {
                 Ok(Ok(signature)) => {
                     self.signed_by.lock().insert(key, connection.number);
                     mark_working(&self.status);
                     return Ok(signature);
                 }
                 Ok(Err(error)) => error,
-                Err(_elapsed) => connection.process.overdue().ok_or_else(busy)?,
+                Err(_elapsed) => match connection.process.overdue() {
+                    Some(error) => error,
+                    None => return Err(busy()),
+                },
             };
+
             self.reconnect(connection.number, error.clone());
-            tries = tries.saturating_sub(1);
-            if Instant::now() >= deadline || tries == 0 {
+            attempts_left = attempts_left.saturating_sub(1);
+            if Instant::now() >= deadline || attempts_left == 0 {
                 return Err(error);
             }
         }
     }
 
-    /// Reports that the last signature of a key was invalid. Replaces the process that made it, if
-    /// that is still running. Then each key must sign a challenge again.
-    pub fn report_bad_signature(&self, key: PublicKeyHash) {
-        let number = self.signed_by.lock().get(&key).copied();
-        let current = || Some(self.connection.borrow().as_ref()?.number);
-        let number = number.or_else(current).unwrap_or_default();
-        let what = format!("the token made an invalid signature with {key}");
-        self.reconnect(number, HsmError::new(HsmErrorKind::Device, what));
+    /// Returns how long the module can work on a request before it is considered hung.
+    fn hang_timeout(&self, deadline: Instant) -> Duration {
+        let full = self.config.timeouts.sign;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+
+        // A request that has spent much of its time queued could miss its deadline on a healthy
+        // module. Allow the full timeout then, and leave it to the health check to notice a hang.
+        if remaining < full.mul_f64(HANG_THRESHOLD) {
+            full
+        } else {
+            remaining
+        }
     }
 
-    /// Allows to try a rejected PIN once more, at the next [`Self::refresh`].
+    /// Reports that the latest signature by `key` was invalid.
+    ///
+    /// If the process that produced it is still in use, it is replaced, and every key has to pass
+    /// its challenge again.
+    pub fn report_bad_signature(&self, key: PublicKeyHash) {
+        let signed_by = self.signed_by.lock().get(&key).copied();
+        let number = signed_by
+            .or_else(|| Some(self.connection.borrow().as_ref()?.number))
+            .unwrap_or_default();
+
+        let message = format!("the token made an invalid signature with {key}");
+        self.reconnect(number, HsmError::new(HsmErrorKind::Device, message));
+    }
+
+    /// Forgets the rejected PINs, so that the next [`Self::refresh`] tries again.
     pub fn retry_pins(&self) -> Result<(), String> {
         self.pins.clear_rejected()
     }
 
-    /// Opens the token again to find new keys. Requests wait meanwhile. Does nothing while another
-    /// process logs in to the token or creates a key.
+    /// Reopens the token to pick up new keys, which briefly delays requests. This is skipped while
+    /// another process is logging in or creating a key.
     ///
-    /// The receiver gets a value once [`Self::status`] has the result.
+    /// The receiver is notified once [`Self::status`] reflects the result.
     pub fn refresh(&self) -> std_mpsc::Receiver<()> {
         let (done, receiver) = std_mpsc::channel();
         // The supervisor runs as long as this value exists.
@@ -157,11 +160,12 @@ impl Module {
         self.commands.send(command).ok();
     }
 
-    /// Returns a connection that is newer than `after`.
+    /// Waits for a connection with a higher number than `after`, which is `None` for a new request.
     ///
-    /// A new request fails immediately while there is none, so that another node can sign it. A
-    /// request that has been tried may have been signed already, so it waits until the deadline.
-    async fn connection(
+    /// A new request fails as soon as the status shows an error, so that another node can take
+    /// over. A retry may already have been signed, so it waits until the deadline unless the PIN is
+    /// at fault.
+    async fn wait_for_connection(
         &self,
         after: Option<u64>,
         deadline: Instant,
@@ -172,19 +176,25 @@ impl Module {
             connection.as_ref().map(|connection| connection.number) > after
         };
         let has_failed = |status: &ModuleStatus| {
-            let error = status.error.as_ref();
-            error.is_some_and(|error| after.is_none() || error.is_pin_error())
+            status
+                .error
+                .as_ref()
+                .is_some_and(|error| after.is_none() || error.is_pin_error())
         };
+
+        // The supervisor publishes a connection before it clears the error, so prefer the
+        // connection if both branches are ready.
         let found = timeout_at(deadline, async {
             tokio::select! {
                 biased;
-                found = connection.wait_for(is_newer) => found.ok().and_then(|found| found.clone()),
+                newer = connection.wait_for(is_newer) => newer.ok()?.clone(),
                 _ = status.wait_for(has_failed) => None,
             }
         });
         if let Ok(Some(connection)) = found.await {
             return Ok(connection);
         }
+
         let error = self.status.borrow().error.clone();
         Err(error.unwrap_or_else(|| {
             HsmError::new(HsmErrorKind::Process, "the token is being opened again")
@@ -199,6 +209,6 @@ impl Drop for Module {
 }
 
 fn busy() -> HsmError {
-    let what = "the token was busy with other requests until the timeout";
-    HsmError::new(HsmErrorKind::TimedOut, what)
+    let message = "the token was busy with other requests until the timeout";
+    HsmError::new(HsmErrorKind::TimedOut, message)
 }

@@ -1,10 +1,11 @@
-//! Keeps the processes of a node from loading a module while a ceremony changes a token.
+//! Keeps a node's processes from loading a module while a ceremony is changing its token.
 //!
-//! A TPM answers nobody while it creates a key, so the node starts a new module process just then. In
-//! `C_Initialize`, tpm2-pkcs11 1.9 waits for the TPM with a read lock on its SQLite file. The ceremony then
-//! cannot store the key, because that library never waits for a lock. A second try would end in the same way.
+//! A TPM is unresponsive while it generates a key, which makes the node restart its module process.
+//! In `C_Initialize`, tpm2-pkcs11 1.9 then waits for the TPM while holding a read lock on its
+//! SQLite database. That library never waits for a lock, so the ceremony fails to store its key,
+//! and a retry would fail in the same way.
 //!
-//! The lock only avoids errors. So a process that does not get it continues without it.
+//! Safety doesn't depend on this lock, so a process that can't acquire it continues without it.
 
 use std::fs::{File, TryLockError};
 use std::sync::Arc;
@@ -13,56 +14,62 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::ceremony::TIMEOUT;
+use super::config::CEREMONY_TIMEOUT;
 use super::{SharedPinStore, TokenConfig};
 
-/// How often to try the lock while another process has it.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The lock of one module. It is released on drop.
+/// A module's lock file. Dropping it releases the lock.
 pub(super) struct ModuleLock(Option<File>);
 
 impl ModuleLock {
-    /// Opens the file of the lock, without locking it.
+    /// Opens the lock file without locking it.
     pub(super) async fn open(config: &TokenConfig, pins: &SharedPinStore) -> Self {
-        let (pins, module) = (Arc::clone(pins), config.module.clone());
+        let pins = Arc::clone(pins);
+        let module = config.module.clone();
         let file = spawn_blocking(move || pins.module_lock(&module)).await;
         Self(file.unwrap_or_default())
     }
 
-    /// Returns whether [`Self::lock_shared`] would have to wait.
-    pub(super) fn is_changing(&self) -> bool {
-        self.is_taken(File::try_lock_shared)
+    /// Returns whether a ceremony holds the lock, by briefly trying to acquire it.
+    pub(super) fn probe_for_ceremony(self) -> bool {
+        !self.try_lock(File::try_lock_shared)
     }
 
-    /// Waits until no ceremony changes a token. Several processes may load the module at the same time.
+    /// Acquires the lock for loading the module, which several processes can do at once.
     pub(super) async fn lock_shared(self) -> Self {
         self.wait(File::try_lock_shared).await
     }
 
-    /// Waits until no other process loads the module or changes a token.
+    /// Acquires the lock for changing a token.
     pub(super) async fn lock_exclusive(self) -> Self {
         self.wait(File::try_lock).await
     }
 
-    /// Waits no longer than a step of a ceremony may take: the other process may have been stopped.
     async fn wait(self, lock: fn(&File) -> Result<(), TryLockError>) -> Self {
         let started = Instant::now();
-        while self.is_taken(lock) && started.elapsed() < TIMEOUT {
+        loop {
+            let can_proceed = self.try_lock(lock);
+
+            // Don't wait longer than a ceremony step can take, since the holder may be suspended.
+            if can_proceed || started.elapsed() >= CEREMONY_TIMEOUT {
+                return self;
+            }
             sleep(POLL_INTERVAL).await;
         }
-        self
     }
 
-    fn is_taken(&self, lock: fn(&File) -> Result<(), TryLockError>) -> bool {
-        let locked = self.0.as_ref().map(lock);
-        matches!(locked, Some(Err(TryLockError::WouldBlock)))
+    /// Returns `false` only if another process holds the lock. All other failures are ignored.
+    fn try_lock(&self, lock: fn(&File) -> Result<(), TryLockError>) -> bool {
+        let result = self.0.as_ref().map(lock);
+        !matches!(result, Some(Err(TryLockError::WouldBlock)))
     }
 }
 
 impl Drop for ModuleLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a process that is being started has it open for a moment.
+        // Closing the file isn't enough, because a child process shares the descriptor between its
+        // fork and its exec.
         if let Some(file) = &self.0 {
             file.unlock().ok();
         }
@@ -77,12 +84,14 @@ mod tests {
     async fn a_stopped_ceremony_delays_a_node_for_a_limited_time() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lock = || ModuleLock(file.reopen().ok());
+
         let started = Instant::now();
         drop((lock().lock_shared().await, lock().lock_shared().await));
         let _stopped = lock().lock_exclusive().await;
         assert_eq!(started.elapsed(), Duration::ZERO);
-        let loading = tokio::time::timeout(TIMEOUT * 2, lock().lock_shared());
+
+        let loading = tokio::time::timeout(CEREMONY_TIMEOUT * 2, lock().lock_shared());
         assert!(loading.await.is_ok());
-        assert!(started.elapsed() >= TIMEOUT);
+        assert!(started.elapsed() >= CEREMONY_TIMEOUT);
     }
 }

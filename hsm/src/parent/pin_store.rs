@@ -1,4 +1,4 @@
-//! Where a PIN comes from, and which PINs a token has rejected.
+//! The interface through which the node supplies PINs and remembers the outcome of logins.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::login::reset_login_attempts;
+use super::attempts::reset_login_attempts;
 use crate::{Pin, Token};
 
-/// The source of a PIN, and the PINs that tokens have rejected. Its methods may block.
+/// Supplies a PIN, and shares login results among a node's processes. Any method can block.
 pub trait PinStore: Debug + Send + Sync {
     /// Reads the PIN from its source.
     fn read(&self) -> Result<Pin, String>;
@@ -19,7 +19,7 @@ pub trait PinStore: Debug + Send + Sync {
     /// Returns whether this token has rejected this PIN before, in any process.
     ///
     /// # Errors
-    /// Returns an error if this is unknown. Then no PIN is tried.
+    /// Fails if the records are unreadable, in which case no login is attempted.
     fn was_rejected(&self, token: &Token, pin: &Pin) -> Result<bool, String>;
 
     /// Tries to lock the login of a token, so that no other process of this node tries a PIN.
@@ -28,80 +28,82 @@ pub trait PinStore: Debug + Send + Sync {
     /// Otherwise, several processes with the same wrong PIN would each use up a try.
     ///
     /// # Errors
-    /// Returns an error if it cannot be locked. Then no PIN is tried.
+    /// Fails if the lock is unusable, in which case no login is attempted.
     fn lock_login(&self, token: &Token) -> Result<LoginLock, String>;
 
-    /// Opens the file that the processes of this node lock to load this module, or to create a key with it.
-    /// Without one, they do not wait for each other.
+    /// Opens the lock file that keeps a module from being loaded while it is creating a key. With
+    /// `None`, processes don't wait for each other.
     fn module_lock(&self, _module: &Path) -> Option<File> {
         None
     }
 
-    /// Stores durably that this token has rejected this PIN.
+    /// Durably records that `token` has rejected `pin`.
     fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String>;
 
-    /// Returns whether this token has accepted the PIN that was read last, in any process. Unknown is `false`.
+    /// Returns whether `token` is known to have accepted the most recently read PIN, in any
+    /// process.
     fn has_worked(&self, _token: &Token) -> bool {
         false
     }
 
-    /// Stores that for later processes, without anything from which the PIN could be guessed.
+    /// Records the answer for [`Self::has_worked`], without storing anything derived from the PIN.
     fn set_worked(&self, _token: &Token, _worked: bool) -> Result<(), String> {
         Ok(())
     }
 
-    /// Deletes the rejected PINs of the token, because an operator wants to try them again.
+    /// Forgets the token's rejected PINs, at an operator's request.
     fn clear_rejected(&self) -> Result<(), String>;
 }
 
 /// The result of [`PinStore::lock_login`].
 #[derive(Debug)]
 pub enum LoginLock {
-    /// This process has the lock until the value is dropped.
+    /// This process holds the lock until the guard is dropped.
     Acquired(Box<dyn Debug + Send>),
-    /// Another process has the lock. Holds its name.
+    /// The named process holds the lock.
     HeldBy(String),
 }
 
-/// A shared [`PinStore`].
 pub type SharedPinStore = Arc<dyn PinStore>;
 
-/// A [`PinStore`] that also remembers rejected PINs in memory, in case the disk did not store them.
+/// Wraps a [`PinStore`] to also remember rejected PINs in memory, in case saving them fails.
 ///
-/// Everything that opens a token more than once needs one.
+/// Any code that retries logins must use this wrapper.
 #[derive(Debug)]
 pub struct CachedPinStore {
     store: SharedPinStore,
+    /// Pairs of a token ID and a PIN.
     rejected: Mutex<Vec<(String, Pin)>>,
-    last: Mutex<Option<Pin>>,
-    /// The ids of the tokens that it has logged in to.
+    /// The PIN that was last considered for a login. A storage error clears it, so that the same
+    /// PIN counts as new and is considered again.
+    last_pin: Mutex<Option<Pin>>,
+    /// The IDs of the tokens that this store has been used with.
     tokens: Mutex<BTreeSet<String>>,
 }
 
 impl CachedPinStore {
-    /// Wraps a store.
     pub fn new(store: SharedPinStore) -> Self {
         Self {
             store,
             rejected: Mutex::default(),
-            last: Mutex::default(),
+            last_pin: Mutex::default(),
             tokens: Mutex::default(),
         }
     }
 
-    /// Returns whether the source has a PIN that was not checked at the last login.
+    /// Returns whether the PIN has changed since the last login, which makes another worthwhile.
     #[must_use]
     pub fn has_new_pin(&self) -> bool {
-        let now = self.store.read().ok();
-        now.is_some() && now != *self.last.lock()
+        let current = self.store.read().ok();
+        current.is_some() && current != *self.last_pin.lock()
     }
 }
 
 impl PinStore for CachedPinStore {
     fn read(&self) -> Result<Pin, String> {
-        let read = self.store.read();
-        *self.last.lock() = read.clone().ok();
-        read
+        let result = self.store.read();
+        *self.last_pin.lock() = result.clone().ok();
+        result
     }
 
     fn was_rejected(&self, token: &Token, pin: &Pin) -> Result<bool, String> {
@@ -109,14 +111,17 @@ impl PinStore for CachedPinStore {
         if self.rejected.lock().contains(&known) {
             return Ok(true);
         }
-        let rejected = self.store.was_rejected(token, pin);
-        rejected.inspect_err(|_| *self.last.lock() = None)
+
+        self.store
+            .was_rejected(token, pin)
+            .inspect_err(|_| *self.last_pin.lock() = None)
     }
 
     fn lock_login(&self, token: &Token) -> Result<LoginLock, String> {
         self.tokens.lock().insert(token.id());
-        let login = self.store.lock_login(token);
-        login.inspect_err(|_| *self.last.lock() = None)
+        self.store
+            .lock_login(token)
+            .inspect_err(|_| *self.last_pin.lock() = None)
     }
 
     fn module_lock(&self, module: &Path) -> Option<File> {

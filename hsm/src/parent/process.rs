@@ -1,4 +1,4 @@
-//! A running module process: sends requests to it, and matches the responses.
+//! Multiplexes requests over the socket to a module process, and detects when the process dies.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,14 +17,14 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
-use zeroize::Zeroizing;
 
-use super::LaunchConfig;
+use super::config::{LaunchConfig, TokenConfig};
 use super::spawn::{self, ExitReceiver};
-use crate::protocol::{self, HsmRequest, NumberedResponse, Secret};
-use crate::{HsmError, HsmErrorKind};
+use crate::protocol::{self, FrameBuffers, HsmRequest, NumberedResponse, Secret};
+use crate::{HsmError, HsmErrorKind, Token};
 
-/// How long to wait for the exit status after the socket was closed. Requests wait for it.
+/// How long to wait for the exit status once the socket fails. The status makes for a better error
+/// message, but waiting for it delays all pending requests.
 const EXIT_STATUS_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Response = Result<(Value, Secret), HsmError>;
@@ -32,47 +32,65 @@ type Response = Result<(Value, Secret), HsmError>;
 /// A running module process. It is killed on drop.
 #[derive(Debug)]
 pub(super) struct Process {
-    out: mpsc::UnboundedSender<Secret>,
+    outgoing: mpsc::UnboundedSender<Secret>,
     pending: Arc<Mutex<PendingRequests>>,
-    next: AtomicU64,
+    next_number: AtomicU64,
+    /// Unlike a PID, this can't come to refer to another process after ours has exited.
     pidfd: Arc<OwnedFd>,
 }
 
-/// The requests without a response, by number; or how the process ended.
+/// The unanswered requests by number or, once the process is gone, the reason why.
 type PendingRequests = Result<BTreeMap<u64, PendingRequest>, HsmError>;
 
-/// A request without a response. It stays here even if its sender has stopped waiting.
+/// An unanswered request. It is tracked even after its caller gives up, so that a hang is still
+/// detected.
 #[derive(Debug)]
 struct PendingRequest {
     deadline: Instant,
-    late: HsmError,
+    timeout_error: HsmError,
     sender: oneshot::Sender<Response>,
-    /// Released with the response, not when the sender stops waiting: the module is still working.
+    /// Held until the response arrives, because the session stays busy even if the caller is gone.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Process {
     pub(super) async fn start(launch: &LaunchConfig) -> Result<Self, HsmError> {
         let failed = |error: io::Error| {
-            let what = format!("cannot start {}: {error}", launch.program.display());
-            HsmError::new(HsmErrorKind::Process, what)
+            let message = format!("cannot start {}: {error}", launch.program.display());
+            HsmError::new(HsmErrorKind::Process, message)
         };
+
         let (ours, theirs) = StdStream::pair().map_err(failed)?;
         ours.set_nonblocking(true).map_err(failed)?;
         let (read, write) = UnixStream::from_std(ours).map_err(failed)?.into_split();
         let (pidfd, exit) = spawn::start(launch, theirs).await.map_err(failed)?;
+
         let pidfd = Arc::new(pidfd);
         let pending = Arc::new(Mutex::new(Ok(BTreeMap::new())));
-        let (out, frames) = mpsc::unbounded_channel();
+        let (outgoing, frames) = mpsc::unbounded_channel();
         tokio::spawn(write_frames(write, frames));
-        let reading = read_responses(read, exit, Arc::clone(&pending), Arc::clone(&pidfd));
-        tokio::spawn(reading);
+        tokio::spawn(read_responses(
+            read,
+            exit,
+            Arc::clone(&pending),
+            Arc::clone(&pidfd),
+        ));
+
         Ok(Self {
-            out,
+            outgoing,
             pending,
-            next: AtomicU64::new(0),
+            next_number: AtomicU64::new(0),
             pidfd,
         })
+    }
+
+    /// Finds the token, loading the module if necessary. Any previous sessions are discarded.
+    pub(super) async fn open_token(&self, config: &TokenConfig) -> Result<Token, HsmError> {
+        let request = HsmRequest::Open {
+            module: config.module.clone(),
+            token: config.token.clone(),
+        };
+        self.call(request, &[], config.timeouts.connect).await
     }
 
     /// Sends a request, and returns the JSON part of the response.
@@ -84,8 +102,8 @@ impl Process {
     ) -> Result<T, HsmError> {
         let (value, _) = self.send(request, secret, timeout, None).await?;
         serde_json::from_value(value).map_err(|error| {
-            let what = format!("the module process sent a response of the wrong type: {error}");
-            HsmError::new(HsmErrorKind::Process, what)
+            let message = format!("the module process sent a response of the wrong type: {error}");
+            HsmError::new(HsmErrorKind::Process, message)
         })
     }
 
@@ -98,40 +116,47 @@ impl Process {
         timeout: Duration,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Response {
-        let what = format!("the module did not respond to {request:?} within {timeout:?}");
-        let late = HsmError::new(HsmErrorKind::TimedOut, what);
+        let message = format!("the module did not respond to {request:?} within {timeout:?}");
+        let timeout_error = HsmError::new(HsmErrorKind::TimedOut, message);
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now);
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
+
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let frame = protocol::encode(&(number, request), secret).map_err(socket_error)?;
+
+        // Register the request before sending it, so that its response can't arrive first.
         let (sender, response) = oneshot::channel();
-        let sent = PendingRequest {
+        let pending = PendingRequest {
             deadline,
-            late: late.clone(),
+            timeout_error: timeout_error.clone(),
             sender,
             _permit: permit,
         };
         match &mut *self.pending.lock() {
-            Ok(requests) => drop(requests.insert(number, sent)),
-            Err(ended) => return Err(ended.clone()),
+            Ok(requests) => {
+                requests.insert(number, pending);
+            }
+            Err(error) => return Err(error.clone()),
         }
-        // If the process has ended, `read_responses` responds with how it ended.
-        self.out.send(frame).ok();
+
+        // If the process has just exited, `read_responses` will fail the request with the reason.
+        self.outgoing.send(frame).ok();
         match timeout_at(deadline, response).await {
             Ok(Ok(response)) => response,
             Ok(Err(_dropped)) => Err(socket_error(io::ErrorKind::BrokenPipe.into())),
-            Err(_elapsed) => Err(late),
+            Err(_elapsed) => Err(timeout_error),
         }
     }
 
-    /// Returns an error if the process has ended or a response is late, even if nobody waits for
-    /// it.
+    /// Returns an error if the process has exited, or if any request is past its deadline.
     pub(super) fn overdue(&self) -> Option<HsmError> {
         match &*self.pending.lock() {
             Ok(requests) => {
                 let now = Instant::now();
-                let overdue = requests.values().find(|request| request.deadline <= now);
-                overdue.map(|request| request.late.clone())
+                requests
+                    .values()
+                    .find(|request| request.deadline <= now)
+                    .map(|request| request.timeout_error.clone())
             }
             Err(error) => Some(error.clone()),
         }
@@ -149,11 +174,11 @@ impl Drop for Process {
 }
 
 fn kill(pidfd: &OwnedFd) {
-    // It may have ended before.
+    // The process may already have exited.
     pidfd_send_signal(pidfd, Signal::KILL).ok();
 }
 
-/// Writes requests in a separate task: a request whose sender stops waiting must not be cut off.
+/// Runs as its own task, so that a canceled request can't leave a partial frame on the socket.
 async fn write_frames(mut write: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Secret>) {
     while let Some(frame) = frames.recv().await {
         if write.write_all(&frame).await.is_err() {
@@ -162,7 +187,7 @@ async fn write_frames(mut write: OwnedWriteHalf, mut frames: mpsc::UnboundedRece
     }
 }
 
-/// Passes responses to their senders until the process ends. Then tells all senders how it ended.
+/// Dispatches responses until the process exits or misbehaves, and then fails all pending requests.
 async fn read_responses(
     mut read: OwnedReadHalf,
     exit: ExitReceiver,
@@ -177,41 +202,52 @@ async fn read_responses(
             }
             Err(_closed) => break "closed its socket",
         };
+
         let Ok(requests) = &mut *pending.lock() else {
             break "ended";
         };
         let Some(request) = requests.remove(&number) else {
             break "sent a response without a request";
         };
-        drop(request.sender.send(result.map(|value| (value, secret))));
+        request
+            .sender
+            .send(result.map(|value| (value, secret)))
+            .ok();
     };
-    let what = match timeout(EXIT_STATUS_TIMEOUT, exit).await {
+
+    // Get the exit status before killing the process, so that we don't report our own signal.
+    let message = match timeout(EXIT_STATUS_TIMEOUT, exit).await {
         Ok(Ok(Ok(status))) => format!("the module process ended ({status})"),
         _ => format!("the module process {problem}"),
     };
     kill(&pidfd);
-    let error = HsmError::new(HsmErrorKind::Process, what);
+
+    let error = HsmError::new(HsmErrorKind::Process, message);
     let pending = std::mem::replace(&mut *pending.lock(), Err(error.clone()));
     if let Ok(requests) = pending {
         for request in requests.into_values() {
-            drop(request.sender.send(Err(error.clone())));
+            request.sender.send(Err(error.clone())).ok();
         }
     }
 }
 
 async fn read_response(read: &mut OwnedReadHalf) -> io::Result<(NumberedResponse, Secret)> {
-    let mut head = [0; 8];
-    read.read_exact(&mut head).await?;
-    let (json, secret) = protocol::lengths(head)?;
-    let (mut json, mut secret) = (vec![0; json], Zeroizing::new(vec![0; secret]));
+    let mut header = [0; protocol::HEADER_BYTES];
+    read.read_exact(&mut header).await?;
+
+    let FrameBuffers {
+        mut json,
+        mut secret,
+    } = FrameBuffers::for_header(header)?;
     read.read_exact(&mut json).await?;
     read.read_exact(&mut secret).await?;
+
     let response = serde_json::from_slice(&json)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok((response, secret))
 }
 
 fn socket_error(error: io::Error) -> HsmError {
-    let what = format!("the socket to the module process failed: {error}");
-    HsmError::new(HsmErrorKind::Process, what)
+    let message = format!("the socket to the module process failed: {error}");
+    HsmError::new(HsmErrorKind::Process, message)
 }

@@ -1,4 +1,4 @@
-//! Starts the module process.
+//! Spawns a module process, and reaps it when it exits.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,19 +14,22 @@ use super::LaunchConfig;
 
 pub(super) type ExitReceiver = oneshot::Receiver<io::Result<ExitStatus>>;
 
-/// Starts the process with this socket as its standard input. Returns its pidfd.
+/// Starts the process with `socket` as its standard input. Returns its pidfd and a receiver for its
+/// exit status.
 pub(super) async fn start(
     launch: &LaunchConfig,
     socket: UnixStream,
 ) -> io::Result<(OwnedFd, ExitReceiver)> {
     let (started, pidfd) = oneshot::channel();
-    let (ended, exit) = oneshot::channel();
+    let (exited, exit) = oneshot::channel();
     let mut command = command(launch, socket);
-    // The kernel kills the process when the thread that started it ends, and threads of a runtime
-    // come and go. So it gets a thread that lives as long as the process.
+
+    // The child asks for SIGKILL when its parent dies, but Linux ties that to the *thread* that
+    // spawned it. Runtime threads come and go, so each child gets a dedicated thread.
     thread::Builder::new()
         .name("hsm".to_owned())
-        .spawn(move || run(&mut command, started, ended))?;
+        .spawn(move || spawn_and_wait(&mut command, started, exited))?;
+
     let pidfd = pidfd.await.map_err(io::Error::other)?;
     Ok((pidfd?, exit))
 }
@@ -42,31 +45,38 @@ fn command(launch: &LaunchConfig, socket: UnixStream) -> Command {
         .stderr(Stdio::null())
         // Ctrl-C must not reach the process: the node still signs while it drains.
         .process_group(0);
+
     for variable in &launch.remove {
         command.env_remove(variable);
     }
     command
 }
 
-/// Starts the process, and waits until it has ended.
-fn run(
+fn spawn_and_wait(
     command: &mut Command,
     started: oneshot::Sender<io::Result<OwnedFd>>,
-    ended: oneshot::Sender<io::Result<ExitStatus>>,
+    exited: oneshot::Sender<io::Result<ExitStatus>>,
 ) {
-    let child = command.spawn();
-    // The command holds the child's end of the socket. While it is open, we would not see it
-    // closed.
+    let result = command.spawn();
+
+    // `command` still owns a copy of the child's end of the socket. Close it, or we would never see
+    // EOF when the child exits.
     command.stdin(Stdio::null());
-    let mut child = match child {
+
+    let mut child = match result {
         Ok(child) => child,
-        Err(error) => return drop(started.send(Err(error))),
+        Err(error) => {
+            started.send(Err(error)).ok();
+            return;
+        }
     };
-    if started.send(open_pidfd(&child)).is_err() {
+
+    let sent = started.send(open_pidfd(&child));
+    if sent.is_err() {
         // The caller has stopped waiting.
         child.kill().ok();
     }
-    drop(ended.send(child.wait()));
+    exited.send(child.wait()).ok();
 }
 
 fn open_pidfd(child: &Child) -> io::Result<OwnedFd> {

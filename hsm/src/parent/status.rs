@@ -1,31 +1,31 @@
-//! The status of a module.
+//! The health of a token and its keys, as the supervisor publishes it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tezos::{PublicKey, PublicKeyHash};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::WantedKey;
-use crate::{FoundKey, HsmError, KeyName, Token};
+use crate::{HsmError, KeyName, Token};
 
-/// How long a token that stopped working may be restarting. octez repeats a request for about as
-/// long.
+/// How long a token that has stopped working is assumed to be restarting. Octez retries a request
+/// for about this long.
 pub(super) const RESTART_WINDOW: Duration = Duration::from_secs(10);
 
 /// The status of a module, for health checks, leadership and operators.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ModuleStatus {
-    /// The token, once it was found.
+    /// `None` until the first successful connection.
     pub token: Option<Token>,
     /// The keys that can sign now.
     pub keys: BTreeMap<PublicKeyHash, PublicKey>,
-    /// The keys that cannot be used. The others sign.
+    /// The keys that can't be used, which doesn't affect the others.
     pub rejected: Vec<RejectedKey>,
     /// Why no key can sign now.
     pub error: Option<HsmError>,
-    /// When the token last worked: it signed a request, or was open without an error. After an
-    /// error, being open counts only after [`RESTART_WINDOW`]. `None` if it was never open.
+    /// When the token last signed a request or passed a health check. After a reconnect, health
+    /// checks count only once [`RESTART_WINDOW`] has passed.
     pub(super) worked_at: Option<Instant>,
 }
 
@@ -38,59 +38,18 @@ impl ModuleStatus {
     }
 }
 
-/// A key that cannot be used.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct RejectedKey {
-    /// Its name in the token.
-    pub name: KeyName,
-    /// Why it cannot be used.
-    pub reason: String,
+/// Records that the token is working. This happens for every signature, so it doesn't wake the
+/// status subscribers.
+pub(super) fn mark_working(status: &watch::Sender<ModuleStatus>) {
+    status.send_if_modified(|status| {
+        status.worked_at = Some(Instant::now());
+        false
+    });
 }
 
-/// The key that was first found under each name. After a token was exchanged, another key with the
-/// same name is rejected (R29).
-#[derive(Debug, Default)]
-pub(super) struct KnownKeys(Vec<(KeyName, PublicKeyHash)>);
-
-impl KnownKeys {
-    /// Starts with the configured public key hashes.
-    pub(super) fn new(wanted: &[WantedKey]) -> Self {
-        let configured = wanted
-            .iter()
-            .filter_map(|key| Some((key.name.clone(), key.public_key_hash?)));
-        Self(configured.collect())
-    }
-
-    /// Separates the usable keys from the others.
-    pub(super) fn sort(
-        &mut self,
-        found: Vec<FoundKey>,
-    ) -> (BTreeMap<PublicKeyHash, PublicKey>, Vec<RejectedKey>) {
-        let mut keys = BTreeMap::new();
-        let mut rejected = Vec::new();
-        for FoundKey { name, key } in found {
-            let key = key.map_err(|error| error.what);
-            match key.and_then(|key| self.check(&name, key)) {
-                Ok(key) => drop(keys.insert(key.hash(), key)),
-                Err(reason) => rejected.push(RejectedKey { name, reason }),
-            }
-        }
-        (keys, rejected)
-    }
-
-    fn check(&mut self, name: &KeyName, key: PublicKey) -> Result<PublicKey, String> {
-        let found = key.hash();
-        let known = self.0.iter().find(|(known, _)| known == name);
-        match known.map(|(_, hash)| *hash) {
-            Some(expected) if expected != found => {
-                return Err(format!(
-                    "the token has {found} as the {name}, not {expected}; bring back the right token, or \
-                     correct node.toml"
-                ));
-            }
-            Some(_) => {}
-            None => self.0.push((name.clone(), found)),
-        }
-        Ok(key)
-    }
+/// A key that is missing, ambiguous, or failed verification.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct RejectedKey {
+    pub name: KeyName,
+    pub reason: String,
 }

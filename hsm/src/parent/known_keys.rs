@@ -1,0 +1,61 @@
+//! Pins each key name to one public key, so that swapping the token can't substitute a key (R29).
+
+use std::collections::BTreeMap;
+
+use tezos::{PublicKey, PublicKeyHash};
+
+use super::config::WantedKey;
+use super::status::RejectedKey;
+use crate::{FoundKey, KeyName};
+
+/// The expected key for each name: the configured one, or else the first one found.
+#[derive(Debug, Default)]
+pub(super) struct KnownKeys(Vec<(KeyName, PublicKeyHash)>);
+
+impl KnownKeys {
+    pub(super) fn new(wanted: &[WantedKey]) -> Self {
+        let configured = wanted
+            .iter()
+            .filter_map(|key| Some((key.name.clone(), key.public_key_hash?)));
+        Self(configured.collect())
+    }
+
+    /// Separates the usable keys from the rejected ones, and pins any names that are new.
+    pub(super) fn admit(
+        &mut self,
+        found: Vec<FoundKey>,
+    ) -> (BTreeMap<PublicKeyHash, PublicKey>, Vec<RejectedKey>) {
+        let mut keys = BTreeMap::new();
+        let mut rejected = Vec::new();
+
+        for FoundKey { name, key } in found {
+            let result = key
+                .map_err(|error| error.what)
+                .and_then(|key| self.pin(&name, key));
+            match result {
+                Ok(key) => {
+                    keys.insert(key.hash(), key);
+                }
+                Err(reason) => rejected.push(RejectedKey { name, reason }),
+            }
+        }
+
+        (keys, rejected)
+    }
+
+    fn pin(&mut self, name: &KeyName, key: PublicKey) -> Result<PublicKey, String> {
+        let found = key.hash();
+        let Some(&(_, expected)) = self.0.iter().find(|(known, _)| known == name) else {
+            self.0.push((name.clone(), found));
+            return Ok(key);
+        };
+
+        if found != expected {
+            return Err(format!(
+                "the token has {found} as the {name}, not {expected}; bring back the right token, \
+                 or correct node.toml"
+            ));
+        }
+        Ok(key)
+    }
+}
