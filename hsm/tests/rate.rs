@@ -28,13 +28,14 @@ use token::{Token, key, wait_until_ready};
 const SESSIONS: usize = 4;
 const TIME: Duration = Duration::from_secs(2);
 
-/// Not a test: the token without the module process, with as many sessions.
+/// Measures the baseline by calling SoftHSM directly. The test below runs this as a subprocess.
 #[test]
 #[ignore = "only runs as a child of other tests"]
 fn subprocess_main() {
     if std::env::var_os("SOFTHSM2_CONF").is_none() {
         return;
     }
+
     let module = Pkcs11::new(shim_faults::softhsm().unwrap()).unwrap();
     module
         .initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))
@@ -44,6 +45,7 @@ fn subprocess_main() {
     login
         .login(UserType::User, Some(&AuthPin::new("1234".into())))
         .unwrap();
+
     let until = Instant::now() + TIME;
     let threads: Vec<_> = (0..SESSIONS)
         .map(|_| {
@@ -63,7 +65,11 @@ fn subprocess_main() {
             })
         })
         .collect();
-    let count: u64 = threads.into_iter().map(|it| it.join().unwrap()).sum();
+
+    let count: u64 = threads
+        .into_iter()
+        .map(|thread| thread.join().unwrap())
+        .sum();
     println!("rate {count}");
 }
 
@@ -73,23 +79,27 @@ async fn the_module_process_is_about_as_fast_as_the_token() {
     let token = Token::new();
     let mut config = token.relaxed_config();
     config.module = shim_faults::softhsm().unwrap();
-    let alone = Command::new(std::env::current_exe().unwrap())
+
+    let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "--ignored", "subprocess_main", "--nocapture"])
         .envs(&config.launch.set)
         .output()
         .unwrap();
-    let text = String::from_utf8(alone.stdout).unwrap();
-    let alone = text
+    let text = String::from_utf8(output.stdout).unwrap();
+    let direct: f64 = text
         .split("rate ")
         .nth(1)
-        .and_then(|rest| rest.split_whitespace().next());
-    let alone: f64 = alone.unwrap().parse().unwrap();
+        .and_then(|rest| rest.split_whitespace().next())
+        .unwrap()
+        .parse()
+        .unwrap();
+
     let module = Arc::new(token.start_with(config));
     wait_until_ready(&module).await;
     let key = key(&module, Curve::Secp256k1);
     let until = Instant::now() + TIME;
     // Twice as many requests as sessions, so no session is idle.
-    let all: Vec<_> = (0..SESSIONS * 2)
+    let tasks: Vec<_> = (0..SESSIONS * 2)
         .map(|_| {
             let module = Arc::clone(&module);
             tokio::spawn(async move {
@@ -102,16 +112,17 @@ async fn the_module_process_is_about_as_fast_as_the_token() {
             })
         })
         .collect();
-    let mut through = 0.0;
-    for one in all {
-        through += one.await.unwrap();
+    let mut isolated = 0.0;
+    for task in tasks {
+        isolated += task.await.unwrap();
     }
+
     let seconds = TIME.as_secs_f64();
     println!(
         "secp256k1, {SESSIONS} sessions: {:.0}/s through the process, {:.0}/s alone, ratio {:.2}",
-        through / seconds,
-        alone / seconds,
-        through / alone
+        isolated / seconds,
+        direct / seconds,
+        isolated / direct
     );
-    assert!(through > 0.0);
+    assert!(isolated > 0.0);
 }

@@ -27,32 +27,35 @@ pub use code::Code;
 pub use rule::{FaultAction, FaultRule};
 pub use rules::{Call, FaultRules, RuleDir};
 
-/// The variable with the path of the module that the shim forwards to.
+/// The environment variable that names the real module, to which the shim forwards calls.
 pub const MODULE: &str = "QUORATE_SHIM_MODULE";
 
-/// The variable with the directory of the rules.
+/// The environment variable that names the rule directory.
 pub const FAULTS: &str = "QUORATE_SHIM_FAULTS";
 
 /// Finds the shim next to the running program, a test or a binary of this workspace.
 ///
-/// It returns the file in `deps`, because both `cargo build` and `cargo test` write that one. The
-/// file above it is written by `cargo build` only, so it may be old.
+/// This uses the copy in `deps`, which both `cargo build` and `cargo test` update. The copy in the
+/// parent directory is only updated by `cargo build`, so it can be stale.
 pub fn shim() -> io::Result<PathBuf> {
     let program = env::current_exe()?;
     let dir = program.parent().unwrap_or_else(|| Path::new("."));
-    let deps = match dir.ends_with("deps") {
-        true => dir.to_owned(),
-        false => dir.join("deps"),
+    let deps = if dir.ends_with("deps") {
+        dir.to_owned()
+    } else {
+        dir.join("deps")
     };
+
     let file = deps.join("libpkcs11_shim.so");
     if file.exists() {
         return Ok(file);
     }
-    let what = format!(
+
+    let message = format!(
         "{} is missing; run `cargo build -p pkcs11-shim`",
         file.display()
     );
-    Err(io::Error::new(io::ErrorKind::NotFound, what))
+    Err(io::Error::new(io::ErrorKind::NotFound, message))
 }
 
 /// Finds SoftHSM where Debian, Fedora and Arch install it.

@@ -1,4 +1,4 @@
-//! The directory with the rules of one test.
+//! The directory through which a test and the shim share rules, usage counts and a call log.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FAULTS, FaultRule, MODULE};
 
-/// A call of the module, as a line of the log. It has no arguments, because they may be PINs.
+/// An entry in the call log. Arguments are omitted, because they can contain PINs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
     /// The calling process.
@@ -21,14 +21,13 @@ pub struct Call {
     pub result: String,
     /// Whether the call only asked for the length of the output.
     pub size_query: bool,
-    /// The result of the device, if a rule replaced it.
+    /// The real module's result, if a rule replaced it.
     pub after: Option<String>,
 }
 
-/// The directory with the rules of one test, as the test uses it.
+/// A test's handle to its rule directory.
 ///
-/// All methods panic if the directory cannot be read or written, because the test would pass for
-/// the wrong reason.
+/// Every method panics on an I/O error, because the test could otherwise pass for the wrong reason.
 #[derive(Clone, Debug)]
 pub struct FaultRules {
     dir: RuleDir,
@@ -50,34 +49,34 @@ impl FaultRules {
         or_panic(serde_json::to_writer(file, rule));
     }
 
-    /// Removes a rule. It does not affect later calls. Calls that hang stay so, and its counts stay
-    /// too.
+    /// Removes a rule, but keeps its usage count. Calls that are already hanging stay hung.
     pub fn remove(&self, name: &str) {
         let _lock = or_panic(self.dir.lock());
         or_panic(remove(&self.dir.rule(name)));
     }
 
-    /// Returns how often a rule was applied. It is counted first, so a test can wait here for a
-    /// call that hangs.
+    /// Returns how many times a rule has been applied. A use is counted before the action runs, so
+    /// a test can poll this to detect a hung call.
     #[must_use]
     pub fn used(&self, name: &str) -> usize {
         or_panic(self.dir.count(name, RuleDir::APPLIED))
     }
 
-    /// Returns the number of calls of a function, without those that only asked for the length of
-    /// the output.
+    /// Counts the calls to `function`, excluding size queries.
     #[must_use]
     pub fn calls(&self, function: &str) -> usize {
-        let log = self.log();
-        let calls = log.iter().filter(|call| call.function == function);
-        calls.filter(|call| !call.size_query).count()
+        self.log()
+            .iter()
+            .filter(|call| call.function == function && !call.size_query)
+            .count()
     }
 
-    /// Returns all calls of the module that were answered or hang, in order.
+    /// Returns every call that has returned, hung or crashed, in order.
     pub fn log(&self) -> Vec<Call> {
-        let lines = self.lines();
-        let calls = lines.iter().map(|line| serde_json::from_str(line));
-        calls.filter_map(Result::ok).collect()
+        self.lines()
+            .iter()
+            .filter_map(|line| serde_json::from_str(line).ok())
+            .collect()
     }
 
     /// Returns the errors of the shim itself, such as invalid rules.
@@ -87,7 +86,7 @@ impl FaultRules {
         lines
     }
 
-    /// Returns the variables that the program under test needs for a module.
+    /// Returns the environment variables that point the shim to `module` and to these rules.
     #[must_use]
     pub fn environment(&self, module: &Path) -> [(&'static str, OsString); 2] {
         let dir = &self.dir.path;
@@ -103,7 +102,7 @@ impl FaultRules {
     }
 }
 
-/// Reads a file. A missing one is empty.
+/// Reads a file, treating a missing one as empty.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -124,11 +123,11 @@ fn or_panic<T, E: Display>(result: Result<T, E>) -> T {
     result.unwrap_or_else(|error| panic!("fault rules: {error}"))
 }
 
-/// The directory with the rules of one test, as the shim uses it.
+/// The layout of a rule directory, which the shim accesses directly.
 ///
-/// A rule is `<name>.json`. `<name>.used` gets one byte for each call that it affected. Whoever
-/// applies, adds or removes a rule holds the lock. So each use is counted once, and none comes
-/// after a removal.
+/// Each rule is stored in `<name>.json`, and `<name>.used` gains one marker byte per matching call.
+/// Rules are only applied, added or removed under the directory's lock, so every use is counted
+/// once and none can follow a removal.
 #[derive(Clone, Debug)]
 pub struct RuleDir {
     path: PathBuf,
@@ -141,7 +140,6 @@ impl RuleDir {
     /// The byte for a call that a rule skipped.
     pub const SKIPPED: u8 = b's';
 
-    /// Creates a value for a path, which may not exist yet.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
     }
@@ -180,27 +178,29 @@ impl RuleDir {
         Ok(names)
     }
 
-    /// Returns how many calls a rule affected in this way.
+    /// Counts a rule's [`Self::APPLIED`] or [`Self::SKIPPED`] markers.
     pub fn count(&self, name: &str, marker: u8) -> io::Result<usize> {
         let bytes = read(&self.uses(name))?;
         Ok(bytes.iter().filter(|byte| **byte == marker).count())
     }
 
-    /// Counts a call that a rule affected. The caller must hold the lock.
+    /// Appends a marker for a rule. The caller must hold the lock.
     pub fn record_use(&self, name: &str, marker: u8) -> io::Result<()> {
         append(&self.uses(name), &[marker])
     }
 
-    /// Appends a line to the log of calls. One write for each line keeps those of several processes
-    /// apart.
+    /// Appends a line to the call log in a single write, so that processes don't interleave.
     pub fn log(&self, line: &str) -> io::Result<()> {
         append(&self.log_file(), format!("{line}\n").as_bytes())
     }
 }
 
 fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let file = OpenOptions::new().create(true).append(true).open(path);
-    file?.write_all(bytes)
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)?
+        .write_all(bytes)
 }
 
 #[cfg(test)]
@@ -217,8 +217,10 @@ mod tests {
         faults.dir.record_use("hang", RuleDir::APPLIED).unwrap();
         faults.dir.record_use("hang", RuleDir::SKIPPED).unwrap();
         assert_eq!(faults.used("hang"), 1);
+
         faults.remove("hang");
         assert_eq!(faults.used("hang"), 1, "the count outlives the rule");
+
         faults.add("hang", &rule);
         assert_eq!(faults.used("hang"), 0);
     }
@@ -239,6 +241,7 @@ mod tests {
             faults.dir.log(&line).unwrap();
             assert_eq!(faults.log().last(), Some(&call));
         }
+
         faults.dir.log("! 1 bad.json: no").unwrap();
         assert_eq!(faults.calls("C_Sign"), 2);
         assert_eq!(faults.log().len(), 3);

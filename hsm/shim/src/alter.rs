@@ -1,7 +1,7 @@
-//! Changes the output of the real module.
+//! Faults that modify the real module's output after a call.
 //!
-//! Each function gets the action of the rule, the code that the module returned, and the output that
-//! it wrote.
+//! Each function takes the rule's action, the module's return code and the output pointer, and
+//! returns the code that the caller will see.
 
 use cryptoki_sys::{
     CK_BYTE, CK_RV, CK_TOKEN_INFO, CK_ULONG, CKF_CLOCK_ON_TOKEN, CKF_TOKEN_INITIALIZED,

@@ -19,11 +19,11 @@ use cryptoki::{
 /// The curve P-256, by its object identifier in DER.
 const P256: [u8; 10] = [6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 
-/// What it signs. The mechanism does not hash, so this is as long as a digest.
+/// The data to sign. `CKM_ECDSA` doesn't hash its input, so this must be the size of a digest.
 const DIGEST: [u8; 32] = [7; 32];
 
-/// The results of the steps so far. The fields are dropped in this order: the session before its
-/// module.
+/// The state that the steps build up. The field order ensures that the session is dropped before
+/// its module.
 #[derive(Default)]
 struct Probe {
     signature: Vec<u8>,
@@ -39,6 +39,7 @@ fn main() -> ExitCode {
         println!("usage: shim-probe MODULE STEP...");
         return ExitCode::FAILURE;
     };
+
     let mut probe = Probe::default();
     for step in arguments {
         let result = probe
@@ -67,10 +68,12 @@ impl Probe {
             self.module = Some(module);
             return Ok("ok".to_owned());
         }
+
         let module = self.module.as_ref().ok_or("no module")?;
         let slot = self.slot.ok_or("no slot")?;
         let session = || self.session.as_ref().ok_or("no session");
         let keys = || self.keys.ok_or("no keys");
+
         match step {
             "slots" => {
                 let slots = module.get_slots_with_initialized_token()?;
@@ -78,8 +81,11 @@ impl Probe {
             }
             "flags" => {
                 let token = module.get_token_info(slot)?;
-                let (last, login) = (token.user_pin_final_try(), token.login_required());
-                return Ok(format!("final try {last}, login required {login}"));
+                return Ok(format!(
+                    "final try {}, login required {}",
+                    token.user_pin_final_try(),
+                    token.login_required()
+                ));
             }
             "open" => self.session = Some(module.open_rw_session(slot)?),
             "login" => session()?.login(UserType::User, Some(&AuthPin::new("1234".into())))?,

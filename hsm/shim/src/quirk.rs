@@ -1,7 +1,7 @@
-//! Habits of real tokens: they refuse or change a call because of its arguments.
+//! Imitates the quirks of real tokens, which refuse or reinterpret certain arguments.
 //!
-//! Each function gets the action of the rule and the arguments, which it may replace. It returns a
-//! code if the device does not get the call.
+//! Each function takes the rule's action and the call's arguments, which it can modify. Returning a
+//! code fails the call without forwarding it.
 
 use std::ffi::CString;
 use std::slice;
@@ -24,22 +24,24 @@ pub(crate) unsafe fn initialize(
     let FaultAction::InitializeWith(text) = action else {
         return None;
     };
-    // SAFETY: the argument is NULL or such a structure.
-    let given = unsafe { arguments.cast::<CK_C_INITIALIZE_ARGS>().as_ref() };
-    let mut with = given.copied().unwrap_or_default();
-    // Leaked, because the module may keep both.
-    with.pReserved = CString::new(text.as_str())
+
+    // SAFETY: the argument is NULL or points to a `CK_C_INITIALIZE_ARGS`.
+    let original = unsafe { arguments.cast::<CK_C_INITIALIZE_ARGS>().as_ref() };
+    let mut modified = original.copied().unwrap_or_default();
+
+    // Leak the string and the structure, because the module may keep pointers to them.
+    modified.pReserved = CString::new(text.as_str())
         .unwrap_or_default()
         .into_raw()
         .cast();
-    *arguments = Box::into_raw(Box::new(with)).cast();
+    *arguments = Box::into_raw(Box::new(modified)).cast();
     None
 }
 
 /// Refuses sessions of one kind.
 ///
 /// # Safety
-/// It needs nothing, and is like the others for the macro that calls them.
+/// Always safe. It is marked `unsafe` so that the macro can call every quirk in the same way.
 pub(crate) unsafe fn session(action: &FaultAction, flags: &CK_FLAGS) -> Option<CK_RV> {
     let read_write = *flags & CKF_RW_SESSION != 0;
     if let FaultAction::RefuseReadOnly(code) = action
@@ -68,26 +70,35 @@ pub(crate) unsafe fn search(
     if template.is_null() || length == 0 {
         return None;
     }
-    // SAFETY: the caller guarantees it.
+
+    // SAFETY: the caller guarantees that `template` points to `count` attributes.
     let attributes = unsafe { slice::from_raw_parts(*template, length) };
     let is_type = |attribute: &&CK_ATTRIBUTE| attribute.type_ == CKA_KEY_TYPE;
+
     if let FaultAction::RefuseKeyType(key_type, code) = action {
-        let queries = attributes.iter().find(is_type)?;
+        let attribute = attributes.iter().find(is_type)?;
         // SAFETY: the value of this attribute is a `CK_KEY_TYPE`.
-        let queries = unsafe { queries.pValue.cast::<CK_KEY_TYPE>().read_unaligned() };
-        return (queries == key_type.0).then_some(code.0);
+        let requested = unsafe { attribute.pValue.cast::<CK_KEY_TYPE>().read_unaligned() };
+        if requested == key_type.0 {
+            return Some(code.0);
+        }
     }
+
     if *action == FaultAction::IgnoreKeyType {
-        let others = attributes.iter().filter(|it| !is_type(it)).copied();
-        // Leaked, because the device may read it until the search ends.
-        let others = Box::leak(others.collect::<Vec<_>>().into_boxed_slice());
+        // Leak the new template, because the module may read it until the search ends.
+        let others = attributes
+            .iter()
+            .filter(|attribute| !is_type(attribute))
+            .copied()
+            .collect::<Vec<_>>()
+            .leak();
         *count = others.len().try_into().unwrap_or_default();
         *template = others.as_mut_ptr();
     }
     None
 }
 
-/// Accepts only an initialization vector of zeros, and replaces it as a token does that generates it.
+/// Imitates a token that generates its own AES-GCM IV and requires the caller to pass zeros.
 ///
 /// # Safety
 /// The pointer must be that of a mechanism for `C_EncryptInit`.
@@ -100,11 +111,13 @@ pub(crate) unsafe fn vector(
     if *action != FaultAction::GenerateVector || mechanism.mechanism != CKM_AES_GCM {
         return None;
     }
+
     // SAFETY: the parameter of this mechanism is a `CK_GCM_PARAMS`.
     let params = unsafe { mechanism.pParameter.cast::<CK_GCM_PARAMS>().as_ref() }?;
     let length = usize::try_from(params.ulIvLen).unwrap_or_default();
     // SAFETY: the vector has this length.
     let vector = unsafe { slice::from_raw_parts_mut(params.pIv, length) };
+
     if vector.iter().any(|byte| *byte != 0) {
         return Some(CKR_MECHANISM_PARAM_INVALID);
     }

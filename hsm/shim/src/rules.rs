@@ -4,12 +4,20 @@ use std::{env, fs, io, sync::OnceLock};
 
 use shim_faults::{FaultAction, FaultRule, RuleDir};
 
-use crate::{fault::CallInfo, forward};
+use crate::forward;
 
 /// The function that loads a module. `*` does not include it.
 const LOADER: &str = "C_GetFunctionList";
 
-/// Returns the directory in the environment.
+/// The properties of a call that rules match on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallInfo {
+    pub(crate) function: &'static str,
+    /// Whether the call only asks for the length of the output.
+    pub(crate) size_query: bool,
+}
+
+/// Returns the rule directory that the environment names.
 pub(crate) fn dir() -> Result<&'static RuleDir, String> {
     static DIR: OnceLock<Option<RuleDir>> = OnceLock::new();
     let dir = DIR.get_or_init(|| env::var_os(shim_faults::FAULTS).map(RuleDir::new));
@@ -17,16 +25,19 @@ pub(crate) fn dir() -> Result<&'static RuleDir, String> {
         .ok_or_else(|| format!("{} is not set", shim_faults::FAULTS))
 }
 
-/// Finds the action for a call, and counts its use. Reads all rules first, so that an invalid one is
+/// Finds the action for a call, and counts its use. Reads all rules first, so that an invalid one
+/// is
 /// always noticed.
 pub(crate) fn take(dir: &RuleDir, call: CallInfo) -> Result<Option<FaultAction>, String> {
     let failed = |error: io::Error| format!("the directory of the rules: {error}");
     let _lock = dir.lock().map_err(failed)?;
+
     let mut rules = Vec::new();
     for name in dir.names().map_err(failed)? {
         let rule = read(dir, &name).map_err(|reason| format!("{name}.json: {reason}"))?;
         rules.push((name, rule));
     }
+
     for (name, rule) in rules {
         if !matches(&rule, call) {
             continue;
@@ -46,6 +57,7 @@ pub(crate) fn take(dir: &RuleDir, call: CallInfo) -> Result<Option<FaultAction>,
 fn read(dir: &RuleDir, name: &str) -> Result<FaultRule, String> {
     let text = fs::read(dir.rule(name)).map_err(|error| error.to_string())?;
     let rule: FaultRule = serde_json::from_slice(&text).map_err(|error| error.to_string())?;
+
     if rule.function != "*" && !forward::NAMES.contains(&rule.function.as_str()) {
         return Err(format!("there is no function {}", rule.function));
     }
@@ -58,12 +70,13 @@ fn read(dir: &RuleDir, name: &str) -> Result<FaultRule, String> {
 }
 
 fn matches(rule: &FaultRule, call: CallInfo) -> bool {
-    let function = match rule.function.as_str() {
+    let function_matches = match rule.function.as_str() {
         "*" => call.function != LOADER,
         name => call.function == name,
     };
-    // A missing token must be missing in both calls of a listing.
-    function && (!call.size_query || rule.action == FaultAction::NoSlots)
+
+    // `NoSlots` also applies to the size query, so that both calls of a listing agree.
+    function_matches && (!call.size_query || rule.action == FaultAction::NoSlots)
 }
 
 fn is_below(count: usize, limit: Option<u64>) -> bool {
@@ -99,6 +112,7 @@ mod tests {
     fn a_rule_skips_calls_then_applies_to_a_limited_number() {
         let (_home, faults, dir) = faults();
         faults.add("pin", &FaultRule::new("C_Sign", locked()).skip(1).times(2));
+
         let seen: Vec<bool> = (0..5)
             .map(|_| take(&dir, SIGN).unwrap().is_some())
             .collect();
@@ -111,10 +125,12 @@ mod tests {
         let (_home, faults, dir) = faults();
         faults.add("b", &FaultRule::new("*", FaultAction::Hang));
         faults.add("a", &FaultRule::new("C_Sign", locked()).skip(1).times(1));
+
         let taken = || take(&dir, SIGN).unwrap();
         assert_eq!(taken(), Some(FaultAction::Hang));
         assert_eq!(taken(), Some(locked()));
         assert_eq!(taken(), Some(FaultAction::Hang));
+
         faults.remove("b");
         assert_eq!(taken(), None);
     }
@@ -132,7 +148,10 @@ mod tests {
                     usize::from(take(&dir, SIGN).unwrap().is_some())
                 };
                 let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(call)).collect();
-                threads.into_iter().map(|it| it.join().unwrap()).sum()
+                threads
+                    .into_iter()
+                    .map(|thread| thread.join().unwrap())
+                    .sum()
             });
             assert_eq!((taken, faults.used("pin")), (1, 1));
         }
@@ -158,6 +177,7 @@ mod tests {
             ..SIGN
         };
         assert_eq!(take(&dir, loading).unwrap(), None);
+
         faults.add("all", &FaultRule::new(LOADER, locked()));
         assert!(take(&dir, loading).unwrap().is_some());
     }
@@ -184,6 +204,7 @@ mod tests {
             faults.add("a", &FaultRule::new("C_Sign", locked()));
             let mut file = File::create(dir.rule("bad")).unwrap();
             file.write_all(text.as_bytes()).unwrap();
+
             let error = take(&dir, SIGN).unwrap_err().to_string();
             assert!(error.contains("bad.json"), "{error}");
             assert!(error.contains(expected), "{error}");

@@ -1,4 +1,4 @@
-//! The actions of fault rules, as a program with the shim sees them.
+//! Tests each fault action from the perspective of a program that has loaded the shim.
 #![allow(
     clippy::unwrap_used,
     clippy::arithmetic_side_effects,
@@ -31,6 +31,7 @@ fn without_rules_the_shim_only_forwards() {
             "verify: ok"
         ]
     );
+
     assert_eq!(token.faults.calls("C_GetFunctionList"), 1);
     assert_eq!(token.faults.calls("C_Login"), 1);
     assert_eq!(token.faults.calls("C_Sign"), 1);
@@ -41,51 +42,37 @@ fn without_rules_the_shim_only_forwards() {
 #[ignore = "needs SoftHSM"]
 fn a_rule_returns_a_code_instead_of_calling_the_device() {
     let token = ShimmedToken::start();
-    for (function, code, steps, result) in [
+    for (function, code, step, result) in [
         (
             "C_Sign",
             "CKR_SESSION_HANDLE_INVALID",
-            ["sign", "sign"],
+            "sign",
             "SessionHandleInvalid",
         ),
         (
             "C_Sign",
             "CKR_USER_NOT_LOGGED_IN",
-            ["sign", "sign"],
+            "sign",
             "UserNotLoggedIn",
         ),
-        (
-            "C_Sign",
-            "CKR_DEVICE_ERROR",
-            ["sign", "sign"],
-            "DeviceError",
-        ),
-        (
-            "C_SignInit",
-            "CKR_DEVICE_REMOVED",
-            ["sign", "sign"],
-            "DeviceRemoved",
-        ),
-        (
-            "C_Sign",
-            "CKR_GENERAL_ERROR",
-            ["sign", "sign"],
-            "GeneralError",
-        ),
+        ("C_Sign", "CKR_DEVICE_ERROR", "sign", "DeviceError"),
+        ("C_SignInit", "CKR_DEVICE_REMOVED", "sign", "DeviceRemoved"),
+        ("C_Sign", "CKR_GENERAL_ERROR", "sign", "GeneralError"),
         (
             "C_OpenSession",
             "CKR_TOKEN_NOT_PRESENT",
-            ["open", "open"],
+            "open",
             "TokenNotPresent",
         ),
     ] {
+        // The setup steps open a session of their own.
         let skip = u64::from(function == "C_OpenSession");
         let rule = FaultRule::new(function, FaultAction::Return(code.into()));
         token.faults.add("once", &rule.times(1).skip(skip));
-        let [first, second] = steps;
+
         assert_eq!(
-            token.run_ready(&steps),
-            [format!("{first}: {result}"), format!("{second}: ok")],
+            token.run_ready(&[step, step]),
+            [format!("{step}: {result}"), format!("{step}: ok")],
             "{function} {code}"
         );
         assert_eq!(token.faults.used("once"), 1);
@@ -103,6 +90,7 @@ fn a_login_that_a_rule_fails_does_not_reach_the_device() {
     ] {
         let rule = FaultRule::new("C_Login", FaultAction::Return(code.into()));
         token.faults.add("login", &rule.times(1));
+
         assert_eq!(
             token.run(&["initialize", "open", "login", "login"]),
             [
@@ -125,10 +113,12 @@ fn a_code_is_returned_after_the_device_has_signed() {
         FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into()),
     );
     token.faults.add("ambiguous", &rule.times(1));
+
     assert_eq!(
         token.run_ready(&["sign", "sign", "verify"]),
         ["sign: DeviceError", "sign: ok", "verify: ok"]
     );
+
     let mut log = token.faults.log();
     log.retain(|call| call.result == "CKR_DEVICE_ERROR");
     assert_eq!(log.len(), 1, "{log:?}");
@@ -144,6 +134,7 @@ fn a_call_is_delayed_and_then_answered() {
         "slow",
         &FaultRule::new("C_Sign", FaultAction::DelayMs(700)).times(1),
     );
+
     let started = Instant::now();
     assert_eq!(
         token.run_ready(&["sign", "verify"]),
@@ -161,6 +152,7 @@ fn a_call_that_hangs_does_not_block_others() {
         "hang",
         &FaultRule::new("C_Sign", FaultAction::Hang).times(1),
     );
+
     let mut hanging = token.start_probe(&[&READY[..], &["sign"]].concat());
     wait_for_blocking("the hang", Duration::from_secs(60), || {
         token.faults.calls("C_Sign") == 1
@@ -168,6 +160,7 @@ fn a_call_that_hangs_does_not_block_others() {
     .unwrap();
     assert_eq!(token.faults.used("hang"), 1);
     assert!(token.has_logged("C_Sign", "hang"));
+
     assert_eq!(token.run_ready(&["sign"]), ["sign: ok"]);
     assert!(hanging.is_running());
     hanging.end();
@@ -182,9 +175,11 @@ fn a_crash_rule_ends_the_process_with_sigsegv() {
         "crash",
         &FaultRule::new("C_Sign", FaultAction::Crash).times(1),
     );
+
     let steps = [&READY[..], &["sign"]].concat();
     assert_eq!(token.start_probe(&steps).wait().signal(), Some(SIGSEGV));
     assert!(token.has_logged("C_Sign", "crash"));
+
     assert_eq!(
         token.run_ready(&["sign"]),
         ["sign: ok"],
@@ -200,6 +195,7 @@ fn a_rule_can_make_a_signature_invalid() {
         "wrong",
         &FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1),
     );
+
     assert_eq!(
         token.run_ready(&["sign", "verify", "sign", "verify"]),
         [
@@ -219,6 +215,7 @@ fn a_rule_adds_a_flag_to_those_of_the_token() {
     token
         .faults
         .add("last", &FaultRule::new("C_GetTokenInfo", flag));
+
     assert_eq!(
         token.run(&["initialize", "flags"]),
         [
@@ -232,11 +229,12 @@ fn a_rule_adds_a_flag_to_those_of_the_token() {
 #[ignore = "needs SoftHSM"]
 fn a_rule_can_remove_a_token_for_a_while() {
     let token = ShimmedToken::start();
-    // `initialize` lists the slots with two calls, and each listing has two.
+    // Listing the slots takes two calls. Skip the listing that `initialize` makes.
     let rule = FaultRule::new("C_GetSlotList", FaultAction::NoSlots)
         .skip(2)
         .times(2);
     token.faults.add("absent", &rule);
+
     assert_eq!(
         token.run(&["initialize", "slots", "slots"]),
         ["initialize: ok", "slots: 0", "slots: 1"]
@@ -252,12 +250,14 @@ fn a_rule_counts_across_processes_until_it_is_removed() {
         "login",
         &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())).times(3),
     );
+
     let steps = ["initialize", "open", "login", "login"];
     assert_eq!(
         token.run(&steps)[2..],
         ["login: PinLocked", "login: PinLocked"]
     );
     assert_eq!(token.run(&steps)[2..], ["login: PinLocked", "login: ok"]);
+
     token.faults.add(
         "login",
         &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())),
@@ -266,6 +266,7 @@ fn a_rule_counts_across_processes_until_it_is_removed() {
         token.run(&steps)[2..],
         ["login: PinLocked", "login: PinLocked"]
     );
+
     token.faults.remove("login");
     assert_eq!(token.run(&steps)[2], "login: ok");
     assert_eq!(token.faults.used("login"), 2);
@@ -279,6 +280,7 @@ fn an_invalid_rule_fails_all_calls_and_is_logged() {
         &token.dir.join("bad.json"),
         r#"{"function": "C_Sing", "action": "hang"}"#,
     );
+
     assert_eq!(token.run(&["initialize"]), ["initialize: GeneralError"]);
     let errors = token.faults.errors();
     assert!(
@@ -305,7 +307,8 @@ fn the_log_never_contains_a_pin() {
         token.run(&["initialize", "open", "mistype"])[2],
         "mistype: PinIncorrect"
     );
-    // Without the process id, because that may be 1234.
+
+    // Skip the first field, since a process ID could contain the same digits.
     for line in token.log().lines() {
         let (_, rest) = line.split_once(',').unwrap();
         assert!(!rest.contains("4321") && !rest.contains("1234"), "{line}");

@@ -21,13 +21,16 @@ async fn a_copied_and_locked_key_cannot_leave_either_token() {
     for curve in [Curve::Secp256k1, Curve::P256] {
         let tokens = Tokens::new();
         let (created, wrapped) = send(&tokens, curve).await.unwrap();
+
         let mut target = tokens.open("to").await;
         let copied = target.receive(wrapped, &created.name).await.unwrap();
         assert_eq!(copied, created);
+
         let mut source = tokens.open("from").await;
         assert_eq!(source.lock(&created.name).await.unwrap(), created);
-        // This would wrap a key that can be copied.
-        let request = tokens.create("thief").await.request().await.unwrap();
+
+        // This request would succeed if either key were still extractable.
+        let request = tokens.create("attacker").await.request().await.unwrap();
         for mut token in [source, target] {
             let stolen = token
                 .send(request.clone(), &created.name)
@@ -65,16 +68,18 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
     let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut other = tokens.create("other").await;
     let own = other.request().await.unwrap();
+
     let rejected = other
         .receive(wrapped.clone(), &created.name)
         .await
         .unwrap_err();
     assert!(rejected.what.contains("copy request"), "{rejected}");
-    let claims = WrappedKey {
+
+    let forged = WrappedKey {
         request: own.fingerprint(),
         ..wrapped
     };
-    let rejected = other.receive(claims, &created.name).await.unwrap_err();
+    let rejected = other.receive(forged, &created.name).await.unwrap_err();
     assert!(rejected.what.contains("changed on its way"), "{rejected}");
     assert_eq!(other.keys().await.unwrap(), []);
 }
@@ -85,6 +90,7 @@ async fn a_changed_wrapped_key_is_an_error_and_leaves_nothing() {
     let tokens = Tokens::new();
     let (created, wrapped) = send(&tokens, Curve::P256).await.unwrap();
     let mut target = tokens.open("to").await;
+
     let mut wrapping_key = wrapped.clone();
     alter(&mut wrapping_key.wrapping_key);
     let mut private_key = wrapped.clone();
@@ -92,11 +98,13 @@ async fn a_changed_wrapped_key_is_an_error_and_leaves_nothing() {
     let mut another = wrapped.clone();
     let secret = tezos::SecretKey::generate(Curve::P256).unwrap();
     another.public_key = secret.public_key().clone();
+
     for altered in [wrapping_key, private_key, another] {
         let rejected = target.receive(altered.clone(), &created.name).await;
         assert!(rejected.is_err(), "{altered:?}");
         assert_eq!(target.keys().await.unwrap(), [], "{altered:?}");
     }
+
     assert_eq!(
         target.receive(wrapped, &created.name).await.unwrap(),
         created
@@ -113,6 +121,7 @@ async fn a_copy_request_can_be_used_once() {
         .receive(wrapped.clone(), &created.name)
         .await
         .unwrap();
+
     let again = target.receive(wrapped, &named("twice")).await.unwrap_err();
     assert!(again.what.contains("no copy request"), "{again}");
 }
@@ -125,6 +134,7 @@ fn a_fingerprint_covers_the_whole_public_key() {
         modulus: modulus.to_owned(),
         exponent: exponent.to_owned(),
     };
+
     let own = request("c0ffee", "010001").fingerprint();
     assert_eq!(own.len(), 8 * 8 + 7);
     assert_ne!(own, request("c0ffef", "010001").fingerprint());

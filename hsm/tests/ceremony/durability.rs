@@ -17,16 +17,22 @@ async fn all_files_and_directories_of_a_token_are_fsynced() {
         .generate(Curve::P256, &named("a"), false)
         .await
         .unwrap();
+
     let (files, dirs): (Vec<PathBuf>, Vec<PathBuf>) = softhsm_files(&tokens.dir(), token.token())
         .unwrap()
         .into_iter()
         .partition(|path| path.is_file());
+
     // There is only one token, so all files belong to it.
-    let all: BTreeSet<PathBuf> = tokens.files().into_iter().collect();
-    assert!(all.len() >= 4, "two objects, the token, its lock: {all:?}");
-    assert_eq!(files.into_iter().collect::<BTreeSet<_>>(), all);
-    let own = all.first().unwrap().parent().unwrap();
-    let chain: Vec<PathBuf> = own.ancestors().map(PathBuf::from).collect();
+    let expected: BTreeSet<PathBuf> = tokens.files().into_iter().collect();
+    assert!(
+        expected.len() >= 4,
+        "two objects, the token, its lock: {expected:?}"
+    );
+    assert_eq!(files.into_iter().collect::<BTreeSet<_>>(), expected);
+
+    let token_dir = expected.first().unwrap().parent().unwrap();
+    let chain: Vec<PathBuf> = token_dir.ancestors().map(PathBuf::from).collect();
     assert!(
         chain.starts_with(&dirs) && dirs.contains(&tokens.dir()),
         "{dirs:?}"
@@ -37,15 +43,16 @@ async fn all_files_and_directories_of_a_token_are_fsynced() {
 #[ignore = "needs SoftHSM"]
 async fn only_the_files_of_one_token_are_fsynced() {
     let tokens = Tokens::new();
-    let one = tokens.initialize("one").await.unwrap();
-    let two = tokens.initialize("two").await.unwrap();
-    let first = softhsm_files(&tokens.dir(), &one).unwrap();
-    let second = softhsm_files(&tokens.dir(), &two).unwrap();
+    let mut token = tokens.initialize("one").await.unwrap();
+    let other = tokens.initialize("two").await.unwrap();
+
+    let first = softhsm_files(&tokens.dir(), &token).unwrap();
+    let second = softhsm_files(&tokens.dir(), &other).unwrap();
     let mut files = first.iter().filter(|path| path.is_file());
     assert!(files.all(|file| !second.contains(file)));
-    let mut gone = one;
-    gone.serial = "0123456789abcdef".to_owned();
-    let error = softhsm_files(&tokens.dir(), &gone).unwrap_err();
+
+    token.serial = "0123456789abcdef".to_owned();
+    let error = softhsm_files(&tokens.dir(), &token).unwrap_err();
     assert!(error.to_string().contains("0123456789abcdef"), "{error}");
 }
 
@@ -55,16 +62,19 @@ async fn a_key_that_cannot_be_fsynced_is_an_error() {
     let tokens = Tokens::new();
     let mut token: Ceremony = tokens.create("one").await;
     let mut config = tokens.config("one");
-    // The module finds its files, but this process does not.
+
+    // Set the variable in a wrapper script, so that the module finds its files but we don't.
     let configuration = config.launch.set.remove("SOFTHSM2_CONF").unwrap();
     let child = config.launch.program.display();
     let script = format!("SOFTHSM2_CONF='{configuration}' exec '{child}'");
     config.launch.program = "/bin/sh".into();
     config.launch.arguments = vec!["-c".into(), script.into()];
     let mut blind = tokens.open_with(config).await;
+
     let created = blind.generate(Curve::P256, &named("a"), false).await;
     let error = created.unwrap_err();
     assert!(error.what.contains("lost by a power cut"), "{error}");
+
     assert!(
         token
             .generate(Curve::P256, &named("b"), false)

@@ -6,8 +6,7 @@ use shim_faults::FaultAction::{self, NoObjects, Return, ReturnAfter};
 use shim_faults::{FaultRule, FaultRules};
 use tezos::{Curve, SecretKey};
 
-use super::importing::shimmed;
-use super::tokens::{Tokens, named};
+use super::tokens::{Tokens, named, shimmed};
 
 const UNCLEAR: &str = "CKR_GENERAL_ERROR";
 const OUTAGE: &str = "CKR_DEVICE_ERROR";
@@ -29,7 +28,7 @@ fn fail_once_after(faults: &FaultRules, function: &str, skip: u64) {
     faults.add("once", &rule.skip(skip).times(1));
 }
 
-/// Counts the keys and halves of keys. SoftHSM has a file for each, and one for the token.
+/// Counts the key objects. SoftHSM stores one file per object, plus one for the token itself.
 fn object_count(tokens: &Tokens) -> usize {
     let mut files = tokens.files();
     files.retain(|file| {
@@ -44,19 +43,23 @@ async fn one_failure_leaves_exactly_one_new_key() {
     let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     let check = |count| assert_eq!((faults.used("once"), object_count(&tokens)), (1, count));
+
     fail_once_after(&faults, "C_GenerateKeyPair", 0);
     let created = token
         .generate(Curve::P256, &named("made"), true)
         .await
         .unwrap();
     check(2);
+
     fail_once_after(&faults, "C_CreateObject", 1);
     let secret = SecretKey::generate(Curve::P256).unwrap();
     token.import(&secret, &named("imported")).await.unwrap();
     check(4);
+
     fail_once_after(&faults, "C_GenerateKeyPair", 0);
     let request = token.request().await.unwrap();
     check(6);
+
     let wrapped = token.send(request, &created.name).await.unwrap();
     fail_once_after(&faults, "C_UnwrapKey", 1);
     let name = KeyName {
@@ -67,7 +70,7 @@ async fn one_failure_leaves_exactly_one_new_key() {
     check(6);
 }
 
-/// Without the request, the wrapped key could not be opened again.
+/// Rolling the key back would be wrong, because it can't be unwrapped again without the request.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_received_key_stays_if_deleting_its_request_crashes() {
@@ -79,6 +82,7 @@ async fn a_received_key_stays_if_deleting_its_request_crashes() {
         .unwrap();
     let request = token.request().await.unwrap();
     let wrapped = token.send(request, &created.name).await.unwrap();
+
     faults.add(
         "crash",
         &FaultRule::new("C_DestroyObject", FaultAction::Crash).times(1),
@@ -87,6 +91,7 @@ async fn a_received_key_stays_if_deleting_its_request_crashes() {
         id: None,
         ..named("copy")
     };
+
     let error = token.receive(wrapped, &name).await.unwrap_err();
     assert_eq!(
         tokens.open("one").await.keys().await.unwrap().len(),
@@ -124,16 +129,20 @@ async fn an_outage_is_not_reported_as_an_unsupported_feature() {
         .unwrap();
     let request = token.request().await.unwrap();
     let wrapped = token.send(request.clone(), &created.name).await.unwrap();
+
     faults.add(
         "C_WrapKey",
         &FaultRule::new("C_WrapKey", Return(OUTAGE.into())).skip(1),
     );
     let sent = token.send(request, &created.name).await.unwrap_err();
+
     fail_always(&faults, "C_UnwrapKey", Return(OUTAGE.into()));
     let received = token.receive(wrapped, &named("copy")).await.unwrap_err();
+
     fail_always(&faults, "C_GenerateKey", ReturnAfter(OUTAGE.into()));
     let sealing = token.make_sealing_key("seal").await.unwrap_err();
     assert!(sealing.what.ends_with("try again"), "{sealing}");
+
     for error in [sent, received, sealing] {
         assert_eq!(error.kind, HsmErrorKind::Device, "{error}");
         assert!(
@@ -158,6 +167,7 @@ async fn falling_back_to_a_weaker_sealing_key_reports_the_reason() {
         Return("CKR_TEMPLATE_INCONSISTENT".into()),
     );
     faults.add("size", &refusal.times(1));
+
     let kind = token.make_sealing_key("seal").await.unwrap();
     assert!(
         kind.starts_with("RSA-2048") && kind.contains(UNCLEAR),
@@ -176,13 +186,14 @@ async fn a_failed_login_stops_all_retries_r28() {
         let (mut token, faults) = open(&tokens).await;
         fail_always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
         fail_always(&faults, "C_Login", Return(code.into()));
+
         let error = token.make_sealing_key("seal").await.unwrap_err();
         assert_eq!(faults.used("C_Login"), 1, "{error}");
         assert!(!error.what.ends_with("try again"), "{error}");
     }
 }
 
-/// Some modules show no keys while their device is away.
+/// Some modules list no keys while their device is offline, so a name can wrongly appear free.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_failure_never_deletes_an_old_key_of_that_name() {
@@ -192,12 +203,14 @@ async fn a_failure_never_deletes_an_old_key_of_that_name() {
         .generate(Curve::P256, &named("key"), false)
         .await
         .unwrap();
-    // Three classes of keys, by id and by label.
+
+    // Hide the key from all six searches of the name check: three classes, by ID and by label.
     faults.add(
         "blind",
         &FaultRule::new("C_FindObjects", NoObjects).times(6),
     );
     fail_always(&faults, "C_GenerateKeyPair", Return(OUTAGE.into()));
+
     let error = token
         .generate(Curve::P256, &old.name, false)
         .await

@@ -15,6 +15,7 @@ async fn a_new_key_signs_in_another_process() {
         let name = named(&curve.to_string());
         let created = token.generate(curve, &name, false).await.unwrap();
         assert_eq!(created.public_key.curve(), curve);
+
         let found = tokens.open("one").await.keys().await.unwrap();
         let found = found
             .iter()
@@ -33,6 +34,7 @@ async fn an_imported_secret_is_never_stored_in_plaintext_r32() {
         let secret = SecretKey::generate(curve).unwrap();
         let created = token.import(&secret, &named(&curve.to_string())).await;
         assert_eq!(created.unwrap().public_key, *secret.public_key(), "{curve}");
+
         for file in tokens.files() {
             let bytes = std::fs::read(&file).unwrap();
             let raw = secret.to_raw();
@@ -54,16 +56,18 @@ async fn a_taken_name_is_an_error_and_changes_nothing() {
         .generate(Curve::P256, &named("key"), false)
         .await
         .unwrap();
+
     let secret = SecretKey::generate(Curve::P256).unwrap();
-    let taken = [
+    let results = [
         token.generate(Curve::Secp256k1, &named("key"), false).await,
         token.import(&secret, &named("key")).await,
         token.generate(Curve::P256, &first.name, false).await,
     ];
-    for taken in taken {
-        let error = taken.unwrap_err();
+    for result in results {
+        let error = result.unwrap_err();
         assert!(error.what.contains("nothing is overwritten"), "{error}");
     }
+
     let found = token.keys().await.unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].key, Ok(first.public_key.clone()));

@@ -1,35 +1,27 @@
-//! Imports that were killed.
+//! Recovering from interrupted imports.
 
-use hsm::parent::{Ceremony, TokenConfig};
+use hsm::parent::Ceremony;
 use hsm::{HsmErrorKind, NewKey};
-use shim_faults::{FaultAction, FaultRule, FaultRules};
+use shim_faults::{FaultAction, FaultRule};
 use tezos::{Curve, SecretKey};
 
-use super::tokens::{Tokens, named};
+use super::tokens::{Tokens, named, shimmed};
 
 /// Where an import is killed: before the first object, between the two, and before the challenge.
 const CRASHES: [(&str, u64); 3] = [("C_CreateObject", 0), ("C_CreateObject", 1), ("C_Sign", 0)];
 
-/// Returns a configuration with the shim, and its fault rules.
-pub(crate) fn shimmed(tokens: &Tokens, label: &str) -> (TokenConfig, FaultRules) {
-    let faults = FaultRules::new(tokens.dir().with_file_name("faults"));
-    let mut config = tokens.config(label);
-    for (name, value) in faults.environment(&tokens.module) {
-        let value = value.into_string().unwrap();
-        config.launch.set.insert(name.to_owned(), value);
-    }
-    config.module = shim_faults::shim().unwrap();
-    (config, faults)
-}
-
 async fn crash_import(tokens: &Tokens, crash: (&str, u64), secret: &SecretKey, label: &str) {
     let (config, faults) = shimmed(tokens, "one");
     let mut token: Ceremony = tokens.open_with(config).await;
-    let mut rule = FaultRule::new(crash.0, FaultAction::Crash).times(1);
-    rule.skip = crash.1;
+
+    let (function, skip) = crash;
+    let rule = FaultRule::new(function, FaultAction::Crash)
+        .times(1)
+        .skip(skip);
     faults.add("crash", &rule);
-    // Like a command that was killed, it cannot clean up.
+    // Prevent the rollback too, as if the whole command had been killed.
     faults.add("away", &FaultRule::new("C_Initialize", FaultAction::Crash));
+
     let error = token.import(secret, &named(label)).await.unwrap_err();
     assert_eq!(error.kind, HsmErrorKind::Process, "{error}");
     faults.remove("crash");
@@ -41,18 +33,21 @@ async fn crash_import(tokens: &Tokens, crash: (&str, u64), secret: &SecretKey, l
 async fn a_second_import_finishes_one_that_was_killed() {
     let tokens = Tokens::new();
     tokens.initialize("one").await.unwrap();
+
     let mut names: Vec<NewKey> = Vec::new();
     for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256] {
         for (number, crash) in CRASHES.into_iter().enumerate() {
             let secret = SecretKey::generate(curve).unwrap();
             let label = format!("{curve} {number}");
             crash_import(&tokens, crash, &secret, &label).await;
+
             let mut token = tokens.open("one").await;
             let created = token.import(&secret, &named(&label)).await.unwrap();
             assert_eq!(created.public_key, *secret.public_key(), "{crash:?}");
             names.push(created);
         }
     }
+
     let found = tokens.open("one").await.keys().await.unwrap();
     assert_eq!(found.len(), names.len(), "{found:?}");
     for created in names {
@@ -64,7 +59,7 @@ async fn a_second_import_finishes_one_that_was_killed() {
     }
 }
 
-/// The rest of another import may be the only copy of a key.
+/// The leftovers of another import could be the only copy of that key.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn an_import_does_not_touch_another_unfinished_import() {
@@ -72,12 +67,14 @@ async fn an_import_does_not_touch_another_unfinished_import() {
     tokens.initialize("one").await.unwrap();
     let [left, other] = [(); 2].map(|()| SecretKey::generate(Curve::P256).unwrap());
     crash_import(&tokens, CRASHES[1], &left, "key").await;
+
     let mut token = tokens.open("one").await;
     let rejected = token.import(&other, &named("key")).await.unwrap_err();
     assert!(
         rejected.what.contains("nothing is overwritten"),
         "{rejected}"
     );
+
     let created = token.import(&left, &named("key")).await.unwrap();
     assert_eq!(created.public_key, *left.public_key());
 }

@@ -9,9 +9,11 @@ async fn a_token_is_never_initialized_twice() {
     let created = tokens.initialize("one").await.unwrap();
     assert_eq!(created.label, "one");
     tokens.open("one").await;
+
     let again = tokens.initialize("one").await.unwrap_err();
     assert!(again.what.contains("already"), "{again}");
     assert_eq!(tokens.open("one").await.token().serial, created.serial);
+
     let other = tokens.initialize("two").await.unwrap();
     assert_ne!(other.serial, created.serial);
 }

@@ -19,17 +19,21 @@ impl PinStore for WrongPin {
     fn read(&self) -> Result<Pin, String> {
         Ok(Pin::new(b"not-the-pin"))
     }
+
     fn was_rejected(&self, _token: &Token, _pin: &Pin) -> Result<bool, String> {
         Ok(*self.rejected.lock().unwrap())
     }
+
     fn lock_login(&self, _token: &Token) -> Result<LoginLock, String> {
         Ok(LoginLock::Acquired(Box::new(())))
     }
+
     fn reject(&self, _token: &Token, _pin: &Pin) -> Result<(), String> {
         self.tries.fetch_add(1, Ordering::Relaxed);
         *self.rejected.lock().unwrap() = true;
         Ok(())
     }
+
     fn clear_rejected(&self) -> Result<(), String> {
         Ok(())
     }
@@ -46,10 +50,11 @@ async fn simultaneous_logins_try_a_wrong_pin_once_r28() {
         let pins = Arc::clone(&pins);
         Ceremony::open(tokens.config("one"), pins)
     };
+
     let (first, second, third) = tokio::join!(open(), open(), open());
     let mut kinds = [first, second, third].map(|opened| opened.unwrap_err().kind);
     kinds.sort_by_key(|kind| *kind == HsmErrorKind::PinLocked);
-    let barred = HsmErrorKind::PinLocked;
-    assert_eq!(kinds, [HsmErrorKind::PinRejected, barred, barred]);
+    let locked = HsmErrorKind::PinLocked;
+    assert_eq!(kinds, [HsmErrorKind::PinRejected, locked, locked]);
     assert_eq!(pins.tries.load(Ordering::Relaxed), 1);
 }

@@ -10,13 +10,12 @@ use super::tokens::{PIN, Tokens, named};
 struct Rig {
     tokens: Tokens,
     control: Control,
-    // The fields are dropped in this order: the mount before its directory.
+    // The field order ensures that the file system is unmounted before its directory is deleted.
     _mount: Mount,
     _dir: TempDir,
 }
 
 impl Rig {
-    /// Skips the test without SoftHSM or FUSE.
     fn start() -> Self {
         test_kit::require_ok("FUSE", lossyfs::available());
         let dir = tempfile::tempdir().unwrap();
@@ -53,6 +52,7 @@ async fn a_new_key_survives_an_immediate_power_cut() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.cut();
+
     let mut expected = Vec::new();
     for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256] {
         let created: NewKey = {
@@ -62,6 +62,7 @@ async fn a_new_key_survives_an_immediate_power_cut() {
         };
         rig.cut();
         expected.push(created.public_key);
+
         let secret = SecretKey::generate(curve).unwrap();
         let imported: NewKey = {
             let mut token = rig.tokens.open("one").await;
@@ -70,9 +71,13 @@ async fn a_new_key_survives_an_immediate_power_cut() {
         };
         rig.cut();
         expected.push(imported.public_key);
-        let there = rig.keys("one").await;
-        assert_eq!(there.len(), expected.len());
-        assert!(expected.iter().all(|key| there.contains(key)), "{curve}");
+
+        let surviving = rig.keys("one").await;
+        assert_eq!(surviving.len(), expected.len());
+        assert!(
+            expected.iter().all(|key| surviving.contains(key)),
+            "{curve}"
+        );
     }
 }
 
@@ -82,22 +87,25 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.tokens.initialize("two").await.unwrap();
+
     let (source, copy) = {
-        let mut one = rig.tokens.open("one").await;
-        let mut two = rig.tokens.open("two").await;
-        let source = one
+        let mut sender = rig.tokens.open("one").await;
+        let mut receiver = rig.tokens.open("two").await;
+        let source = sender
             .generate(Curve::P256, &named("key"), true)
             .await
             .unwrap();
-        let request = two.request().await.unwrap();
+        let request = receiver.request().await.unwrap();
         rig.cut();
-        let mut one = rig.tokens.open("one").await;
-        let mut two = rig.tokens.open("two").await;
-        let wrapped = one.send(request, &named("key")).await.unwrap();
-        let copy = two.receive(wrapped, &named("key")).await.unwrap();
+
+        let mut sender = rig.tokens.open("one").await;
+        let mut receiver = rig.tokens.open("two").await;
+        let wrapped = sender.send(request, &named("key")).await.unwrap();
+        let copy = receiver.receive(wrapped, &named("key")).await.unwrap();
         (source, copy)
     };
     rig.cut();
+
     assert_eq!(copy.public_key, source.public_key);
     assert_eq!(rig.keys("two").await, [copy.public_key]);
     assert_eq!(rig.keys("one").await, [source.public_key]);
@@ -109,6 +117,7 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
 async fn a_power_cut_loses_a_key_that_other_programs_made() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
+
     let launch = rig.tokens.launch();
     let created = test_kit::command("pkcs11-tool")
         .arg("--module")
@@ -127,6 +136,7 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
         .unwrap();
     assert!(created.status.success(), "{created:?}");
     assert_eq!(rig.keys("one").await.len(), 1);
+
     rig.cut();
     assert_eq!(rig.keys("one").await, []);
 }

@@ -13,9 +13,11 @@ async fn a_sealed_secret_is_never_stored_in_plaintext_r32() {
     let mut token = tokens.create("one").await;
     token.make_sealing_key("seal").await.unwrap();
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
+
     let again = tokens.open("one").await;
     let opened = again.unseal("seal", "tz4", &sealed).await.unwrap();
     assert_eq!(opened.as_slice(), SECRET);
+
     let files = tokens
         .files()
         .into_iter()
@@ -34,6 +36,7 @@ async fn a_sealed_secret_opens_only_unchanged_in_its_own_token() {
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
     let mut other = tokens.create("two").await;
     other.make_sealing_key("seal").await.unwrap();
+
     let mut rejected = vec![
         other.unseal("seal", "tz4", &sealed).await,
         token.unseal("seal", "tz3", &sealed).await,
@@ -44,9 +47,10 @@ async fn a_sealed_secret_opens_only_unchanged_in_its_own_token() {
         altered[index] ^= 1;
         rejected.push(token.unseal("seal", "tz4", &altered).await);
     }
-    for rejected in rejected {
-        assert_eq!(rejected.unwrap_err().kind, HsmErrorKind::Unusable);
+    for result in rejected {
+        assert_eq!(result.unwrap_err().kind, HsmErrorKind::Unusable);
     }
+
     // These errors do not affect the session.
     assert!(token.unseal("seal", "tz4", &sealed).await.is_ok());
 }
@@ -68,8 +72,10 @@ async fn a_sealing_key_is_created_once() {
     let mut token = tokens.create("one").await;
     let missing = token.seal("seal", "tz4", SECRET).await.unwrap_err();
     assert!(missing.what.contains("quorate key seal"), "{missing}");
+
     token.make_sealing_key("seal").await.unwrap();
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
+
     let again = token.make_sealing_key("seal").await.unwrap_err();
     assert!(again.what.contains("nothing is overwritten"), "{again}");
     assert!(token.unseal("seal", "tz4", &sealed).await.is_ok());

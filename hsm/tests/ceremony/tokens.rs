@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hsm::parent::{Ceremony, LaunchConfig, LoginLock, PinStore, Timeouts, TokenConfig, initialize};
 use hsm::{KeyName, Pin, Token, TokenName};
+use shim_faults::FaultRules;
 use tempfile::TempDir;
 
 pub(crate) const PIN: &[u8] = b"1234-user";
@@ -27,22 +28,25 @@ impl PinStore for RightPin {
     fn read(&self) -> Result<Pin, String> {
         Ok(Pin::new(PIN))
     }
+
     fn was_rejected(&self, _token: &Token, _pin: &Pin) -> Result<bool, String> {
         Ok(false)
     }
+
     fn lock_login(&self, _token: &Token) -> Result<LoginLock, String> {
         Ok(LoginLock::Acquired(Box::new(())))
     }
+
     fn reject(&self, _token: &Token, _pin: &Pin) -> Result<(), String> {
         Err("the PIN of a test is right".to_owned())
     }
+
     fn clear_rejected(&self) -> Result<(), String> {
         Ok(())
     }
 }
 
 impl Tokens {
-    /// Skips the test without SoftHSM.
     pub(crate) fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         Self::with(home.path().join("tokens"), home)
@@ -82,7 +86,8 @@ impl Tokens {
     }
 
     pub(crate) async fn initialize(&self, label: &str) -> Result<Token, hsm::HsmError> {
-        let (so_pin, pin) = (Pin::new(SO_PIN), Pin::new(PIN));
+        let so_pin = Pin::new(SO_PIN);
+        let pin = Pin::new(PIN);
         initialize(&self.launch(), &self.module, label, &so_pin, &pin).await
     }
 
@@ -119,20 +124,33 @@ impl Tokens {
 
     /// Returns all files of all tokens.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
-        let mut all = Vec::new();
-        collect(&self.dir(), &mut all);
-        all
+        let mut files = Vec::new();
+        collect_files(&self.dir(), &mut files);
+        files
     }
 }
 
-fn collect(dir: &Path, all: &mut Vec<PathBuf>) {
+fn collect_files(dir: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => collect(&path, all),
-            false => all.push(path),
+        if path.is_dir() {
+            collect_files(&path, files);
+        } else {
+            files.push(path);
         }
     }
+}
+
+/// Returns a configuration with the shim, and its fault rules.
+pub(crate) fn shimmed(tokens: &Tokens, label: &str) -> (TokenConfig, FaultRules) {
+    let faults = FaultRules::new(tokens.dir().with_file_name("faults"));
+    let mut config = tokens.config(label);
+    for (name, value) in faults.environment(&tokens.module) {
+        let value = value.into_string().unwrap();
+        config.launch.set.insert(name.to_owned(), value);
+    }
+    config.module = shim_faults::shim().unwrap();
+    (config, faults)
 }
 
 pub(crate) fn named(label: &str) -> KeyName {

@@ -21,6 +21,7 @@ async fn a_token_that_returns_signs_again_r28() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
+
     let gone = Instant::now();
     token.unplug();
     let status = wait_for_status(&module, "error", |status| status.error.is_some()).await;
@@ -29,6 +30,7 @@ async fn a_token_that_returns_signs_again_r28() {
     wait_for_error(&module, "was not found").await;
     let rejected = sign_and_verify(&module, key).await.unwrap_err();
     assert!(rejected.what.contains("was not found"), "{rejected}");
+
     token.plug_in();
     let back = Instant::now();
     wait_until_ready(&module).await;
@@ -41,6 +43,7 @@ async fn a_token_that_returns_signs_again_r28() {
 async fn no_pin_is_tried_before_a_late_token_appears_r28() {
     let token = Token::new();
     token.unplug();
+
     let module = token.start_with(token.relaxed_config());
     wait_for_error(&module, "was not found").await;
     wait_for("five tries", WAIT_TIMEOUT, async || {
@@ -49,6 +52,7 @@ async fn no_pin_is_tried_before_a_late_token_appears_r28() {
     .await
     .unwrap();
     assert_eq!(token.faults.calls("C_Login"), 0);
+
     token.plug_in();
     let back = Instant::now();
     wait_until_ready(&module).await;
@@ -75,8 +79,10 @@ async fn the_error_of_a_missing_token_is_reported_once_r28() {
             FaultAction::Return("CKR_DEVICE_REMOVED".into()),
         ),
     );
+
     let module = token.start_with(token.relaxed_config());
     wait_for_error(&module, "was not found").await;
+
     let mut status = module.status();
     status.borrow_and_update();
     let tries = token.process_count();
@@ -94,6 +100,7 @@ async fn a_hung_signature_times_out_r30() {
     let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::Secp256k1);
+
     token.fail_once("C_Sign", FaultAction::DelayMs(60_000));
     let started = Instant::now();
     let late = sign_and_verify(&module, key).await.unwrap_err();
@@ -103,6 +110,7 @@ async fn a_hung_signature_times_out_r30() {
         started.elapsed()
     );
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
+
     wait_until_signing(&module, key).await;
     wait_for("a new process", WAIT_TIMEOUT, async || {
         token.process_count() >= 2
@@ -116,20 +124,24 @@ async fn a_hung_signature_times_out_r30() {
 #[ignore = "needs SoftHSM"]
 async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
     let token = Token::new();
-    // All four hang before the first of them is late.
+    // The long timeout lets all four sessions hang before the first request is overdue.
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
     token.faults.add(
         "C_Sign",
         &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
     );
+
     for used in 1..=4 {
-        let gone = sign_and_verify(&module, key);
+        let hang = wait_for("a hang", WAIT_TIMEOUT, async || {
+            token.faults.used("C_Sign") == used
+        });
         tokio::select! {
-            _ = gone => panic!("it should hang"),
-            hung = wait_for("a hang", WAIT_TIMEOUT, async || token.faults.used("C_Sign") == used) => hung.unwrap(),
+            _ = sign_and_verify(&module, key) => panic!("it should hang"),
+            result = hang => result.unwrap(),
         }
     }
+
     wait_for("a new process", WAIT_TIMEOUT, async || {
         token.process_count() >= 2
     })
@@ -151,6 +163,7 @@ async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
         let token = Token::new();
         let module = token.ready().await;
         let key = key(&module, Curve::P256);
+
         token.fail_once(function, FaultAction::Hang);
         let lost = match function {
             "C_Initialize" => "CKR_DEVICE_ERROR",
@@ -158,6 +171,7 @@ async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
         };
         token.fail_once("C_Sign", FaultAction::Return(lost.into()));
         sign_and_verify(&module, key).await.unwrap_err();
+
         wait_for(function, WAIT_TIMEOUT, async || {
             token.faults.used(function) == 1
         })
@@ -173,9 +187,11 @@ async fn an_idle_module_that_hangs_is_replaced_r30() {
     let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::P256);
+
     token.fail_once("C_GetSessionInfo", FaultAction::Hang);
     let status = wait_for_status(&module, "error", |status| status.error.is_some()).await;
     assert_eq!(status.error.unwrap().kind, HsmErrorKind::TimedOut);
+
     wait_until_ready(&module).await;
     wait_until_signing(&module, key).await;
     assert!(token.process_count() >= 2);
@@ -187,12 +203,14 @@ async fn a_check_that_hangs_does_not_delay_reconnecting_r28() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::P256);
+
     token.fail_once("C_GetSessionInfo", FaultAction::Hang);
     wait_for("a hang", WAIT_TIMEOUT, async || {
         token.faults.used("C_GetSessionInfo") == 1
     })
     .await
     .unwrap();
+
     token.fail_once("C_Sign", FaultAction::Return("CKR_DEVICE_ERROR".into()));
     sign_and_verify(&module, key).await.unwrap();
 }
@@ -203,12 +221,14 @@ async fn a_module_crash_fails_no_request_r28() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Ed25519);
+
     for (function, processes) in [("C_Sign", 2), ("C_SignInit", 3)] {
         token.fail_once(function, FaultAction::Crash);
         sign_and_verify(&module, key).await.unwrap();
         assert_eq!(token.faults.used(function), 1);
         assert_eq!(token.process_count(), processes);
     }
+
     token.fail_once("C_GetSessionInfo", FaultAction::Crash);
     wait_for("a crash without a request", WAIT_TIMEOUT, async || {
         token.process_count() >= 4
@@ -224,12 +244,15 @@ async fn a_module_that_always_crashes_restarts_with_backoff_r28() {
     let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::P256);
+
     token
         .faults
         .add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
     sign_and_verify(&module, key).await.unwrap_err();
     wait_for_error(&module, "ended").await;
-    let (started, before) = (Instant::now(), token.process_count());
+
+    let started = Instant::now();
+    let before = token.process_count();
     wait_for("three more tries", WAIT_TIMEOUT, async || {
         token.process_count() >= before + 3
     })
@@ -240,6 +263,7 @@ async fn a_module_that_always_crashes_restarts_with_backoff_r28() {
         "{:?}",
         started.elapsed()
     );
+
     token.faults.remove("crash");
     wait_until_ready(&module).await;
     wait_until_signing(&module, key).await;
@@ -250,10 +274,12 @@ async fn a_module_that_always_crashes_restarts_with_backoff_r28() {
 async fn a_missing_module_is_named_and_loaded_once_it_exists() {
     let token = Token::new();
     let mut config = token.relaxed_config();
-    let (real, path) = (config.module.clone(), token.path().join("module.so"));
+    let real = config.module.clone();
+    let path = token.path().join("module.so");
     config.module.clone_from(&path);
     let module = token.start_with(config);
     wait_for_error(&module, "module.so").await;
+
     std::os::unix::fs::symlink(real, path).unwrap();
     wait_until_ready(&module).await;
     sign_and_verify(&module, key(&module, Curve::P256))

@@ -18,6 +18,7 @@ async fn a_different_key_under_a_known_name_is_rejected_r29() {
     let other = SecretKey::generate(Curve::P256).unwrap();
     let mut config = token.relaxed_config();
     config.keys[0].public_key_hash = Some(other.public_key().hash());
+
     let module = token.start_with(config);
     let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
@@ -30,6 +31,7 @@ async fn a_different_key_under_a_known_name_is_rejected_r29() {
         "{}",
         rejected.reason
     );
+
     for curve in [Curve::Secp256k1, Curve::Ed25519] {
         sign_and_verify(&module, key(&module, curve)).await.unwrap();
     }
@@ -42,6 +44,7 @@ async fn a_public_key_of_another_private_key_is_rejected_r29() {
     token.generate(5, "EC:prime256v1");
     token.tool(&["--delete-object", "--type", "pubkey", "--id", "01"]);
     token.tool(&["--set-id", "01", "--type", "pubkey", "--id", "05"]);
+
     let module = token.start_with(token.relaxed_config());
     let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
@@ -57,35 +60,34 @@ async fn a_missing_or_ambiguous_key_is_rejected_r41() {
     token.generate(1, "EC:prime256v1");
     let mut config = token.relaxed_config();
     config.keys.push(wanted(9));
+
     let module = token.start_with(config);
     let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
-    let [two, none] = &status.rejected[..] else {
+
+    let [ambiguous, missing] = &status.rejected[..] else {
         panic!("{status:?}")
     };
-    assert_eq!(two.name, wanted(1).name);
-    assert!(two.reason.contains("2 private keys"), "{}", two.reason);
-    assert_eq!(none.name, wanted(9).name);
-    assert!(none.reason.contains("no private key"), "{}", none.reason);
+    assert_eq!(ambiguous.name, wanted(1).name);
+    assert!(ambiguous.reason.contains("2 private keys"), "{ambiguous:?}");
+    assert_eq!(missing.name, wanted(9).name);
+    assert!(missing.reason.contains("no private key"), "{missing:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn without_names_all_keys_that_can_sign_are_found_r41() {
     let token = Token::new();
-    let make = |kind, id, label| {
-        let arguments = [
-            "--keypairgen",
-            "--key-type",
-            kind,
-            "--id",
-            id,
-            "--label",
-            label,
-        ];
-        token.tool(&[&arguments[..], &["--always-auth"]].concat());
-    };
-    make("EC:prime256v1", "06", "asks");
+    token.tool(&[
+        "--keypairgen",
+        "--key-type",
+        "EC:prime256v1",
+        "--id",
+        "06",
+        "--label",
+        "asks",
+        "--always-auth",
+    ]);
     token.tool(&[
         "--keypairgen",
         "--key-type",
@@ -95,32 +97,35 @@ async fn without_names_all_keys_that_can_sign_are_found_r41() {
         "--label",
         "long",
     ]);
-    // The first key may not sign its challenge.
+
+    // The token refuses the first key's challenge.
     token.fail_once(
         "C_SignInit",
         FaultAction::Return("CKR_KEY_FUNCTION_NOT_PERMITTED".into()),
     );
+
     let mut config = token.relaxed_config();
     config.keys.clear();
     let module = token.start_with(config);
     let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
-    let reason: Vec<_> = status
+
+    let reasons: Vec<_> = status
         .rejected
         .iter()
-        .map(|it| it.reason.as_str())
+        .map(|key| key.reason.as_str())
         .collect();
-    for words in [
+    for expected in [
         "CKA_ALWAYS_AUTHENTICATE",
         "CKA_EC_PARAMS",
         "CKR_KEY_FUNCTION_NOT_PERMITTED",
     ] {
         assert!(
-            reason.iter().any(|reason| reason.contains(words)),
-            "{words}: {reason:?}"
+            reasons.iter().any(|reason| reason.contains(expected)),
+            "{expected}: {reasons:?}"
         );
     }
-    assert_eq!(reason.len(), 3, "{reason:?}");
+    assert_eq!(reasons.len(), 3, "{reasons:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,6 +135,7 @@ async fn without_names_two_keys_with_one_name_are_rejected_r41() {
     token.generate(1, "EC:prime256v1");
     let mut config = token.relaxed_config();
     config.keys.clear();
+
     let module = token.start_with(config);
     let status = wait_until_ready(&module).await;
     assert_eq!(status.keys.len(), 2, "{status:?}");
@@ -149,11 +155,13 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
     let secp256k1 = key(&module, Curve::Secp256k1);
     let kept = token.path().join("kept");
     copy(&token.path().join("tokens"), &kept);
+
     token.unplug();
     wait_for_status(&module, "error", |status| status.error.is_some()).await;
     token.delete(1);
     token.generate(1, "EC:prime256v1");
     token.plug_in();
+
     let status = wait_for_status(&module, "a rejected key", |status| {
         !status.rejected.is_empty() && status.error.is_none()
     })
@@ -165,6 +173,7 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
     );
     assert!(sign_and_verify(&module, p256).await.is_err());
     sign_and_verify(&module, secp256k1).await.unwrap();
+
     // The right token returns.
     token.unplug();
     wait_for_status(&module, "error", |status| status.error.is_some()).await;
@@ -192,6 +201,7 @@ async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
     });
     let module = token.start_with(config);
     assert_eq!(wait_until_ready(&module).await.rejected.len(), 1);
+
     token.tool(&[
         "--keypairgen",
         "--key-type",
@@ -201,6 +211,7 @@ async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
         "--label",
         "late",
     ]);
+
     reload(&module);
     let status = wait_for_status(&module, "the late key", |status| status.keys.len() == 4).await;
     assert!(status.rejected.is_empty(), "{status:?}");
@@ -219,18 +230,22 @@ fn copy(from: &Path, to: &Path) {
 async fn a_refresh_completes_only_after_the_status_is_updated_r28() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
-    let refresh = async |what: &str| {
+    let refresh = async |situation: &str| {
         let done = module.refresh();
         let done = tokio::task::spawn_blocking(move || done.recv_timeout(WAIT_TIMEOUT));
-        done.await.unwrap().expect(what);
+        done.await.unwrap().expect(situation);
         module.status().borrow().clone()
     };
-    assert_eq!(refresh("all is works").await.keys.len(), 3);
+
+    assert_eq!(refresh("everything works").await.keys.len(), 3);
+
     token.delete(1);
     let without = refresh("a key is gone").await;
     assert_eq!((without.keys.len(), without.rejected.len()), (2, 1));
+
     token.unplug();
     assert!(refresh("the token is away").await.error.is_some());
+
     token.plug_in();
     let back = refresh("the token is back").await;
     assert_eq!((back.error, back.keys.len()), (None, 2));

@@ -1,4 +1,4 @@
-//! The parent and the module process with SoftHSM. One program, because linking it takes long.
+//! Tests signing and recovery against SoftHSM. The tests share one binary to save link time.
 
 #![allow(
     clippy::arithmetic_side_effects,

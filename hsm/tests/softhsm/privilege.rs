@@ -16,17 +16,20 @@ use crate::token::{Token, wait_until_ready};
 async fn a_module_process_has_only_what_it_needs_r32() {
     let token = Token::with_pin(b"secret pin of 1234");
     let held = fs::File::open(token.path().join("softhsm2.conf")).unwrap();
-    // `PATH` replaces a variable with a secret, because a test cannot set one.
+
+    // `PATH` stands in for a secret variable, because a test can't safely set one.
     let mut config = token.relaxed_config();
     config.launch.remove.insert("PATH".to_owned());
     let other = token.ready_relaxed().await;
     let module = token.start_with(config);
     wait_until_ready(&module).await;
+
     let child = PathBuf::from(format!("/proc/{}", newest_pid(&token)));
     let read =
         |name: &str| String::from_utf8_lossy(&fs::read(child.join(name)).unwrap()).into_owned();
     let status = read("status");
     assert!(status.contains("NoNewPrivs:\t1"), "{status}");
+
     let limits = read("limits");
     let core = limits
         .lines()
@@ -55,6 +58,7 @@ async fn a_module_process_has_only_what_it_needs_r32() {
         !environment.contains("secret pin"),
         "the PIN is in its environment"
     );
+
     let open = files(&child.join("fd"));
     let sockets: BTreeSet<_> = open
         .iter()
@@ -66,6 +70,7 @@ async fn a_module_process_has_only_what_it_needs_r32() {
         !ours.contains(sockets.first().unwrap().as_str()),
         "its end of the socket is ours too"
     );
+
     let conf = token.path().join("softhsm2.conf").display().to_string();
     assert!(ours.contains(&conf) && !open.contains(&conf), "{open:?}");
     drop((held, other));
@@ -84,18 +89,21 @@ async fn its_own_user_cannot_trace_a_module_process_r32() {
         let module = token.path().join("module.so");
         fs::copy(&config.module, &module).unwrap();
         config.module = module;
-        let made = Command::new("chmod")
+        let chmod = Command::new("chmod")
             .args(["-R", "a+rwX"])
             .arg(token.path())
             .status();
-        assert!(made.unwrap().success());
+        assert!(chmod.unwrap().success());
+
         config.launch.program = "setpriv".into();
         config.launch.arguments = ["--reuid=65534", "--clear-groups"].map(Into::into).to_vec();
         config.launch.arguments.push(program.into());
     }
+
     let module = token.start_with(config);
     wait_until_ready(&module).await;
-    // The files in /proc of a process that is not dumpable belong to root.
+
+    // If a process isn't dumpable, its files in /proc belong to root.
     let child = fs::metadata(format!("/proc/{}/environ", token.pid())).unwrap();
     assert_eq!(child.uid(), 0);
     let status = fs::read_to_string(format!("/proc/{}/status", token.pid())).unwrap();
@@ -112,8 +120,9 @@ fn newest_pid(token: &Token) -> u32 {
 
 /// Returns the open files of a process.
 fn files(dir: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(dir)
+    fs::read_dir(dir)
         .unwrap()
-        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
-    entries.map(|file| file.display().to_string()).collect()
+        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok())
+        .map(|file| file.display().to_string())
+        .collect()
 }

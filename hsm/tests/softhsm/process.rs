@@ -1,4 +1,4 @@
-//! The process that holds a module ends with its parent, and is replaced when it is late (R30).
+//! A module process exits with its parent, and is replaced when it stops responding (R30).
 
 use std::fs;
 use std::path::Path;
@@ -16,16 +16,16 @@ use crate::token::{
     Token, WAIT_TIMEOUT, key, sign_and_verify, wait_for_error, wait_until_ready, wait_until_signing,
 };
 
-/// The variable with the path of the token for [`parent`].
+/// The environment variable that passes the token's directory to [`subprocess_main`].
 const HOME: &str = "QUORATE_TEST_HOME";
 
-/// The variable with the number of signatures that hang in [`parent`].
+/// The environment variable that tells [`subprocess_main`] how many signatures should hang.
 const HANGS: &str = "QUORATE_TEST_HANGS";
 
 /// How long a killed process may take to end, on a slow machine.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Not a test: the process that another test starts and kills.
+/// Acts as a node. Another test runs this as a subprocess and then kills it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "only runs as a child of other tests"]
 async fn subprocess_main() {
@@ -40,6 +40,7 @@ async fn subprocess_main() {
     let module = Arc::new(token.start_with(config));
     wait_until_ready(&module).await;
     let key = key(&module, Curve::P256);
+
     if hangs > 0 {
         token
             .faults
@@ -49,6 +50,7 @@ async fn subprocess_main() {
         let module = Arc::clone(&module);
         tokio::spawn(async move { sign_and_verify(&module, key).await });
     }
+
     println!("ready");
     std::future::pending::<()>().await;
 }
@@ -82,6 +84,7 @@ fn a_module_process_exits_with_its_parent_even_if_it_hangs_r30() {
         .unwrap();
         let child = token.pid();
         assert!(is_running(child));
+
         parent.kill().unwrap();
         parent.wait().unwrap();
         wait_for_blocking("the end of the child", Duration::from_secs(1), || {
@@ -105,6 +108,7 @@ async fn dropping_a_module_kills_its_process() {
     })
     .await
     .unwrap();
+
     let child = token.pid();
     drop(module);
     wait_for_blocking("the end of the child", EXIT_TIMEOUT, || !is_running(child)).unwrap();
@@ -116,13 +120,15 @@ async fn a_killed_idle_process_is_replaced() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Ed25519);
+
     signal(token.pid(), Signal::KILL);
     wait_for("a new process", WAIT_TIMEOUT, async || {
         token.process_count() == 2
     })
     .await
     .unwrap();
-    // SoftHSM writes its token during the login, and loses it if it is killed then.
+
+    // Wait for the login to finish. SoftHSM rewrites the token then, and a kill could destroy it.
     wait_until_signing(&module, key).await;
     signal(token.pid(), Signal::KILL);
     // A request that finds the process gone is signed too.
@@ -135,6 +141,7 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
     let token = Token::new();
     let module = Arc::new(token.ready_relaxed().await);
     let key = key(&module, Curve::P256);
+
     token.faults.add(
         "hang",
         &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
@@ -150,10 +157,12 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
     })
     .await
     .unwrap();
+
     signal(token.pid(), Signal::KILL);
     for task in tasks {
         task.await.unwrap().unwrap();
     }
+
     // Each of the four requests asked to reconnect, and one reconnect was enough.
     sign_and_verify(&module, key).await.unwrap();
     assert_eq!(
@@ -167,10 +176,13 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
 async fn a_stopped_process_is_replaced_r30() {
     let token = Token::new();
     let module = token.ready().await;
-    let (child, key) = (token.pid(), key(&module, Curve::P256));
+    let child = token.pid();
+    let key = key(&module, Curve::P256);
+
     signal(child, Signal::STOP);
     let late = sign_and_verify(&module, key).await.unwrap_err();
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
+
     wait_until_signing(&module, key).await;
     wait_for_blocking("the end of the stopped one", EXIT_TIMEOUT, || {
         !is_running(child)
@@ -207,6 +219,7 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
         })
         .unwrap();
     }
+
     let mut config = token.config();
     config.launch.program = "/nonexistent/quorate".into();
     wait_for_error(
@@ -216,7 +229,7 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
     .await;
 }
 
-/// Returns whether a process runs. A zombie does not.
+/// Returns whether the process exists and isn't a zombie.
 fn is_running(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat

@@ -44,12 +44,14 @@ async fn a_request_that_loses_its_session_is_signed_r28() {
     let key = key(&module, Curve::Secp256k1);
     let mut status = module.status();
     status.borrow_and_update();
+
     for function in ["C_Sign", "C_SignInit"] {
         for code in SESSION_ERRORS {
             token.fail_once(function, FaultAction::Return(code.into()));
-            let asked = Instant::now();
+            let started = Instant::now();
             let signed = sign_and_verify(&module, key).await;
-            let took = asked.elapsed();
+            let took = started.elapsed();
+
             assert!(signed.is_ok(), "{function} {code}: {signed:?}");
             assert_eq!(token.faults.used(function), 1);
             assert_eq!(token.process_count(), 1, "{function} {code}");
@@ -64,6 +66,7 @@ async fn a_request_that_loses_its_device_is_signed_r28() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
+
     let mut processes = 1;
     for function in ["C_Sign", "C_SignInit"] {
         for code in DEVICE_ERRORS {
@@ -82,6 +85,7 @@ async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Ed25519);
+
     for lost in ["CKR_SESSION_HANDLE_INVALID", "CKR_DEVICE_ERROR"] {
         for function in [
             "C_GetTokenInfo",
@@ -109,6 +113,7 @@ async fn already_logged_in_counts_as_logged_in_r28() {
     // The device logs in, and reports that it was logged in before.
     let already = FaultAction::ReturnAfter("CKR_USER_ALREADY_LOGGED_IN".into());
     token.fail_once("C_Login", already);
+
     let module = token.ready_relaxed().await;
     sign_and_verify(&module, key(&module, Curve::P256))
         .await
@@ -127,21 +132,25 @@ async fn requests_that_fail_together_cause_one_reconnect_r28() {
     let token = Token::new();
     let module = Arc::new(token.ready_relaxed().await);
     let key = key(&module, Curve::P256);
+
     for (code, replaced) in [("CKR_SESSION_HANDLE_INVALID", 0), ("CKR_DEVICE_ERROR", 1)] {
-        let (logins, processes) = (token.faults.calls("C_Login"), token.process_count());
+        let logins = token.faults.calls("C_Login");
+        let processes = token.process_count();
+
         // One failure is enough: the other requests lose their session with it.
         token.fail_once("C_SignInit", FaultAction::Return(code.into()));
-        let all: Vec<_> = (0..16)
+        let tasks: Vec<_> = (0..16)
             .map(|_| {
                 let module = Arc::clone(&module);
                 tokio::spawn(async move { sign_and_verify(&module, key).await })
             })
             .collect();
-        let mut refusals = Vec::new();
-        for task in all {
-            refusals.extend(task.await.unwrap().err());
+        let mut errors = Vec::new();
+        for task in tasks {
+            errors.extend(task.await.unwrap().err());
         }
-        assert_eq!(refusals, [], "{code}");
+
+        assert_eq!(errors, [], "{code}");
         assert_eq!(token.faults.calls("C_Login") - logins, 1, "{code}");
         assert_eq!(token.process_count() - processes, replaced, "{code}");
     }
@@ -153,6 +162,7 @@ async fn signing_again_after_an_error_returns_one_signature_r31() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::Secp256k1);
+
     for code in ["CKR_DEVICE_ERROR", "CKR_SESSION_HANDLE_INVALID"] {
         token.fail_once("C_Sign", FaultAction::ReturnAfter(code.into()));
         sign_and_verify(&module, key).await.unwrap();
@@ -173,6 +183,7 @@ async fn an_idle_module_notices_a_lost_login_r28() {
     let module = token.ready_relaxed().await;
     let key = key(&module, Curve::P256);
     let logins = token.faults.calls("C_Login");
+
     token.fail_once(
         "C_GetSessionInfo",
         FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()),
@@ -182,6 +193,7 @@ async fn an_idle_module_notices_a_lost_login_r28() {
     })
     .await
     .unwrap();
+
     wait_until_signing(&module, key).await;
     assert_eq!(token.process_count(), 1);
 }
@@ -191,11 +203,13 @@ async fn an_idle_module_notices_a_lost_login_r28() {
 async fn a_request_for_a_missing_key_does_not_cause_a_reconnect() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
+
     let other = tezos::SecretKey::generate(Curve::P256).unwrap();
     let error = sign_and_verify(&module, other.public_key().hash())
         .await
         .unwrap_err();
     assert_eq!(error.kind, hsm::HsmErrorKind::Unusable);
+
     sign_and_verify(&module, key(&module, Curve::P256))
         .await
         .unwrap();
@@ -212,28 +226,34 @@ async fn a_refresh_fails_no_request() {
     let module = Arc::new(token.ready_relaxed().await);
     let mut status = module.status();
     status.borrow_and_update();
-    let looking = Arc::new(AtomicBool::new(true));
-    let asked: [Arc<AtomicUsize>; 3] = Default::default();
-    let all: Vec<_> = [Curve::P256, Curve::Secp256k1, Curve::Ed25519]
-        .into_iter()
-        .zip(asked.clone())
-        .map(|(curve, asked)| {
-            let (key, module) = (key(&module, curve), Arc::clone(&module));
-            let looking = Arc::clone(&looking);
-            tokio::spawn(async move {
-                let mut refusals = Vec::new();
-                while asked.load(Ordering::Relaxed) < 50 || looking.load(Ordering::Relaxed) {
-                    if let Err(error) = sign_and_verify(&module, key).await {
-                        refusals.push(error);
-                        tokio::time::sleep(Duration::from_millis(5)).await;
-                    }
-                    asked.fetch_add(1, Ordering::Relaxed);
+
+    // Sign continuously with every key until the refreshes are over.
+    let refreshing = Arc::new(AtomicBool::new(true));
+    let counters: [Arc<AtomicUsize>; 3] = Default::default();
+    let mut tasks = Vec::new();
+    let curves = [Curve::P256, Curve::Secp256k1, Curve::Ed25519];
+    for (curve, counter) in curves.into_iter().zip(counters.clone()) {
+        let key = key(&module, curve);
+        let module = Arc::clone(&module);
+        let refreshing = Arc::clone(&refreshing);
+        tasks.push(tokio::spawn(async move {
+            let mut errors = Vec::new();
+            while counter.load(Ordering::Relaxed) < 50 || refreshing.load(Ordering::Relaxed) {
+                if let Err(error) = sign_and_verify(&module, key).await {
+                    errors.push(error);
+                    tokio::time::sleep(Duration::from_millis(5)).await;
                 }
-                refusals
-            })
-        })
-        .collect();
-    let so_far = || asked.each_ref().map(|asked| asked.load(Ordering::Relaxed));
+                counter.fetch_add(1, Ordering::Relaxed);
+            }
+            errors
+        }));
+    }
+    let request_counts = || {
+        counters
+            .each_ref()
+            .map(|counter| counter.load(Ordering::Relaxed))
+    };
+
     let mut slowest = Duration::ZERO;
     for _ in 0..5 {
         let started = Instant::now();
@@ -243,10 +263,11 @@ async fn a_refresh_fails_no_request() {
         let took = started.elapsed();
         slowest = slowest.max(took);
         assert_reported_only_if_slow(&module, &mut status, took).await;
-        // A request survives only as many refreshes as it has tries.
-        let before = so_far();
+
+        // Each refresh can cost a request one of its attempts, so let the current ones finish.
+        let before = request_counts();
         wait_for("the end of each request", WAIT_TIMEOUT, async || {
-            so_far()
+            request_counts()
                 .iter()
                 .zip(before)
                 .all(|(now, before)| *now > before)
@@ -254,13 +275,14 @@ async fn a_refresh_fails_no_request() {
         .await
         .unwrap();
     }
-    looking.store(false, Ordering::Relaxed);
-    for task in all {
-        let refusals = task.await.unwrap();
-        // A new request fails immediately after an error was reported.
+
+    refreshing.store(false, Ordering::Relaxed);
+    for task in tasks {
+        let errors = task.await.unwrap();
+        // New requests are allowed to fail only if a refresh outlasted the grace period.
         assert!(
-            refusals.is_empty() || slowest >= GRACE,
-            "{slowest:?}: {refusals:?}"
+            errors.is_empty() || slowest >= GRACE,
+            "{slowest:?}: {errors:?}"
         );
     }
     assert!(token.faults.calls("C_Login") >= 6);

@@ -20,11 +20,12 @@ async fn all_curves_sign_with_a_low_s() {
     for (_, curve, _) in CURVES {
         let key = key(&module, curve);
         let public_key = module.status().borrow().keys[&key].clone();
+
         let digest = *tezos::Digest::of(b"the same message").as_bytes();
         let mut seen = BTreeSet::new();
         for _ in 0..200 {
             let signature = module.sign(key, digest).await.unwrap();
-            // Only a low s is valid. A token returns a high one every second time.
+            // Only a low s is valid, and the token returns a high one about half of the time.
             public_key.verify(b"the same message", &signature).unwrap();
             assert_eq!(signature.as_raw().len(), 64);
             seen.insert(signature.as_raw().to_vec());
@@ -44,10 +45,12 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
     let public_key = module.status().borrow().keys[&key].clone();
     let other = self::key(&module, Curve::P256);
     sign_and_verify(&module, other).await.unwrap();
+
     token.fail_once("C_Sign", FaultAction::WrongSignature);
     let digest = *tezos::Digest::of(b"message").as_bytes();
     let wrong = module.sign(key, digest).await.unwrap();
     assert!(public_key.verify(b"message", &wrong).is_err());
+
     let signatures = token.faults.calls("C_Sign");
     module.report_bad_signature(key);
     wait_for("a new process", WAIT_TIMEOUT, async || {
@@ -58,6 +61,7 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
     wait_until_signing(&module, key).await;
     // Three challenges and one request.
     assert_eq!(token.faults.calls("C_Sign"), signatures + 4);
+
     // A signature of the previous process says nothing about the new one.
     module.report_bad_signature(other);
     sign_and_verify(&module, other).await.unwrap();
@@ -69,6 +73,7 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
 async fn keys_with_invalid_signatures_are_rejected_r29() {
     let token = Token::new();
     let module = token.ready_relaxed().await;
+
     token.faults.add(
         "wrong",
         &FaultRule::new("C_Sign", FaultAction::WrongSignature),
@@ -79,6 +84,7 @@ async fn keys_with_invalid_signatures_are_rejected_r29() {
     })
     .await;
     assert!(status.keys.is_empty(), "{status:?}");
+
     token.faults.remove("wrong");
     reload(&module);
     wait_for_status(&module, "all keys", |status| status.keys.len() == 3).await;
@@ -90,6 +96,7 @@ async fn four_sessions_sign_64_simultaneous_requests() {
     let token = Token::new();
     let module = std::sync::Arc::new(token.ready_relaxed().await);
     let key = key(&module, Curve::P256);
+
     let before = token.faults.calls("C_OpenSession");
     let tasks: Vec<_> = (0..64)
         .map(|_| {
@@ -100,6 +107,7 @@ async fn four_sessions_sign_64_simultaneous_requests() {
     for task in tasks {
         task.await.unwrap();
     }
+
     assert_eq!(token.process_count(), 1);
     assert_eq!(
         token.faults.calls("C_OpenSession"),
@@ -117,7 +125,8 @@ async fn a_slow_module_is_not_replaced_r30() {
     let module = std::sync::Arc::new(token.start_with(config));
     wait_until_ready(&module).await;
     let key = key(&module, Curve::P256);
-    // Four at the same time, one second each: most of 24 requests exceed their three seconds.
+
+    // With four sessions and one second per signature, most of the 24 requests time out.
     token.faults.add(
         "slow",
         &FaultRule::new("C_Sign", FaultAction::DelayMs(1_000)),
@@ -128,11 +137,13 @@ async fn a_slow_module_is_not_replaced_r30() {
             tokio::spawn(async move { sign_and_verify(&module, key).await.is_ok() })
         })
         .collect();
+
     let mut count = 0;
     for task in tasks {
         count += usize::from(task.await.unwrap());
     }
     assert!(count >= 4, "{count} of 24");
+
     token.faults.remove("slow");
     wait_until_signing(&module, key).await;
     assert_eq!(
@@ -142,8 +153,8 @@ async fn a_slow_module_is_not_replaced_r30() {
     );
 }
 
-/// A node replies 502 while its token may be restarting. That the token opens proves nothing: a
-/// challenge has a longer timeout than a request.
+/// A node responds with 502 while its token may be restarting. A successful reconnect must not
+/// extend that period, because a challenge has a longer timeout than a real request.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
 async fn a_token_that_opens_and_never_signs_is_not_restarting_r30() {
@@ -155,16 +166,19 @@ async fn a_token_that_opens_and_never_signs_is_not_restarting_r30() {
     wait_until_ready(&module).await;
     let key = key(&module, Curve::P256);
     wait_until_signing(&module, key).await;
+
     let late = FaultAction::DelayMs(1_000);
     token.faults.add("late", &FaultRule::new("C_Sign", late));
     sign_and_verify(&module, key).await.unwrap_err();
     assert!(module.status().borrow().may_be_restarting());
+
     let limit = Instant::now() + WAIT_TIMEOUT;
     while module.status().borrow().may_be_restarting() {
         assert!(Instant::now() < limit, "it still counts as restarting");
         wait_until_ready(&module).await;
         sign_and_verify(&module, key).await.unwrap_err();
     }
+
     token.faults.remove("late");
     wait_until_signing(&module, key).await;
     assert!(module.status().borrow().may_be_restarting());

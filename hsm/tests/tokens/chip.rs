@@ -1,4 +1,4 @@
-//! A TPM that is as slow as a chip: while it creates a key, all other commands wait.
+//! Makes a software TPM behave like a real chip, which blocks all commands while it creates a key.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::symlink;
@@ -21,10 +21,10 @@ use crate::{device, trial};
 /// `TPM_CC_Create` and `TPM_CC_CreateLoaded`.
 const CREATE: [[u8; 4]; 2] = [[0, 0, 1, 0x53], [0, 0, 1, 0x91]];
 
-/// Long enough for a node to give up a signature, and to start a new module process.
+/// Long enough for a node to time out on a signature and start a new module process.
 const KEY_CREATION_TIME: Duration = Duration::from_millis(1500);
 
-/// A relay between the resource manager and the TPM in software.
+/// A relay between the resource manager and the software TPM.
 #[derive(Clone, Default)]
 pub(crate) struct SlowTpm {
     slow: Arc<AtomicBool>,
@@ -32,11 +32,13 @@ pub(crate) struct SlowTpm {
 }
 
 impl SlowTpm {
-    /// Passes commands from the socket `chip` to the socket `tpm`. Each has its own connection.
+    /// Relays commands from the socket `chip` to the socket `tpm`, one per connection.
     pub(crate) fn serve(&self, dir: &Path) {
         symlink("tpm.ctrl", dir.join("chip.ctrl")).unwrap();
         let listener = UnixListener::bind(dir.join("chip")).unwrap();
-        let (chip, tpm) = (self.clone(), dir.join("tpm"));
+        let chip = self.clone();
+        let tpm = dir.join("tpm");
+
         thread::spawn(move || {
             for manager in listener.incoming() {
                 chip.relay(&manager.unwrap(), &tpm).ok();
@@ -51,6 +53,7 @@ impl SlowTpm {
             thread::sleep(KEY_CREATION_TIME);
             self.busy.store(false, SeqCst);
         }
+
         let mut tpm = UnixStream::connect(tpm)?;
         tpm.write_all(&command)?;
         manager.write_all(&read(&tpm)?)
@@ -76,12 +79,14 @@ async fn a_slow_tpm_creates_keys_while_a_node_is_signing_r28() {
     let name = KeyName::default();
     let mut first = trial::open(&device).await;
     first.generate(Curve::P256, &name, false).await.unwrap();
+
     let pins = Arc::new(TestPins::new(device.pin.as_bytes()));
     let mut config = device.config();
     config.timeouts.sign = Duration::from_millis(600);
     let node = Module::start(config, Arc::<TestPins>::clone(&pins));
     wait_until_ready(&node).await;
     let key = key(&node, Curve::P256);
+
     let mut token = Ceremony::open(device.config(), pins).await.unwrap();
     chip.slow.store(true, SeqCst);
     let baker = async || {
@@ -91,11 +96,13 @@ async fn a_slow_tpm_creates_keys_while_a_node_is_signing_r28() {
         let late = sign_and_verify(&node, key).await.unwrap_err();
         assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     };
+
     let (sealing, ()) = tokio::join!(token.make_sealing_key("seal"), baker());
     sealing.unwrap();
     wait_until_signing(&node, key).await;
     let sealed = token.seal("seal", "tz4", b"secret").await.unwrap();
     assert_eq!(sealed.len() * 8, 3072, "the key is weaker than it could be");
+
     let (generated, ()) = tokio::join!(token.generate(Curve::P256, &name, false), baker());
     generated.unwrap();
     wait_until_signing(&node, key).await;

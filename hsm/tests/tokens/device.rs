@@ -1,4 +1,4 @@
-//! Creates tokens, each in a separate directory. A function returns `None` if its token is not installed.
+//! Sets up each kind of token in its own temporary directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -83,9 +83,10 @@ impl Device {
         }
     }
 
-    /// Creates the token as any program does (`C_InitToken`, `C_InitPIN`).
+    /// Initializes the token through the standard `C_InitToken` and `C_InitPIN` calls.
     async fn initialized(self) -> Self {
-        let (so_pin, pin) = (Pin::new(SO_PIN.as_bytes()), Pin::new(PIN.as_bytes()));
+        let so_pin = Pin::new(SO_PIN.as_bytes());
+        let pin = Pin::new(PIN.as_bytes());
         let module = shim_faults::shim().unwrap();
         initialize(&self.launch(), &module, &self.label, &so_pin, &pin)
             .await
@@ -94,9 +95,9 @@ impl Device {
     }
 
     pub(crate) fn with_quirk(self, function: &str, action: FaultAction) -> Self {
-        // Faults have earlier names, so they come first.
+        // Rules apply in order of name, so the faults named `C_...` take precedence over this one.
         self.faults.add(
-            &format!("habit-{function}"),
+            &format!("quirk-{function}"),
             &FaultRule::new(function, action),
         );
         self
@@ -120,6 +121,7 @@ impl Device {
             command
         };
         let succeeds = |line: &str| shell(line).status().unwrap().success();
+
         test_kit::need(line.split(' ').next().unwrap());
         self.servers
             .push(shell(&format!("exec {line}")).spawn().unwrap());
@@ -139,7 +141,7 @@ pub(crate) async fn softhsm() -> Device {
     device.initialized().await
 }
 
-/// The token in `QUORATE_TOKEN`, for example an HSM on this desk. The test leaves its keys there.
+/// The token that `QUORATE_TOKEN` describes, such as a real HSM. The test leaves its keys on it.
 pub(crate) fn own() -> Option<Device> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -151,6 +153,7 @@ pub(crate) fn own() -> Option<Device> {
         #[serde(default)]
         environment: BTreeMap<String, String>,
     }
+
     let text = std::env::var("QUORATE_TOKEN").ok()?;
     let own: Own = serde_json::from_str(&text).unwrap_or_else(|error| {
         panic!(
@@ -158,6 +161,7 @@ pub(crate) fn own() -> Option<Device> {
             error.column()
         )
     });
+
     let mut device = Device::new(own.module);
     device.label = own.label;
     device.pin = own.pin;
@@ -188,7 +192,7 @@ fn library(name: &str) -> PathBuf {
     require_some(name, paths.into_iter().find(|path| path.exists()))
 }
 
-/// A TPM in software, with a resource manager as the kernel has one (`/dev/tpmrm0`).
+/// A software TPM behind a resource manager, which stands in for the kernel's `/dev/tpmrm0`.
 pub(crate) async fn tpm(chip: &SlowTpm) -> Device {
     let mut device = Device::new(library("libtpm2_pkcs11.so.1"));
     let home = device.home.path().display().to_string();
@@ -199,9 +203,11 @@ pub(crate) async fn tpm(chip: &SlowTpm) -> Device {
     ] {
         device.set.insert(name.to_owned(), value);
     }
-    let swtpm = "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl \
-                 --flags not-need-init,startup-clear";
+
+    let swtpm = "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl \
+                 type=unixio,path=tpm.ctrl --flags not-need-init,startup-clear";
     device.serve(swtpm, "test -S tpm && test -S tpm.ctrl").await;
+
     let ask =
         "dbus-send --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.ListNames";
     device
@@ -210,17 +216,19 @@ pub(crate) async fn tpm(chip: &SlowTpm) -> Device {
             ask,
         )
         .await;
+
     chip.serve(device.home.path());
     let manager = "tpm2-abrmd --session --allow-root --tcti=swtpm:path=chip";
     device.serve(manager, &format!("{ask} | grep Tabrmd")).await;
     device.initialized().await
 }
 
-/// The softokn of NSS. Its database without a password needs no login.
+/// NSS's softokn. With an empty PIN, it requires no login.
 pub(crate) fn nss(pin: &str) -> Device {
     let mut device = Device::new(library("libsoftokn3.so"));
     device.label = "NSS Certificate DB".to_owned();
     device.pin = pin.to_owned();
+
     let database = format!("sql:{}", device.home.path().display());
     let password = device.write("password", &format!("{pin}\n"));
     let made = test_kit::command("certutil")
@@ -228,6 +236,7 @@ pub(crate) fn nss(pin: &str) -> Device {
         .output()
         .unwrap();
     assert!(made.status.success(), "{made:?}");
+
     let text = format!(
         "configdir='{database}' certPrefix='' keyPrefix='' secmod='secmod.db' flags= updatedir='' \
          updateCertPrefix='' updateKeyPrefix='' updateid='' updateTokenDescription=''"

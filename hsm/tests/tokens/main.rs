@@ -1,5 +1,5 @@
-//! The same operations with every token that can be installed, and with the habits of HSMs that cannot.
-//! `make test-hsm` shows the results.
+//! Runs the same compatibility checks against every token that we can install, and against SoftHSM
+//! imitating the quirks of those that we can't. `make test-hsm` shows the results.
 
 #![allow(
     clippy::arithmetic_side_effects,
@@ -31,28 +31,31 @@ use tezos::Curve;
 
 use device::Device;
 
-/// What SoftHSM can do.
-const SOFTHSM_CAPABILITIES: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
+const SOFTHSM_CAPABILITIES: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 \
+                                    import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
 
-/// Tries everything with a token. It must be able to do what `expected` lists; a newer version may do more.
+/// Runs all checks. The token must have the `expected` capabilities, but can have more.
 async fn check(name: &str, device: Device, expected: &str) {
-    let can = trial::create_keys(&device, name).await;
-    println!("{name} can: {}", can.join(" "));
-    for ability in expected.split_whitespace() {
+    let supported = trial::create_keys(&device, name).await;
+    println!("{name} can: {}", supported.join(" "));
+    for capability in expected.split_whitespace() {
         assert!(
-            can.iter().any(|can| can.starts_with(ability)),
-            "{name} cannot {ability}"
+            supported.iter().any(|found| found.starts_with(capability)),
+            "{name} cannot {capability}"
         );
     }
+
     trial::outages(&device, name).await;
     trial::wrong_pin(&device).await;
     assert_eq!(device.faults.errors(), Vec::<String>::new());
 }
 
-/// Returns SoftHSM with the habits of another HSM.
 async fn softhsm_with_quirks<const N: usize>(quirks: [(&str, FaultAction); N]) -> Device {
-    let add = |device: Device, (function, action)| device.with_quirk(function, action);
-    quirks.into_iter().fold(device::softhsm().await, add)
+    let mut device = device::softhsm().await;
+    for (function, action) in quirks {
+        device = device.with_quirk(function, action);
+    }
+    device
 }
 
 #[tokio::test]
@@ -92,8 +95,8 @@ async fn nss_works_with_and_without_a_login_r28() {
     );
 }
 
-/// The habits are from AWS's "Known issues for the PKCS #11 library", `C_FindObjectsInit` in yubihsm_pkcs11.c, and
-/// object.rs in nethsm-pkcs11.
+/// The quirks come from AWS's "Known issues for the PKCS #11 library", `C_FindObjectsInit` in
+/// yubihsm_pkcs11.c, and object.rs in nethsm-pkcs11.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
@@ -111,6 +114,7 @@ async fn tokens_with_the_habits_of_other_hsms_work_r28() {
         ("C_GenerateRandom", Return(failed)),
     ])
     .await;
+
     tokio::join!(
         check("like CloudHSM", cloud, SOFTHSM_CAPABILITIES),
         check("like YubiHSM 2", usb, SOFTHSM_CAPABILITIES),
@@ -119,7 +123,7 @@ async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     );
 }
 
-/// Like a smart card that was written elsewhere.
+/// Imitates a smart card that was provisioned elsewhere.
 #[tokio::test]
 #[ignore = "needs SoftHSM"]
 async fn a_token_that_can_only_sign_works_r28() {

@@ -1,4 +1,4 @@
-//! What is tried with every token.
+//! The compatibility checks for a token: creating keys, surviving outages and handling a wrong PIN.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,7 +24,8 @@ pub(crate) async fn open(device: &Device) -> Ceremony {
     Ceremony::open(device.config(), pins(device)).await.unwrap()
 }
 
-/// Returns a name that no earlier run has left in the token. Some tokens have ids of two bytes.
+/// Returns a name that is unlikely to collide with keys from earlier runs. The ID is only two bytes
+/// long, which is the limit on some tokens.
 fn new_name() -> KeyName {
     static NEXT: std::sync::Mutex<Option<u16>> = std::sync::Mutex::new(None);
     let mut next = NEXT.lock().unwrap();
@@ -37,28 +38,31 @@ fn new_name() -> KeyName {
     }
 }
 
-/// Creates keys in every way. Returns the ways that work, and prints the errors of the others.
+/// Tries every way of creating a key. Returns the supported ones, and prints why the others failed.
 pub(crate) async fn create_keys(device: &Device, name: &str) -> Vec<String> {
     let mut token = open(device).await;
-    let mut can = Vec::new();
-    let mut add = |what: String, result: Result<(), HsmError>| match result {
-        Ok(()) => can.push(what),
-        Err(error) => println!("{name} cannot {what}: {error}"),
+    let mut supported = Vec::new();
+    let mut record = |capability: String, result: Result<(), HsmError>| match result {
+        Ok(()) => supported.push(capability),
+        Err(error) => println!("{name} cannot {capability}: {error}"),
     };
+
     for (number, curve) in (1..).zip([Curve::Ed25519, Curve::Secp256k1, Curve::P256]) {
         let generated = token.generate(curve, &new_name(), false).await;
-        add(format!("generate-tz{number}"), generated.map(drop));
+        record(format!("generate-tz{number}"), generated.map(drop));
         let imported = token
             .import(&SecretKey::generate(curve).unwrap(), &new_name())
             .await;
-        add(format!("import-tz{number}"), imported.map(drop));
-        add(format!("copy-tz{number}"), copy(&mut token, curve).await);
+        record(format!("import-tz{number}"), imported.map(drop));
+        record(format!("copy-tz{number}"), copy(&mut token, curve).await);
     }
+
     let label = new_name().label.unwrap();
     if let Err(error) = token.make_sealing_key(&label).await {
-        add("seal".to_owned(), Err(error));
-        return can;
+        record("seal".to_owned(), Err(error));
+        return supported;
     }
+
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap().reveal();
     let sealed = token.seal(&label, "tz4", secret.as_bytes()).await.unwrap();
     drop(token);
@@ -71,20 +75,22 @@ pub(crate) async fn create_keys(device: &Device, name: &str) -> Vec<String> {
         .unseal(&label, "another tz4", &sealed)
         .await
         .unwrap_err();
+
     let mechanism = token.sealing_mechanism(&label).await.unwrap().unwrap();
-    add(format!("seal-{mechanism:?}"), Ok(()));
-    can
+    record(format!("seal-{mechanism:?}"), Ok(()));
+    supported
 }
 
 async fn copy(token: &mut Ceremony, curve: Curve) -> Result<(), HsmError> {
-    let made = token.generate(curve, &new_name(), true).await?;
+    let created = token.generate(curve, &new_name(), true).await?;
     let request = token.request().await?;
-    let wrapped = token.send(request, &made.name).await?;
+    let wrapped = token.send(request, &created.name).await?;
     token.receive(wrapped, &new_name()).await?;
-    token.lock(&made.name).await.map(drop)
+    token.lock(&created.name).await.map(drop)
 }
 
-/// Takes the device away while its library still answers from memory. Every key must sign again afterwards.
+/// Simulates outages during which the library still answers from its cache, and checks that every
+/// key signs again afterward.
 pub(crate) async fn outages(device: &Device, name: &str) {
     let module = Module::start(device.config(), pins(device));
     let keys = wait_until_ready(&module).await.keys;
@@ -96,6 +102,7 @@ pub(crate) async fn outages(device: &Device, name: &str) {
             println!("{name} signs in {:.1?}", started.elapsed());
         }
     }
+
     let remote = ["C_Login", "C_Sign", "C_GenerateRandom"];
     for code in [
         "CKR_DEVICE_ERROR",
@@ -108,7 +115,8 @@ pub(crate) async fn outages(device: &Device, name: &str) {
                 &FaultRule::new(function, FaultAction::Return(code.into())),
             );
         }
-        // No request shows it.
+
+        // The health check must notice the outage without any signing request.
         wait_for_error(&module, code).await;
         let tries = || device.faults.used("C_Login") + device.faults.used("C_Sign");
         wait_for(
@@ -118,6 +126,7 @@ pub(crate) async fn outages(device: &Device, name: &str) {
         )
         .await
         .unwrap();
+
         remote.iter().for_each(|name| device.faults.remove(name));
         for key in keys.keys() {
             wait_until_signing(&module, *key).await;
@@ -126,24 +135,28 @@ pub(crate) async fn outages(device: &Device, name: &str) {
     println!("{name} is missed when it is away, and signs again afterwards");
 }
 
-/// Checks that a wrong PIN is tried once, also after a restart. A token without a login gets none.
+/// Checks that a wrong PIN is tried only once, even across a restart, and never if the token
+/// requires no login.
 pub(crate) async fn wrong_pin(device: &Device) {
     let needs_pin = open(device).await.token().pin != PinState::NotNeeded;
-    // Some PINs start with the name of a user.
+    // Alter the end of the PIN, because some PINs start with a user name.
     let pins = Arc::new(TestPins::new(format!("{}0", device.pin).as_bytes()));
     let before = device.faults.calls("C_Login");
+
     if needs_pin {
         let refused = Ceremony::open(device.config(), Arc::<TestPins>::clone(&pins))
             .await
             .unwrap_err();
         if !refused.is_pin_error() {
-            // The right PIN sets the count of the token back.
+            // Log in with the correct PIN to reset the token's failure counter.
             open(device).await;
             panic!(
-                "this token has an unclear error for a wrong PIN, so a node would try it three times: {refused}"
+                "this token has an unclear error for a wrong PIN, so a node would try it three \
+                 times: {refused}"
             );
         }
     }
+
     let module = Module::start(device.config(), Arc::<TestPins>::clone(&pins));
     wait_for_status(&module, "a result", |status| {
         status.error.as_ref().is_none_or(HsmError::is_pin_error)
@@ -153,6 +166,7 @@ pub(crate) async fn wrong_pin(device: &Device) {
         device.faults.calls("C_Login") - before,
         usize::from(needs_pin)
     );
+
     pins.change(Some(device.pin.as_bytes()));
     wait_until_ready(&module).await;
 }

@@ -10,7 +10,7 @@ use std::{
 use shim_faults::FaultRules;
 use tempfile::TempDir;
 
-/// The steps that give a signer a key.
+/// The probe steps that must run before it can sign.
 pub(crate) const READY: [&str; 4] = ["initialize", "open", "login", "generate"];
 
 /// A token and its fault rules.
@@ -22,7 +22,7 @@ pub(crate) struct ShimmedToken {
 }
 
 impl ShimmedToken {
-    /// Skips the test without SoftHSM.
+    /// Creates a token with the PIN `1234`. Requires SoftHSM.
     pub(crate) fn start() -> Self {
         let module = test_kit::require_some("SoftHSM", shim_faults::softhsm());
         let home = tempfile::tempdir().unwrap();
@@ -31,6 +31,7 @@ impl ShimmedToken {
         let mut configuration = File::create(home.path().join("softhsm2.conf")).unwrap();
         writeln!(configuration, "directories.tokendir = {}", tokens.display()).unwrap();
         writeln!(configuration, "objectstore.backend = file").unwrap();
+
         let dir = home.path().join("faults");
         let token = Self {
             faults: FaultRules::new(&dir),
@@ -38,6 +39,7 @@ impl ShimmedToken {
             module,
             home,
         };
+
         let output = Command::new("softhsm2-util")
             .env("SOFTHSM2_CONF", token.configuration())
             .args(["--init-token", "--free", "--label", "shim"])
@@ -55,7 +57,7 @@ impl ShimmedToken {
         results(&output)
     }
 
-    /// Runs the steps with a key, and returns `step: result` for each.
+    /// Like [`Self::run`], but performs the [`READY`] steps first.
     pub(crate) fn run_ready(&self, steps: &[&str]) -> Vec<String> {
         let mut results = self.run(&[&READY, steps].concat());
         let after = results.split_off(READY.len());
@@ -98,7 +100,7 @@ impl ShimmedToken {
     }
 }
 
-/// A probe that ends with the test.
+/// A running probe, which is killed on drop.
 pub(crate) struct Running(Child);
 
 impl Running {
@@ -111,7 +113,6 @@ impl Running {
         self.0.wait().unwrap();
     }
 
-    /// Waits for the process to end.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         self.0.wait().unwrap()
     }

@@ -8,6 +8,7 @@
 mod pins;
 mod waiting;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::Write as _;
@@ -29,14 +30,14 @@ pub(crate) use waiting::{
     wait_until_signing,
 };
 
-/// The ids, curves and types of the keys.
+/// The ID, curve and `pkcs11-tool` key type of each test key.
 pub(crate) const CURVES: [(u8, Curve, &str); 3] = [
     (1, Curve::P256, "EC:prime256v1"),
     (2, Curve::Secp256k1, "EC:secp256k1"),
     (3, Curve::Ed25519, "EC:edwards25519"),
 ];
 
-/// The timeout of a signature in tests that wait for it.
+/// A short signing timeout, for tests that wait for it to expire.
 pub(crate) const SIGN_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A token, and the fault rules of the shim.
@@ -48,12 +49,11 @@ pub(crate) struct Token {
 }
 
 impl Token {
-    /// Creates a token with three keys and the PIN `1234`. Skips the test without SoftHSM.
+    /// Creates a token with three keys and the PIN `1234`. Requires SoftHSM.
     pub(crate) fn new() -> Self {
         Self::with_pin(b"1234")
     }
 
-    /// Does the same with another PIN.
     pub(crate) fn with_pin(pin: &[u8]) -> Self {
         test_kit::require_some("SoftHSM", shim_faults::softhsm());
         test_kit::need("pkcs11-tool");
@@ -66,6 +66,7 @@ impl Token {
             writeln!(file, "directories.tokendir = {}", dir.display()).unwrap();
             writeln!(file, "objectstore.backend = file").unwrap();
         }
+
         let mut token = Self::at(home.path(), pin);
         token._home = Some(home);
         let mut init = token.command("softhsm2-util");
@@ -73,6 +74,7 @@ impl Token {
         init.args(["--so-pin", "5678", "--pin"])
             .arg(OsStr::from_bytes(pin));
         run(&mut init);
+
         for (id, _, kind) in CURVES {
             token.generate(id, kind);
         }
@@ -96,7 +98,8 @@ impl Token {
 
     /// Generates a key pair with the label `k<id>`.
     pub(crate) fn generate(&self, id: u8, kind: &str) {
-        let (id, label) = (format!("{id:02}"), format!("k{id}"));
+        let label = format!("k{id}");
+        let id = format!("{id:02}");
         self.tool(&[
             "--keypairgen",
             "--key-type",
@@ -138,23 +141,21 @@ impl Token {
         command
     }
 
-    /// Removes the token.
+    /// Hides the token from the module by moving its directory away.
     pub(crate) fn unplug(&self) {
-        let (here, away) = (self.path.join("tokens"), self.path.join("away"));
-        rustix::fs::rename(&here, &away).unwrap();
-        fs::create_dir(here).unwrap();
+        let tokens = self.path.join("tokens");
+        rustix::fs::rename(&tokens, self.path.join("away")).unwrap();
+        fs::create_dir(tokens).unwrap();
     }
 
-    /// Brings the token back.
     pub(crate) fn plug_in(&self) {
-        let (here, away) = (self.path.join("tokens"), self.path.join("away"));
-        // In one step: an empty directory can be replaced.
-        rustix::fs::rename(away, here).unwrap();
+        // Renaming over the empty directory makes the token reappear atomically.
+        rustix::fs::rename(self.path.join("away"), self.path.join("tokens")).unwrap();
     }
 
     /// Returns the configuration: the shim, and the three keys by their ids.
     pub(crate) fn config(&self) -> TokenConfig {
-        let mut set: std::collections::BTreeMap<_, _> = self
+        let mut set: BTreeMap<_, _> = self
             .faults
             .environment(&shim_faults::softhsm().unwrap())
             .into_iter()
@@ -165,6 +166,7 @@ impl Token {
             "SOFTHSM2_CONF".to_owned(),
             configuration.display().to_string(),
         );
+
         TokenConfig {
             module: shim_faults::shim().unwrap(),
             token: TokenName {
@@ -194,33 +196,29 @@ impl Token {
         config
     }
 
-    /// Starts its module.
     pub(crate) fn start(&self) -> Module {
         self.start_with(self.config())
     }
 
-    /// Starts its module with another configuration.
     pub(crate) fn start_with(&self, config: TokenConfig) -> Module {
         let pins = Arc::clone(&self.pins);
         Module::start(config, pins)
     }
 
-    /// Starts its module and waits until every key can sign.
+    /// Starts the module and waits until it is connected.
     pub(crate) async fn ready(&self) -> Module {
         ready(self.start()).await
     }
 
-    /// Does the same with [`Self::relaxed_config`].
+    /// Like [`Self::ready`], but with [`Self::relaxed_config`].
     pub(crate) async fn ready_relaxed(&self) -> Module {
         ready(self.start_with(self.relaxed_config())).await
     }
 
     /// Returns how many processes have loaded the module.
     pub(crate) fn process_count(&self) -> usize {
-        let mut all: Vec<_> = self.faults.log().iter().map(|call| call.pid).collect();
-        all.sort_unstable();
-        all.dedup();
-        all.len()
+        let pids: BTreeSet<_> = self.faults.log().iter().map(|call| call.pid).collect();
+        pids.len()
     }
 
     /// Returns the process that called the module last.
@@ -228,7 +226,7 @@ impl Token {
         self.faults.log().last().unwrap().pid
     }
 
-    /// Makes one call fail.
+    /// Applies `action` to the next call of `function`, using the function's name for the rule.
     pub(crate) fn fail_once(&self, function: &str, action: FaultAction) {
         self.faults
             .add(function, &FaultRule::new(function, action).times(1));

@@ -59,7 +59,7 @@ impl TestPins {
         self.lock().blocked_logins
     }
 
-    /// Lets another process log in, or none.
+    /// Pretends that the named process holds the login lock. `None` releases it.
     pub(crate) fn set_login_holder(&self, process: Option<&str>) {
         self.lock().login_holder = process.map(str::to_owned);
     }

@@ -11,11 +11,15 @@ use tezos::{Curve, Digest, PublicKeyHash, Signature};
 /// How long a test waits for anything, on a slow machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns the key of a module on a curve.
+/// Returns the module's key on `curve`.
 pub(crate) fn key(module: &Module, curve: Curve) -> PublicKeyHash {
     let status = module.status().borrow().clone();
-    let mut keys = status.keys.iter();
-    *keys.find(|(_, key)| key.curve() == curve).unwrap().0
+    status
+        .keys
+        .values()
+        .find(|key| key.curve() == curve)
+        .unwrap()
+        .hash()
 }
 
 /// Signs, and checks that the signature is valid and has a low s.
@@ -27,27 +31,31 @@ pub(crate) async fn sign_and_verify(
     let mut message = [0; 40];
     getrandom::fill(&mut message).unwrap();
     let signature = module.sign(key, *Digest::of(&message).as_bytes()).await?;
-    let known = match known {
-        Some(known) => known,
-        // It has reconnected, and signed just before the status changed.
-        None => wait_for_status(module, "the key that signed", |status| {
-            status.keys.contains_key(&key)
-        })
-        .await
-        .keys[&key]
-            .clone(),
+
+    let public_key = match known {
+        Some(public_key) => public_key,
+        // After a reconnect, a request can succeed just before the status lists the key again.
+        None => {
+            let status = wait_for_status(module, "the key that signed", |status| {
+                status.keys.contains_key(&key)
+            })
+            .await;
+            status.keys[&key].clone()
+        }
     };
-    known.verify(&message, &signature).unwrap();
+    public_key.verify(&message, &signature).unwrap();
     Ok(signature)
 }
 
-/// Signs until it succeeds: a request fails too if the module has not noticed the error yet.
+/// Retries until a request succeeds. Waiting for a healthy status isn't enough, because the module
+/// may not have noticed the fault yet.
 pub(crate) async fn wait_until_signing(module: &Module, key: PublicKeyHash) {
     let sign = async || {
         sign_and_verify(module, key)
             .await
             .map_err(|error| format!("{error:?}"))
     };
+
     // The outer timeout also catches a request that never returns.
     let result =
         tokio::time::timeout(WAIT_TIMEOUT, wait_for("a signature", WAIT_TIMEOUT, sign)).await;
@@ -61,21 +69,20 @@ pub(crate) async fn wait_until_signing(module: &Module, key: PublicKeyHash) {
 /// Waits until the status of a module meets a condition.
 pub(crate) async fn wait_for_status(
     module: &Module,
-    what: &str,
-    holds: impl Fn(&ModuleStatus) -> bool,
+    description: &str,
+    condition: impl Fn(&ModuleStatus) -> bool,
 ) -> ModuleStatus {
     let mut status = module.status();
-    let waited = tokio::time::timeout(WAIT_TIMEOUT, status.wait_for(|status| holds(status))).await;
-    match waited {
-        Ok(held) => held.unwrap().clone(),
+    match tokio::time::timeout(WAIT_TIMEOUT, status.wait_for(condition)).await {
+        Ok(status) => status.unwrap().clone(),
         Err(_elapsed) => panic!(
-            "{what} did not happen: {:?}",
+            "{description} did not happen: {:?}",
             module.status().borrow().clone()
         ),
     }
 }
 
-/// Allows to try rejected PINs again, and opens the token again, like `quorate key reload`.
+/// Forgets rejected PINs and reopens the token, like `quorate key reload`.
 pub(crate) fn reload(module: &Module) -> Receiver<()> {
     module.retry_pins().unwrap();
     module.refresh()
