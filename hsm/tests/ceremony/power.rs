@@ -10,13 +10,12 @@ use super::tokens::{PIN, Tokens, named};
 struct Rig {
     tokens: Tokens,
     control: Control,
-    // The fields are dropped in this order: the mount before its directory.
+    // The field order ensures that the file system is unmounted before its directory is deleted.
     _mount: Mount,
     _dir: TempDir,
 }
 
 impl Rig {
-    /// Skips the test without SoftHSM or FUSE.
     fn start() -> Self {
         test_kit::require_ok("FUSE", lossyfs::available());
         let dir = tempfile::tempdir().unwrap();
@@ -53,15 +52,17 @@ async fn a_new_key_survives_an_immediate_power_cut() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.cut();
-    let mut created = Vec::new();
+
+    let mut expected = Vec::new();
     for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256] {
-        let made: NewKey = {
+        let created: NewKey = {
             let mut token = rig.tokens.open("one").await;
             let name = named(&format!("generated {curve}"));
             token.generate(curve, &name, false).await.unwrap()
         };
         rig.cut();
-        created.push(made.public_key);
+        expected.push(created.public_key);
+
         let secret = SecretKey::generate(curve).unwrap();
         let imported: NewKey = {
             let mut token = rig.tokens.open("one").await;
@@ -69,10 +70,14 @@ async fn a_new_key_survives_an_immediate_power_cut() {
             token.import(&secret, &name).await.unwrap()
         };
         rig.cut();
-        created.push(imported.public_key);
-        let there = rig.keys("one").await;
-        assert_eq!(there.len(), created.len());
-        assert!(created.iter().all(|key| there.contains(key)), "{curve}");
+        expected.push(imported.public_key);
+
+        let surviving = rig.keys("one").await;
+        assert_eq!(surviving.len(), expected.len());
+        assert!(
+            expected.iter().all(|key| surviving.contains(key)),
+            "{curve}"
+        );
     }
 }
 
@@ -82,22 +87,25 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.tokens.initialize("two").await.unwrap();
+
     let (source, copy) = {
-        let mut one = rig.tokens.open("one").await;
-        let mut two = rig.tokens.open("two").await;
-        let source = one
+        let mut sender = rig.tokens.open("one").await;
+        let mut receiver = rig.tokens.open("two").await;
+        let source = sender
             .generate(Curve::P256, &named("key"), true)
             .await
             .unwrap();
-        let request = two.request().await.unwrap();
+        let request = receiver.request().await.unwrap();
         rig.cut();
-        let mut one = rig.tokens.open("one").await;
-        let mut two = rig.tokens.open("two").await;
-        let package = one.send(request, &named("key")).await.unwrap();
-        let copy = two.receive(package, &named("key")).await.unwrap();
+
+        let mut sender = rig.tokens.open("one").await;
+        let mut receiver = rig.tokens.open("two").await;
+        let wrapped = sender.send(request, &named("key")).await.unwrap();
+        let copy = receiver.receive(wrapped, &named("key")).await.unwrap();
         (source, copy)
     };
     rig.cut();
+
     assert_eq!(copy.public_key, source.public_key);
     assert_eq!(rig.keys("two").await, [copy.public_key]);
     assert_eq!(rig.keys("one").await, [source.public_key]);
@@ -109,8 +117,9 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
 async fn a_power_cut_loses_a_key_that_other_programs_made() {
     let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
+
     let launch = rig.tokens.launch();
-    let made = test_kit::command("pkcs11-tool")
+    let created = test_kit::command("pkcs11-tool")
         .arg("--module")
         .arg(&rig.tokens.module)
         .args(["--token-label", "one", "--login", "--pin"])
@@ -125,8 +134,9 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
         .envs(&launch.set)
         .output()
         .unwrap();
-    assert!(made.status.success(), "{made:?}");
+    assert!(created.status.success(), "{created:?}");
     assert_eq!(rig.keys("one").await.len(), 1);
+
     rig.cut();
     assert_eq!(rig.keys("one").await, []);
 }

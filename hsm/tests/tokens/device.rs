@@ -1,4 +1,4 @@
-//! Creates tokens, each in a separate directory. A function returns `None` if its token is not installed.
+//! Sets up each kind of token in its own temporary directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,8 +13,8 @@ use tempfile::TempDir;
 use test_kit::require_some;
 use test_kit::wait_for;
 
-use crate::chip::Chip;
-use crate::waiting::PATIENCE;
+use crate::chip::SlowTpm;
+use crate::waiting::WAIT_TIMEOUT;
 
 const PIN: &str = "1234-user";
 const SO_PIN: &str = "5678-officer";
@@ -83,9 +83,10 @@ impl Device {
         }
     }
 
-    /// Creates the token as any program does (`C_InitToken`, `C_InitPIN`).
+    /// Initializes the token through the standard `C_InitToken` and `C_InitPIN` calls.
     async fn initialized(self) -> Self {
-        let (so_pin, pin) = (Pin::new(SO_PIN.as_bytes()), Pin::new(PIN.as_bytes()));
+        let so_pin = Pin::new(SO_PIN.as_bytes());
+        let pin = Pin::new(PIN.as_bytes());
         let module = shim_faults::shim().unwrap();
         initialize(&self.launch(), &module, &self.label, &so_pin, &pin)
             .await
@@ -93,10 +94,10 @@ impl Device {
         self
     }
 
-    pub(crate) fn habit(self, function: &str, action: FaultAction) -> Self {
-        // Faults have earlier names, so they come first.
+    pub(crate) fn with_quirk(self, function: &str, action: FaultAction) -> Self {
+        // Rules apply in order of name, so the faults named `C_...` take precedence over this one.
         self.faults.add(
-            &format!("habit-{function}"),
+            &format!("quirk-{function}"),
             &FaultRule::new(function, action),
         );
         self
@@ -120,10 +121,11 @@ impl Device {
             command
         };
         let succeeds = |line: &str| shell(line).status().unwrap().success();
+
         test_kit::need(line.split(' ').next().unwrap());
         self.servers
             .push(shell(&format!("exec {line}")).spawn().unwrap());
-        wait_for(line, PATIENCE, async || succeeds(ready))
+        wait_for(line, WAIT_TIMEOUT, async || succeeds(ready))
             .await
             .unwrap();
     }
@@ -139,7 +141,7 @@ pub(crate) async fn softhsm() -> Device {
     device.initialized().await
 }
 
-/// The token in `QUORATE_TOKEN`, for example an HSM on this desk. The test leaves its keys there.
+/// The token that `QUORATE_TOKEN` describes, such as a real HSM. The test leaves its keys on it.
 pub(crate) fn own() -> Option<Device> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -151,6 +153,7 @@ pub(crate) fn own() -> Option<Device> {
         #[serde(default)]
         environment: BTreeMap<String, String>,
     }
+
     let text = std::env::var("QUORATE_TOKEN").ok()?;
     let own: Own = serde_json::from_str(&text).unwrap_or_else(|error| {
         panic!(
@@ -158,6 +161,7 @@ pub(crate) fn own() -> Option<Device> {
             error.column()
         )
     });
+
     let mut device = Device::new(own.module);
     device.label = own.label;
     device.pin = own.pin;
@@ -188,8 +192,8 @@ fn library(name: &str) -> PathBuf {
     require_some(name, paths.into_iter().find(|path| path.exists()))
 }
 
-/// A TPM in software, with a resource manager as the kernel has one (`/dev/tpmrm0`).
-pub(crate) async fn tpm(chip: &Chip) -> Device {
+/// A software TPM behind a resource manager, which stands in for the kernel's `/dev/tpmrm0`.
+pub(crate) async fn tpm(chip: &SlowTpm) -> Device {
     let mut device = Device::new(library("libtpm2_pkcs11.so.1"));
     let home = device.home.path().display().to_string();
     for (name, value) in [
@@ -199,9 +203,11 @@ pub(crate) async fn tpm(chip: &Chip) -> Device {
     ] {
         device.set.insert(name.to_owned(), value);
     }
-    let swtpm = "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl \
-                 --flags not-need-init,startup-clear";
+
+    let swtpm = "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl \
+                 type=unixio,path=tpm.ctrl --flags not-need-init,startup-clear";
     device.serve(swtpm, "test -S tpm && test -S tpm.ctrl").await;
+
     let ask =
         "dbus-send --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.ListNames";
     device
@@ -210,17 +216,19 @@ pub(crate) async fn tpm(chip: &Chip) -> Device {
             ask,
         )
         .await;
+
     chip.serve(device.home.path());
     let manager = "tpm2-abrmd --session --allow-root --tcti=swtpm:path=chip";
     device.serve(manager, &format!("{ask} | grep Tabrmd")).await;
     device.initialized().await
 }
 
-/// The softokn of NSS. Its database without a password needs no login.
+/// NSS's softokn. With an empty PIN, it requires no login.
 pub(crate) fn nss(pin: &str) -> Device {
     let mut device = Device::new(library("libsoftokn3.so"));
     device.label = "NSS Certificate DB".to_owned();
     device.pin = pin.to_owned();
+
     let database = format!("sql:{}", device.home.path().display());
     let password = device.write("password", &format!("{pin}\n"));
     let made = test_kit::command("certutil")
@@ -228,9 +236,10 @@ pub(crate) fn nss(pin: &str) -> Device {
         .output()
         .unwrap();
     assert!(made.status.success(), "{made:?}");
+
     let text = format!(
         "configdir='{database}' certPrefix='' keyPrefix='' secmod='secmod.db' flags= updatedir='' \
          updateCertPrefix='' updateKeyPrefix='' updateid='' updateTokenDescription=''"
     );
-    device.habit("C_Initialize", FaultAction::InitializeWith(text))
+    device.with_quirk("C_Initialize", FaultAction::InitializeWith(text))
 }
