@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_members_are_refused_with_a_reason() {
+    fn invalid_member_lists_are_rejected_with_a_reason() {
         let own = Fingerprint([1; 32]);
         let [a, b, c] = [member("a", 1, 1), member("b", 1, 2), member("c", 1, 3)];
         assert_eq!(
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_was_cut_is_explained() {
+    fn a_truncated_fingerprint_is_reported_as_such() {
         let cut = "n1:7101#sha256:0a0a".parse::<MemberSpec>().unwrap_err();
         assert!(cut.to_string().contains("4 of the 64 digits"), "{cut}");
     }

@@ -85,7 +85,7 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
                 last.insert(id, (began, exchanges.spawn(exchange)));
             }
         }
-        gossip.stop_as_duplicate();
+        gossip.stop_if_duplicate();
     }
 }
 
@@ -193,8 +193,8 @@ impl Gossip {
 
         // The peer rejects Raft's messages until it knows that it is trusted, so it may have missed this leader's first.
         let is_news = |leader: LeaderPosition| received.hello.vote != Some(leader.vote);
-        if trust == PeerTrust::Trusted && raft_node.leadership().is_some_and(is_news) {
-            raft_node.welcome(peer.id).await;
+        if trust == PeerTrust::Trusted && raft_node.leader_position().is_some_and(is_news) {
+            raft_node.resume_replication(peer.id).await;
         }
         HelloReply {
             trust,
@@ -207,7 +207,7 @@ impl Gossip {
         if raft_node.is_removed(peer.id) {
             return PeerTrust::Removed;
         }
-        let (cluster, leadership) = (raft_node.binding.cluster_id, raft_node.leadership());
+        let (cluster, leadership) = (raft_node.binding.cluster_id, raft_node.leader_position());
         let trust = self
             .context
             .peers
@@ -260,7 +260,7 @@ impl Gossip {
                         .peers
                         .record_exchange(id, member.address, trust, round_trip)
                     {
-                        raft_node.welcome(id).await;
+                        raft_node.resume_replication(id).await;
                     }
                     return;
                 }
@@ -311,7 +311,7 @@ impl Gossip {
     }
 
     /// Stops this node if another process with the same data directory was there first.
-    fn stop_as_duplicate(&self) {
+    fn stop_if_duplicate(&self) {
         let timeout = self.context.times.peer_timeout().saturating_mul(4);
         for (id, peer) in self.context.peers.all() {
             if let Some(reported) = peer.reported

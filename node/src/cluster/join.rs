@@ -18,7 +18,7 @@ use crate::exit::ExitError;
 use crate::peers::transport::{CallError, Peer, RequestKind};
 
 /// How long the new node waits before it asks again.
-const INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks `members` until one of them lets this node join.
 pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
@@ -38,7 +38,7 @@ pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
                 }
             }
         }
-        sleep(INTERVAL).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -63,7 +63,7 @@ impl Cluster {
         let _one_at_a_time = self.0.bootstrapping.lock().await;
         self.0.context.data_dir.bind(binding.clone())?;
         tracing::info!(me = binding.me, "joined the cluster");
-        self.join(binding).await
+        self.start_raft(binding).await
     }
 }
 

@@ -28,17 +28,17 @@ use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::transport::CallError;
 
 /// How long the first candidate waits. Nodes up to 0.6.0 refuse a pre-vote until they have noticed the end too.
-const FIRST_WAIT: Duration = Duration::from_millis(2);
+const FIRST_CANDIDATE_DELAY: Duration = Duration::from_millis(2);
 
 /// The shortest time that each candidate waits for the one before it, which may be unable to win.
-const TURN_MIN: Duration = Duration::from_millis(15);
+const STAGGER_MIN: Duration = Duration::from_millis(15);
 
 /// Tracks the leader's messages, and decides when this node votes or stands for election.
 pub(super) struct LeaderMonitor {
     context: Arc<Context>,
     candidate_filter: CandidateFilter,
     /// When this node last accepted a message of a leader, or started.
-    append_at: Mutex<Instant>,
+    last_append_at: Mutex<Instant>,
     /// Held while Raft handles a message of the leader.
     appending: Semaphore,
     election: Mutex<Option<Election>>,
@@ -55,7 +55,7 @@ struct Election {
 }
 
 /// Sends heartbeats while this node leads. Runs until it is aborted.
-pub(super) async fn beat(context: Arc<Context>, raft_node: Arc<RaftNode>) {
+pub(super) async fn send_heartbeats(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     let mut view = context.view.subscribe();
     while view.wait_for(|view| view.is_leader).await.is_ok() {
         raft_node.raft.trigger().heartbeat().await.ok();
@@ -64,7 +64,7 @@ pub(super) async fn beat(context: Arc<Context>, raft_node: Arc<RaftNode>) {
 }
 
 /// Logs every change of leader. The node that stepped down logs its reason in more detail. Runs until it is aborted.
-pub(super) async fn log_changes(monitor: Arc<LeaderMonitor>) {
+pub(super) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
     let mut views = monitor.context.view.subscribe();
     let mut previous = None;
     let mut previous_term = 0;
@@ -114,7 +114,7 @@ pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
                 .saturating_add(on_the_way)
         };
         monitor.wait_for_leader_loss(term_since).await;
-        monitor.elect_next(&raft_node).await;
+        monitor.campaign(&raft_node).await;
     }
 }
 
@@ -123,7 +123,7 @@ impl LeaderMonitor {
         Self {
             context,
             candidate_filter,
-            append_at: Mutex::new(Instant::now()),
+            last_append_at: Mutex::new(Instant::now()),
             appending: Semaphore::new(1),
             election: Mutex::default(),
         }
@@ -161,7 +161,7 @@ impl LeaderMonitor {
 
     /// Lets one message of the leader pass at a time. Openraft stops if it has to note the end of the log for one
     /// message after it has begun to write the entries of the next one.
-    pub(super) async fn turn_to_append(&self) -> Result<SemaphorePermit<'_>, CallError> {
+    pub(super) async fn acquire_append_permit(&self) -> Result<SemaphorePermit<'_>, CallError> {
         // While the disk hangs, those that wait must not fill the connection.
         let turn = timeout(
             self.context.times.response_timeout(),
@@ -174,7 +174,7 @@ impl LeaderMonitor {
 
     /// Records that Raft has accepted a message from the leader.
     pub(super) fn record_append(&self, raft_node: &RaftNode) {
-        *self.append_at.lock() = Instant::now();
+        *self.last_append_at.lock() = Instant::now();
         // The leader has listened for other clusters, or led before this node started.
         raft_node.may_lead.store(true, Ordering::Relaxed);
     }
@@ -201,26 +201,26 @@ impl LeaderMonitor {
         let durable = raft_node.log.durable().last;
         let others = raft_node.other_voters();
         self.candidate_filter.update(others, durable);
-        self.candidate_filter.check(durable).is_ok() && self.has_listened(raft_node)
+        self.candidate_filter.check(durable).is_ok() && self.poll_discovery(raft_node)
     }
 
     /// Returns whether this node may become a candidate. It must pass its own candidate filter. If it
     /// is of no use as a leader, it waits for three more election timeouts. It never waits forever,
     /// because it may have the longest log.
-    pub(super) fn is_candidate(&self, raft_node: &RaftNode) -> bool {
+    pub(super) fn poll_eligibility(&self, raft_node: &RaftNode) -> bool {
         let may_win = self.may_win(raft_node);
         let view = self.context.view.borrow();
         let late = view.plus_round_trips(self.context.times.election_max.saturating_mul(3), 3);
         let leader = view.leader.filter(|leader| view.me != Some(*leader));
         // A leader that restarted sends hellos, but no longer leads.
-        let leader_is_silent = leader.is_none() || self.append_at.lock().elapsed() > late;
+        let leader_is_silent = leader.is_none() || self.last_append_at.lock().elapsed() > late;
         let is_useful = self.context.capabilities.borrow().may_lead() && !view.is_stuck();
         may_win && (is_useful || leader_is_silent)
     }
 
     /// Returns whether another cluster with the same keys had a moment to show its card. The time
     /// counts from the first contact with a majority, because a switch may start later than the nodes.
-    fn has_listened(&self, raft_node: &RaftNode) -> bool {
+    fn poll_discovery(&self, raft_node: &RaftNode) -> bool {
         let reaches_majority = || {
             let view = self.context.view.borrow();
             let reached = view
@@ -232,10 +232,10 @@ impl LeaderMonitor {
         if raft_node.may_lead.load(Ordering::Relaxed) {
             return true;
         }
-        if raft_node.reached_majority_at.get().is_none() && reaches_majority() {
-            raft_node.reached_majority_at.set(Instant::now()).ok();
+        if raft_node.reached_quorum_at.get().is_none() && reaches_majority() {
+            raft_node.reached_quorum_at.set(Instant::now()).ok();
         }
-        let since = raft_node.reached_majority_at.get();
+        let since = raft_node.reached_quorum_at.get();
         // A node that only votes lets the others begin.
         let later = self.context.times.election_max.saturating_mul(
             if self.context.capabilities.borrow().votes_only {
@@ -254,7 +254,7 @@ impl LeaderMonitor {
     fn silence(&self) -> Duration {
         match self.appending.available_permits() {
             0 => Duration::ZERO,
-            _ => self.append_at.lock().elapsed(),
+            _ => self.last_append_at.lock().elapsed(),
         }
     }
 
@@ -304,7 +304,7 @@ impl LeaderMonitor {
             .map_err(not_handled)?;
         // The other node cannot win with its shorter log, so this one need not wait for its turn.
         let is_leader = self.context.view.borrow().is_leader;
-        if !is_leader && its_last < response.last_log_id && self.is_candidate(raft_node) {
+        if !is_leader && its_last < response.last_log_id && self.poll_eligibility(raft_node) {
             self.record_own_vote(raft_node);
             if !self.must_wait(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
@@ -328,7 +328,7 @@ impl LeaderMonitor {
     }
 
     /// Tries to become the leader, until there is one.
-    async fn elect_next(&self, raft_node: &RaftNode) {
+    async fn campaign(&self, raft_node: &RaftNode) {
         let (started, mut view) = (Instant::now(), self.context.view.subscribe());
         let (lost, first_term) = {
             let view = view.borrow();
@@ -343,11 +343,12 @@ impl LeaderMonitor {
         }
         let has_leader = |view: &View| {
             let is_new = (view.leader, view.term) != (lost, first_term);
-            (is_new && view.leader.is_some()) || *self.append_at.lock() > started
+            (is_new && view.leader.is_some()) || *self.last_append_at.lock() > started
         };
         let (mut turn, mut term) = (self.election_stagger(lost), first_term);
         // One after the other, so that the votes are not split.
-        let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(self.candidate_rank(lost)));
+        let mut wait =
+            FIRST_CANDIDATE_DELAY.saturating_add(turn.saturating_mul(self.candidate_rank(lost)));
         while timeout(wait, view.wait_for(has_leader)).await.is_err() {
             // The view lags behind a vote that has just been stored.
             let stored_term = raft_node
@@ -366,7 +367,7 @@ impl LeaderMonitor {
             } else if self.must_wait(raft_node) {
                 turn.min(self.context.times.heartbeat)
                     .saturating_add(turn.saturating_mul(self.candidate_rank(lost)))
-            } else if self.is_candidate(raft_node) {
+            } else if self.poll_eligibility(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
                 // Not at the end of a turn, when the next candidate starts.
                 match started.elapsed() < self.context.times.election_max {
@@ -410,7 +411,7 @@ impl LeaderMonitor {
             .min(times.stuck())
             .mul_f32(1.5);
         // The third round trip is for a lost packet, which would otherwise split the votes.
-        plus_round_trips(fsync, 3, max_rtt_without(&view, lost)).max(TURN_MIN)
+        plus_round_trips(fsync, 3, max_rtt_without(&view, lost)).max(STAGGER_MIN)
     }
 }
 

@@ -12,7 +12,7 @@ use rules::log_format::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use super::requests::after;
+use super::forwarding::after;
 use super::{Cluster, Context, ProposeError};
 
 /// Why a log format can't be activated.

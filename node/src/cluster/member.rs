@@ -30,7 +30,7 @@ pub(super) struct RaftNode {
     /// Whether this node has listened for other clusters, which it does before it leads.
     pub(super) may_lead: AtomicBool,
     /// The time at which this node first reached a majority.
-    pub(super) reached_majority_at: OnceLock<Instant>,
+    pub(super) reached_quorum_at: OnceLock<Instant>,
 }
 
 impl RaftNode {
@@ -79,13 +79,13 @@ impl RaftNode {
     }
 
     /// Makes a leader send to a peer that is back, without waiting for a back-off or the next heartbeat.
-    pub(super) async fn welcome(&self, peer: u64) {
+    pub(super) async fn resume_replication(&self, peer: u64) {
         self.raft.trigger().reset_backoff([peer]).await.ok();
         self.raft.trigger().heartbeat().await.ok();
     }
 
     /// Returns the leadership of this node, if it leads.
-    pub(super) fn leadership(&self) -> Option<LeaderPosition> {
+    pub(super) fn leader_position(&self) -> Option<LeaderPosition> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         (metrics.state == ServerState::Leader).then_some(LeaderPosition {
             vote: metrics.vote,

@@ -17,7 +17,7 @@ use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
-use super::shares::spare;
+use super::shares::key_fault_tolerance;
 use super::{Capabilities, Context};
 
 /// A change of the membership.
@@ -238,7 +238,9 @@ fn check_ready(
     };
     let now = membership.voter_ids().filter_map(node).collect();
     let then = voters.iter().copied().filter_map(node).collect();
-    let is_lost = |key: &&_| spare(key, &now).is_some() && spare(key, &then).is_none();
+    let is_lost = |key: &&_| {
+        key_fault_tolerance(key, &now).is_some() && key_fault_tolerance(key, &then).is_none()
+    };
     if let Some(key) = own.can_sign.keys().find(is_lost) {
         return Err(format!("the nodes that stay cannot sign with {key}"));
     }

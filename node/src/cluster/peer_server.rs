@@ -15,9 +15,9 @@ use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 
 use super::Inner;
+use super::forwarding::ForwardedRequest;
 use super::join;
 use super::member::RaftNode;
-use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
 use crate::peers::peer_table::NumberedHello;
 use crate::peers::transport::{
@@ -151,7 +151,7 @@ impl Inner {
         let raft = &raft_node.raft;
         let response = match request {
             Request::Append(r) => {
-                let _turn = self.leader_monitor.turn_to_append().await?;
+                let _turn = self.leader_monitor.acquire_append_permit().await?;
                 let appended = raft.append_entries(r).await.map_err(not_handled)?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     self.leader_monitor.record_append(raft_node);
@@ -201,7 +201,7 @@ impl Inner {
         let Request::Snapshot { vote, meta, .. } = request else {
             return Err(not_handled("this request is for snapshots only"));
         };
-        let _turn = self.leader_monitor.turn_to_append().await?;
+        let _turn = self.leader_monitor.acquire_append_permit().await?;
         // It also stops if it installs a snapshot that ends before its log does. It skips one whose entries are committed.
         let last = meta.last_log_id;
         if raft_node.log.durable().last > last {

@@ -20,7 +20,7 @@ use super::Context;
 use crate::peers::transport::{CallError, RequestKind};
 
 /// How long the request stays open before it is sent again.
-const OPEN_MAX: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the port is checked after the connection broke. The kernel may close it a moment later.
 const PORT_CHECKS: usize = 25;
@@ -60,7 +60,7 @@ pub(super) async fn run(context: Arc<Context>) {
 async fn watch(context: Arc<Context>, peer: u64, boot: Boot) {
     loop {
         let since = Instant::now();
-        if has_ended(&context, peer).await {
+        if wait_for_exit(&context, peer).await {
             context.peers.record_end(peer, boot);
         }
         sleep(context.times.heartbeat.saturating_sub(since.elapsed())).await;
@@ -68,17 +68,17 @@ async fn watch(context: Arc<Context>, peer: u64, boot: Boot) {
 }
 
 /// Waits until the process of a peer has ended. Returns false if that is not certain.
-async fn has_ended(context: &Context, peer: u64) -> bool {
+async fn wait_for_exit(context: &Context, peer: u64) -> bool {
     let Some(member) = context.view.borrow().members.get(&peer).cloned() else {
         return false;
     };
     let clients = &context.clients;
     let since = Instant::now();
     let watched = clients
-        .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX)
+        .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), WATCH_TIMEOUT)
         .await;
     tracing::debug!(peer, result = ?watched, "the watch request has returned");
-    if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
+    if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= WATCH_TIMEOUT {
         return false;
     }
 

@@ -22,17 +22,17 @@ use status::Stuck;
 
 /// The goals of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct ProgressTracker {
     /// The entry that this node must apply next, and since when.
     applying: Option<(Option<u64>, Instant)>,
     /// By node and boot, so that a restart gets new time. This node has no boot here.
-    goals: BTreeMap<u64, (Option<Boot>, Goal)>,
+    targets: BTreeMap<u64, (Option<Boot>, Target)>,
     /// Since when there has been no leader.
     paused_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Goal {
+struct Target {
     index: Option<u64>,
     since: Instant,
     is_behind: bool,
@@ -41,22 +41,28 @@ struct Goal {
 /// What a node has stored and applied, and when it said so.
 type Position = (Option<Boot>, Option<u64>, Instant);
 
-impl Progress {
+impl ProgressTracker {
     /// Adds to a view which nodes are stuck.
-    pub(super) fn judge(&mut self, view: &mut View, log: &Log, times: &Times) {
+    pub(super) fn update(&mut self, view: &mut View, log: &Log, times: &Times) {
         let stored = log.durable().last.map(|id| id.index);
-        self.judge_by(view, stored, log.delay(), times);
+        self.update_with(view, stored, log.delay(), times);
     }
 
     /// This node has its log on disk up to `stored`, and its oldest write has the age `writing`.
-    fn judge_by(&mut self, view: &mut View, stored: Option<u64>, writing: Duration, times: &Times) {
+    fn update_with(
+        &mut self,
+        view: &mut View,
+        stored: Option<u64>,
+        writing: Duration,
+        times: &Times,
+    ) {
         let now = Instant::now();
         self.applying.take_if(|(index, _)| view.applied >= *index);
         let (_, since) = self.applying.get_or_insert((view.committed, now));
         view.apply_delay = since.elapsed();
         view.delay = writing.max(view.apply_delay);
         if view.delay > times.stall() {
-            follow_hellos(view);
+            adopt_reported_leader(view);
         }
         let limit = times.stuck();
         let quorum_fsync = view.latencies(times).quorum_fsync();
@@ -109,7 +115,7 @@ impl Progress {
     /// behind, but nobody is to blame for missing an entry that wasn't committed, or for a long outage.
     fn pause(&mut self, committed: Option<u64>, limit: Duration) {
         let paused_at = *self.paused_at.get_or_insert_with(Instant::now);
-        self.goals
+        self.targets
             .retain(|_, (_, goal)| goal.index <= committed && paused_at.elapsed() < limit);
     }
 
@@ -117,7 +123,7 @@ impl Progress {
         let Some(paused_at) = self.paused_at.take() else {
             return;
         };
-        for (_, goal) in self.goals.values_mut() {
+        for (_, goal) in self.targets.values_mut() {
             goal.since = goal
                 .since
                 .checked_add(paused_at.elapsed())
@@ -133,16 +139,16 @@ impl Progress {
         newest: Option<u64>,
         limit: Duration,
     ) -> Vec<u64> {
-        self.goals
+        self.targets
             .retain(|id, (boot, _)| positions.get(id).is_some_and(|now| now.0 == *boot));
-        let next = |is_behind| Goal {
+        let next = |is_behind| Target {
             index: newest,
             since: Instant::now(),
             is_behind,
         };
         for (id, (boot, index, at)) in positions {
             let (_, goal) = self
-                .goals
+                .targets
                 .entry(*id)
                 .or_insert_with(|| (*boot, next(false)));
             let is_late = at.saturating_duration_since(goal.since) > limit;
@@ -152,13 +158,13 @@ impl Progress {
                 false => goal.is_behind |= is_late,
             }
         }
-        let behind = self.goals.iter().filter(|(_, (_, goal))| goal.is_behind);
+        let behind = self.targets.iter().filter(|(_, (_, goal))| goal.is_behind);
         behind.map(|(id, _)| *id).collect()
     }
 }
 
 /// Takes a newer leader from the hellos. Raft tells of it only after this node has stored its vote.
-fn follow_hellos(view: &mut View) {
+fn adopt_reported_leader(view: &mut View) {
     let hellos = view.peers.values().filter_map(|peer| peer.trusted_hello());
     let votes = hellos.filter_map(|hello: &Hello| hello.vote.filter(|vote| vote.committed));
     let newest = votes
@@ -198,7 +204,7 @@ mod tests {
     /// Returns who is stuck for node 1 after three seconds, if it leads and has stored entry 9. Each node has stored and
     /// applied up to the given entries.
     async fn stuck(applied: u64, follower: (u64, u64)) -> Vec<u64> {
-        let (mut progress, mut view) = (Progress::default(), View::default());
+        let (mut progress, mut view) = (ProgressTracker::default(), View::default());
         for _ in 0..4 {
             let mut peer = peer(&[]);
             let hello = peer.hello.as_mut().unwrap();
@@ -214,7 +220,7 @@ mod tests {
                 applied: Some(applied),
                 ..View::default()
             };
-            progress.judge_by(&mut view, Some(9), Duration::ZERO, &Times::default());
+            progress.update_with(&mut view, Some(9), Duration::ZERO, &Times::default());
             advance(Duration::from_secs(1)).await;
         }
         view.stuck.into_keys().collect()

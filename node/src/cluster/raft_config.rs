@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_safety_needs_do_not_depend_on_the_times() {
+    fn safety_critical_settings_are_set_explicitly() {
         let config = create(&Times::default(), Snapshots::default()).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));

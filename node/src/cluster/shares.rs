@@ -15,7 +15,7 @@ use crate::keys::Keyring;
 use crate::keys::share::{Holding, Holdings, ShareReport};
 
 /// The time limit for a peer that only reads its memory.
-const WITHIN: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The shares of one node.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -30,7 +30,10 @@ pub struct NodeShares {
 }
 
 /// Returns how many of these nodes may fail while the others sign with a key; `None` if they cannot sign with it.
-pub(super) fn spare(key: &PublicKeyHash, nodes: &BTreeMap<u64, Capabilities>) -> Option<usize> {
+pub(super) fn key_fault_tolerance(
+    key: &PublicKeyHash,
+    nodes: &BTreeMap<u64, Capabilities>,
+) -> Option<usize> {
     let holding = |id| nodes.get(&id)?.shares.get(key);
     let shares = nodes
         .keys()
@@ -75,7 +78,7 @@ impl Cluster {
         let peers: Vec<u64> = self.view().borrow().peers.keys().copied().collect();
         let within = match delete_old {
             true => self.0.context.times.operator_deadline,
-            false => WITHIN,
+            false => QUERY_TIMEOUT,
         };
         let asked = peers.into_iter().map(|id| async move {
             let shares = self.shares(id, delete_old, within).await;
@@ -109,7 +112,7 @@ impl Cluster {
         let all = peers.chain([(me, own.holdings.clone())]).collect();
         let mut ids = BTreeSet::new();
         for (key, holding) in &own.holdings {
-            if !holding.old().is_empty() && is_complete(key, holding, &all) {
+            if !holding.old().is_empty() && is_split_complete(key, holding, &all) {
                 ids.extend(holding.old());
                 own.deleted.insert(*key);
             }
@@ -141,7 +144,7 @@ impl Cluster {
 }
 
 /// Returns whether each holder of this node's newest split has its share of it, and none has a newer one.
-fn is_complete(key: &PublicKeyHash, own: &Holding, all: &BTreeMap<u64, Holdings>) -> bool {
+fn is_split_complete(key: &PublicKeyHash, own: &Holding, all: &BTreeMap<u64, Holdings>) -> bool {
     own.shares.last().is_some_and(|newest| {
         newest.holders.iter().all(|holder| {
             let theirs = all.get(holder).and_then(|all| all.get(key)?.shares.last());
@@ -191,7 +194,7 @@ mod tests {
                 };
                 (*id, node)
             });
-            spare(&key(), &nodes.collect())
+            key_fault_tolerance(&key(), &nodes.collect())
         };
         assert_eq!(spare(&[(1, &[OLD]), (2, &[OLD]), (3, &[OLD])]), Some(1));
         assert_eq!(spare(&[(1, &[OLD]), (2, &[OLD]), (4, &[])]), Some(0));
@@ -205,20 +208,20 @@ mod tests {
     #[test]
     fn a_split_is_complete_when_it_is_the_newest_of_all_holders() {
         let own = holdings(1, &[OLD, NEW]);
-        let is_complete = |second: Holdings, fourth: Option<Holdings>| {
+        let is_split_complete = |second: Holdings, fourth: Option<Holdings>| {
             let all = [(1, own.clone()), (2, second)]
                 .into_iter()
                 .chain(fourth.map(|fourth| (4, fourth)))
                 .collect();
-            is_complete(&key(), &own[&key()], &all)
+            is_split_complete(&key(), &own[&key()], &all)
         };
         let new = |holder| holdings(holder, &[OLD, NEW]);
-        assert!(is_complete(new(2), Some(new(4))));
-        assert!(!is_complete(new(2), None), "node 4 does not respond");
-        assert!(!is_complete(holdings(2, &[OLD]), Some(new(4))));
-        assert!(!is_complete(holdings(2, &[NEW, OLD]), Some(new(4))));
+        assert!(is_split_complete(new(2), Some(new(4))));
+        assert!(!is_split_complete(new(2), None), "node 4 does not respond");
+        assert!(!is_split_complete(holdings(2, &[OLD]), Some(new(4))));
+        assert!(!is_split_complete(holdings(2, &[NEW, OLD]), Some(new(4))));
         assert!(
-            !is_complete(new(2), Some(new(2))),
+            !is_split_complete(new(2), Some(new(2))),
             "the share of another node"
         );
     }

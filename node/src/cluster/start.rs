@@ -62,7 +62,7 @@ impl Cluster {
             urgent: watch::Sender::default(),
         };
         let pins = PinSet::new(pins::Pins::new());
-        let candidate_filter = CandidateFilter::new(peers.clone(), listening_time(&times));
+        let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
         let context = Arc::new(Context {
             data_dir,
             times,
@@ -111,7 +111,7 @@ impl Cluster {
         match cluster.0.context.data_dir.cluster() {
             ClusterState::Bound(binding) => {
                 let _one_at_a_time = cluster.0.bootstrapping.lock().await;
-                cluster.join(binding).await?;
+                cluster.start_raft(binding).await?;
             }
             ClusterState::Joining(members) => {
                 cluster.0.context.spawn(join::run(cluster.clone(), members))
@@ -132,7 +132,7 @@ impl Cluster {
         let binding = binding(members, self.0.context.data_dir.fingerprint())?;
         run_blocking(|| self.0.context.data_dir.bind(binding.clone()))?;
         if self.0.context.raft_node.get().is_none() {
-            self.join(binding.clone()).await?;
+            self.start_raft(binding.clone()).await?;
         }
         let initialized = self.initialize(&binding).await?;
         Ok(Bootstrapped {
@@ -158,7 +158,7 @@ impl Cluster {
     }
 
     /// Opens the store and starts Raft. Called once, while `bootstrapping` is locked.
-    pub(super) async fn join(&self, binding: ClusterBinding) -> Result<(), ExitError> {
+    pub(super) async fn start_raft(&self, binding: ClusterBinding) -> Result<(), ExitError> {
         let inner = &self.0;
         let context = &inner.context;
         let config = raft_config::create(&context.times, inner.snapshots);
@@ -201,7 +201,7 @@ impl Cluster {
             reader,
             at_start,
             may_lead: AtomicBool::new(!listens),
-            reached_majority_at: OnceLock::new(),
+            reached_quorum_at: OnceLock::new(),
         });
         self.check_own_key(&raft_node)?;
         inner.pins.replace(raft_node.pins());
@@ -229,8 +229,10 @@ impl Cluster {
             Arc::clone(&inner.leader_monitor),
             Arc::clone(&raft_node),
         ));
-        context.spawn(leader_watch::log_changes(Arc::clone(&inner.leader_monitor)));
-        context.spawn(leader_watch::beat(
+        context.spawn(leader_watch::log_leader_changes(Arc::clone(
+            &inner.leader_monitor,
+        )));
+        context.spawn(leader_watch::send_heartbeats(
             Arc::clone(context),
             Arc::clone(&raft_node),
         ));
@@ -263,7 +265,7 @@ impl Cluster {
 }
 
 /// Returns how long a started node listens before it votes. It knows no distance yet, and a first hello needs three round trips.
-fn listening_time(times: &Times) -> Duration {
+fn initial_hello_timeout(times: &Times) -> Duration {
     match mutant::active(Mutant::ListensTooShort) {
         true => times.peer_timeout(),
         false => plus_round_trips(times.peer_timeout(), 2, RTT_MAX),

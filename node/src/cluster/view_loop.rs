@@ -12,7 +12,7 @@ use raft_store::types::Types;
 use tokio::time::{Instant, sleep};
 
 use super::member::RaftNode;
-use super::progress::Progress;
+use super::progress::ProgressTracker;
 use super::{Context, StateCheck, View, state_check};
 use crate::exit::{Exit, ExitError};
 use crate::peers::peer_table::Liveness;
@@ -23,7 +23,7 @@ const STATE_MACHINE_GONE: &str = "cannot send to sm::Worker";
 
 /// Runs until it is aborted, or Raft ends.
 pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<RaftNode>) {
-    let (mut is_closed, mut progress) = (false, Progress::default());
+    let (mut is_closed, mut progress) = (false, ProgressTracker::default());
     let mut server = raft_node.raft.server_metrics();
     let mut peers = context.peers.changes();
     let mut tick = context.ticker.interval(context.times.heartbeat);
@@ -39,7 +39,7 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
         }
         // Openraft reports a new leader a moment before it updates the metrics that the view has.
         let is_behind = view.leader != server.borrow_watched().current_leader;
-        progress.judge(&mut view, &raft_node.log, &context.times);
+        progress.update(&mut view, &raft_node.log, &context.times);
         context.view.send_replace(view);
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
         // After a panic, Raft's metrics never change again, so the node would look healthy. After

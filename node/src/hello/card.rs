@@ -17,7 +17,7 @@ pub(crate) const NODES_MAX: usize = 32;
 pub(crate) const CLAIMS_MAX: usize = 2048;
 
 /// The maximum length of an attestation.
-const LENGTH_MAX: usize = 300;
+const MESSAGE_LENGTH_MAX: usize = 300;
 
 /// What a node says of its cluster. Only the signatures on it prove anything.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -160,7 +160,7 @@ pub(crate) fn chains(key: &EnrolledKey) -> BTreeSet<Option<ChainId>> {
 impl LastSigned {
     /// Decodes the message. Returns `None` if it is no attestation or preattestation.
     pub fn message(&self) -> Option<ConsensusMessage> {
-        let bytes = (self.bytes.len() <= LENGTH_MAX).then(|| self.bytes.clone())?;
+        let bytes = (self.bytes.len() <= MESSAGE_LENGTH_MAX).then(|| self.bytes.clone())?;
         match SignableMessage::decode(self.key.curve(), bytes).ok()? {
             SignableMessage::Consensus(message) if message.kind() != Kind::Block => Some(message),
             SignableMessage::Consensus(_) | SignableMessage::Operation(_) => None,

@@ -76,7 +76,7 @@ pub(crate) struct Missed {
     pub(crate) at_s: u64,
 }
 
-const DAY_S: u64 = 86_400;
+const SECONDS_PER_DAY: u64 = 86_400;
 
 /// Longer than a synced octez-node lags. After that, the higher head was wrong.
 const LAG_MAX_S: u64 = 120;
@@ -106,7 +106,7 @@ impl Tally {
         Self {
             version: 0,
             chain,
-            day: Day::Date(now_s / DAY_S),
+            day: Day::Date(now_s / SECONDS_PER_DAY),
             is_partial,
             attestations: Count::default(),
             blocks: Count::default(),
@@ -125,10 +125,10 @@ impl Tally {
 
     /// Starts again at midnight UTC. If the cycle is known, that needs a day without an answer from the chain.
     pub(crate) fn set_time(&mut self, now_s: u64) {
-        let today = now_s / DAY_S;
+        let today = now_s / SECONDS_PER_DAY;
         let is_over = match self.day {
             Day::Date(day) => day < today,
-            Day::Cycle(_) => now_s.saturating_sub(self.head_at_s) > DAY_S,
+            Day::Cycle(_) => now_s.saturating_sub(self.head_at_s) > SECONDS_PER_DAY,
         };
         if is_over {
             self.is_partial = matches!(self.day, Day::Cycle(_));
@@ -213,7 +213,7 @@ mod tests {
         tally.set_cycle(7, 90);
         tally.attestations.add(&levels(95..103));
         assert_eq!((tally.attestations.count, tally.is_partial), (13, true));
-        tally.set_time(DAY_S);
+        tally.set_time(SECONDS_PER_DAY);
         assert_eq!(tally.attestations.count, 13);
         tally.set_cycle(8, 100);
         tally.attestations.add(&levels(95..104));
@@ -221,9 +221,13 @@ mod tests {
     }
 
     #[test]
-    fn without_a_cycle_the_count_starts_again_at_midnight() {
-        let mut tally = Tally::new(ChainId::MAINNET, DAY_S, false);
-        for (now_s, last, count) in [(DAY_S, 5, 5), (2 * DAY_S - 1, 6, 6), (2 * DAY_S, 8, 2)] {
+    fn counts_reset_at_midnight_while_the_cycle_is_unknown() {
+        let mut tally = Tally::new(ChainId::MAINNET, SECONDS_PER_DAY, false);
+        for (now_s, last, count) in [
+            (SECONDS_PER_DAY, 5, 5),
+            (2 * SECONDS_PER_DAY - 1, 6, 6),
+            (2 * SECONDS_PER_DAY, 8, 2),
+        ] {
             tally.set_time(now_s);
             tally.attestations.add(&levels(1..=last));
             assert_eq!(tally.attestations.count, count);
@@ -231,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn a_head_counts_unless_it_lags_or_is_a_day_old() {
+    fn a_lagging_head_is_ignored_and_a_stale_cycle_expires() {
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
         for (head, now_s, counts) in [(100, 10, true), (99, 70, false), (99, 130, true)] {
             assert_eq!(tally.set_head(Level::new(head).unwrap(), now_s), counts);
         }
         tally.set_cycle(7, 90);
         tally.attestations.add(&levels(90..99));
-        tally.set_time(DAY_S + 131);
+        tally.set_time(SECONDS_PER_DAY + 131);
         assert_eq!((tally.day, tally.attestations.count), (Day::Date(1), 0));
     }
 
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_attestations_that_were_missed_since_are_new() {
+    fn only_misses_since_the_previous_poll_are_new() {
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
         tally.set_cycle(7, 90);
         assert_eq!(tally.set_missed(40, 60), 0);

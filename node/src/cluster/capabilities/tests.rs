@@ -51,7 +51,7 @@ fn view(unreachable: &[u64]) -> View {
 }
 
 #[test]
-fn a_silent_voter_reaches_the_nodes_that_reach_it() {
+fn links_to_a_silent_voter_are_assumed_to_be_symmetric() {
     let (cut, dead) = (view(&[]), view(&[2]));
     assert_eq!(cut.reached_by(1), [1, 3].into());
     assert_eq!(cut.reached_by(3), [1, 2, 3].into());
@@ -59,7 +59,7 @@ fn a_silent_voter_reaches_the_nodes_that_reach_it() {
 }
 
 #[test]
-fn a_node_that_can_sign_with_no_key_may_not_lead() {
+fn a_node_without_a_usable_key_may_not_lead() {
     assert!(can_sign(&[]).may_lead(), "no key is enrolled yet");
     assert!(can_sign(&[(1, false), (2, true)]).may_lead());
     assert!(!can_sign(&[(1, false), (2, false)]).may_lead());

@@ -77,7 +77,7 @@ pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
         raft_node
             .raft
             .runtime_config()
-            .elect(monitor.is_candidate(&raft_node) && !monitor.awaits_election());
+            .elect(monitor.poll_eligibility(&raft_node) && !monitor.awaits_election());
         if !context.view.borrow().is_leader {
             leadership.end_tenure();
             continue;

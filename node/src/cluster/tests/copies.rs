@@ -6,14 +6,14 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::GrantDecision;
 use tokio::time::timeout;
 
-use super::world::{PATIENCE, World, count_a_boot};
+use super::world::{TIMEOUT, World, increment_boot_counter};
 use crate::cluster::{Cluster, View};
 use crate::exit::{Exit, ExitError};
 
 const ANY: &str = "127.0.0.1:0";
 
 async fn stopped(node: &Cluster) -> ExitError {
-    timeout(PATIENCE, node.must_stop())
+    timeout(TIMEOUT, node.must_stop())
         .await
         .expect("the node must stop")
 }
@@ -25,7 +25,7 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
     let mut world = World::enrolled().await;
     world.stop(3).await;
     assert!(matches!(
-        world.advance(100, 1).await,
+        world.request_grant(100, 1).await,
         GrantDecision::Grant(_)
     ));
     world.stop(1).await;
@@ -36,10 +36,10 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
     world.start(3).await;
     // The operator even adds the new data directory to the cluster.
     let line = format!("{}#{new_key}", world.address(2)).parse().unwrap();
-    let lines = [world.lines[0].clone(), line, world.lines[2].clone()];
-    world.nodes[&2].bootstrap(&lines).await.unwrap();
+    let members = [world.members[0].clone(), line, world.members[2].clone()];
+    world.nodes[&2].bootstrap(&members).await.unwrap();
 
-    let view = world.sees(3, "the error of node 2", |view| {
+    let view = world.wait_for_view(3, "the error of node 2", |view| {
         view.peers[&2]
             .call_error
             .as_ref()
@@ -59,23 +59,23 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
         }
     });
     assert!(elected.await.is_err(), "a wiped node voted");
-    assert!(world.try_advance(3, 100, 2).await.is_err());
+    assert!(world.try_request_grant(3, 100, 2).await.is_err());
 
     world.stop(2).await;
     world.start(1).await;
     assert!(
-        matches!(world.advance(100, 2).await, GrantDecision::Refused(_)),
+        matches!(world.request_grant(100, 2).await, GrantDecision::Refused(_)),
         "node 1 knows the watermark"
     );
 }
 
 /// A copy of a data directory is started while the original runs (R11).
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_beside_the_original_is_not_trusted_r11() {
+async fn a_clone_of_a_running_node_is_not_trusted_r11() {
     let mut world = World::enrolled().await;
     // A copy without the last entries would be refused for that reason.
     let has_all = |_: &View| !world.nodes[&3].replica().unwrap().state().keys.is_empty();
-    world.sees(3, "all entries", has_all).await;
+    world.wait_for_view(3, "all entries", has_all).await;
     world.stop(3).await;
     let copy = world.copy(3, "copy");
     let second_copy = world.copy(3, "second copy");
@@ -84,7 +84,7 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     world.wait_until_trusted(3, 2).await;
 
     // Its boot has the same counter as that of the original, but another nonce.
-    let clone = world.start_folder(&copy, ANY.parse().unwrap()).await;
+    let clone = world.start_copy(&copy, ANY.parse().unwrap()).await;
     let stop = stopped(&clone).await;
     assert_eq!(stop.exit, Exit::Damaged);
     // On a busy machine, the idle leader has added an empty entry by now, which the copy lacks.
@@ -97,17 +97,17 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
         "{stop}"
     );
     drop(clone);
-    world.end_others().await;
+    world.stop_copies().await;
 
     // The copy stays refused, also when no peer is there to reject it.
     let refused = DataDir::open(&copy, None).unwrap_err();
     assert!(matches!(refused, DataDirError::Outdated(_)), "{refused}");
 
     // This boot has a higher counter than that of the original.
-    count_a_boot(&second_copy).unwrap();
-    let clone = world.start_folder(&second_copy, ANY.parse().unwrap()).await;
+    increment_boot_counter(&second_copy).unwrap();
+    let clone = world.start_copy(&second_copy, ANY.parse().unwrap()).await;
     world
-        .sees(1, "a second process", |view| {
+        .wait_for_view(1, "a second process", |view| {
             let reason = view.peers[&3].untrusted_because.as_deref();
             reason.is_some_and(|text| text.contains("a copy of its data directory may be running"))
         })
@@ -115,9 +115,12 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let stop = stopped(&clone).await;
     assert_eq!(stop.exit, Exit::Identity, "{stop}");
     drop(clone);
-    world.end_others().await;
+    world.stop_copies().await;
 
-    assert!(matches!(world.advance(5, 1).await, GrantDecision::Grant(_)));
+    assert!(matches!(
+        world.request_grant(5, 1).await,
+        GrantDecision::Grant(_)
+    ));
     world.wait_for_watermark(5).await; // on the original too
 }
 
@@ -129,31 +132,35 @@ async fn a_restored_older_copy_is_not_trusted_r11() {
     let copy = world.copy(3, "copy");
     world.start(3).await;
     world.wait_until_trusted(3, 2).await;
-    let GrantDecision::Grant(grant) = world.advance(5, 1).await else {
+    let GrantDecision::Grant(grant) = world.request_grant(5, 1).await else {
         panic!("level 5 is free")
     };
     // The leader knows what node 3 acknowledged, even without a later hello.
     let (leader, granted) = (world.leader().await, Some(grant.entry().index));
     let acknowledged = |view: &View| view.peers[&3].acked.map(|(_, last)| last.index) >= granted;
-    world.sees(leader, "an acknowledgement", acknowledged).await;
+    world
+        .wait_for_view(leader, "an acknowledgement", acknowledged)
+        .await;
     world.stop(3).await;
 
     // The boot counter of the copy gets higher than that of the original, but its log is shorter.
     for _ in 0..5 {
-        count_a_boot(&copy).unwrap();
+        increment_boot_counter(&copy).unwrap();
     }
-    let restored = world.start_folder(&copy, world.address(3)).await;
+    let restored = world.start_copy(&copy, world.address(3)).await;
     let stop = stopped(&restored).await;
     assert_eq!(stop.exit, Exit::Damaged);
     // The leader and the follower have different reasons, and either may come first.
     assert!(stop.what.contains("log ends at"), "{stop}");
     assert!(stop.what.contains("was restored"), "{stop}");
     let untrusted = |view: &View| view.peers[&3].untrusted_because.is_some();
-    world.sees(leader, "an untrusted peer", untrusted).await;
+    world
+        .wait_for_view(leader, "an untrusted peer", untrusted)
+        .await;
     drop(restored);
-    world.end_others().await;
+    world.stop_copies().await;
     assert!(
-        matches!(world.advance(6, 1).await, GrantDecision::Grant(_)),
+        matches!(world.request_grant(6, 1).await, GrantDecision::Grant(_)),
         "two of three keep signing"
     );
 }

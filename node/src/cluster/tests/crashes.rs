@@ -3,13 +3,16 @@
 use raft_store::replica::GrantDecision;
 use tokio::time::timeout;
 
-use super::world::{PATIENCE, World};
+use super::world::{TIMEOUT, World};
 use crate::exit::Exit;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
     let mut world = World::enrolled().await;
-    assert!(matches!(world.advance(5, 1).await, GrantDecision::Grant(_)));
+    assert!(matches!(
+        world.request_grant(5, 1).await,
+        GrantDecision::Grant(_)
+    ));
 
     let leader = world.leader().await;
     let node = &world.nodes[&leader];
@@ -18,7 +21,7 @@ async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
         .await
         .unwrap();
 
-    let error = timeout(PATIENCE, node.must_stop())
+    let error = timeout(TIMEOUT, node.must_stop())
         .await
         .expect("the node must stop");
     assert_eq!(error.exit, Exit::Failed, "{error}");
@@ -28,9 +31,12 @@ async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
     world.wait_until_trusted(leader, 2).await;
     world.wait_for_watermark(5).await;
     assert!(matches!(
-        world.advance(5, 2).await,
+        world.request_grant(5, 2).await,
         GrantDecision::Refused(_)
     ));
-    assert!(matches!(world.advance(6, 1).await, GrantDecision::Grant(_)));
+    assert!(matches!(
+        world.request_grant(6, 1).await,
+        GrantDecision::Grant(_)
+    ));
     world.wait_for_watermark(6).await;
 }

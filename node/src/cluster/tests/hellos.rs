@@ -13,7 +13,7 @@ use raft_store::hello::Boot;
 use rules::member::Fingerprint;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::simulated::formed;
+use super::simulated::bootstrapped;
 use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
 use crate::cluster::peer_server::HelloReply;
@@ -111,7 +111,7 @@ impl PeerService for Tap {
 
 async fn tapped_cluster() -> (BTreeMap<u64, Node>, Tap) {
     let world = Arc::<World>::default();
-    let nodes = formed(&world).await;
+    let nodes = bootstrapped(&world).await;
     sleep(5 * SECOND).await;
 
     let mut ports = lock(&world.ports);

@@ -61,7 +61,7 @@ fn inventor(is_json: bool) -> Inventor {
 }
 
 /// Returns how many messages had the text in any form.
-fn arrives_clean<T: Debug + DeserializeOwned>() -> usize {
+fn assert_sanitized<T: Debug + DeserializeOwned>() -> usize {
     let inventor = inventor(false);
     let messages: Vec<_> = (0..SEEDS)
         .filter_map(|seed| inventor.invent::<T>(seed))
@@ -87,34 +87,34 @@ fn arrives_clean<T: Debug + DeserializeOwned>() -> usize {
 }
 
 #[test]
-fn free_text_of_a_peer_arrives_as_one_visible_line() {
+fn free_text_from_a_peer_is_reduced_to_one_printable_line() {
     let with_text = [
-        arrives_clean::<HelloReply>(),
-        arrives_clean::<Reply>(),
-        arrives_clean::<Result<Committed, CommitError>>(),
-        arrives_clean::<Vec<KeyStatus>>(),
-        arrives_clean::<NodeShares>(),
+        assert_sanitized::<HelloReply>(),
+        assert_sanitized::<Reply>(),
+        assert_sanitized::<Result<Committed, CommitError>>(),
+        assert_sanitized::<Vec<KeyStatus>>(),
+        assert_sanitized::<NodeShares>(),
     ];
     assert!(with_text.iter().all(|count| *count > 0), "{with_text:?}");
 }
 
 #[test]
-fn other_messages_of_a_peer_hold_no_text() {
+fn other_peer_messages_carry_no_free_text() {
     let with_text = [
-        arrives_clean::<OperatorCommand>(),
-        arrives_clean::<Form<Entry>>(),
-        arrives_clean::<Form<SnapshotMeta>>(),
-        arrives_clean::<ClusterBinding>(),
-        arrives_clean::<Card>(),
-        arrives_clean::<SignerRequest>(),
-        arrives_clean::<PartRequest>(),
-        arrives_clean::<Receipt>(),
+        assert_sanitized::<OperatorCommand>(),
+        assert_sanitized::<Form<Entry>>(),
+        assert_sanitized::<Form<SnapshotMeta>>(),
+        assert_sanitized::<ClusterBinding>(),
+        assert_sanitized::<Card>(),
+        assert_sanitized::<SignerRequest>(),
+        assert_sanitized::<PartRequest>(),
+        assert_sanitized::<Receipt>(),
     ];
     assert_eq!(with_text, [0; 8]);
 }
 
 #[test]
-fn an_invitation_holds_no_text_that_goes_into_a_file() {
+fn an_invitation_cannot_inject_text_into_a_file() {
     let inventor = inventor(true);
     for seed in 0..SEEDS {
         assert!(!format!("{:?}", inventor.invent::<Visit>(seed).unwrap()).contains(MARK));
@@ -132,7 +132,7 @@ fn an_invitation_holds_no_text_that_goes_into_a_file() {
 }
 
 #[test]
-fn json_of_another_machine_has_no_hidden_character() {
+fn untrusted_json_has_its_control_characters_escaped() {
     let json = serde_json::json!({ TEXT: [{ "a": TEXT }], "b": [[TEXT]] }).to_string();
     let read: serde_json::Value = crate::input::foreign(json.as_bytes()).unwrap();
     let shown = read.to_string();
@@ -144,7 +144,7 @@ fn json_of_another_machine_has_no_hidden_character() {
 }
 
 #[test]
-fn no_address_name_or_version_holds_a_dangerous_character() {
+fn addresses_names_and_versions_contain_only_safe_characters() {
     for c in (0..0x300)
         .chain([0x200b, 0x202e])
         .filter_map(char::from_u32)
@@ -180,7 +180,7 @@ fn no_address_name_or_version_holds_a_dangerous_character() {
 }
 
 #[test]
-fn an_address_is_read_as_people_type_it() {
+fn common_spellings_of_an_address_are_accepted() {
     for (right, forms) in [
         (
             "10.0.0.1:7",

@@ -1,14 +1,14 @@
 //! Three complete nodes in one process, with real sockets, TLS and RocksDB directories.
 
-mod confirmed;
+mod bootstrap;
 mod copies;
 mod crashes;
-mod forms;
 mod hellos;
 mod hostile;
+mod impostors;
 mod leaders;
+mod read_barrier;
 mod restarts;
 mod simulated;
 pub(crate) mod simulation;
-mod strangers;
 mod world;

@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::simulated::formed;
-use super::simulation::{Node, PATIENCE, World, address, lock};
+use super::simulated::bootstrapped;
+use super::simulation::{Node, TIMEOUT, World, address, lock};
 use crate::cluster::{Capabilities, View};
 use crate::config::Times;
 
 /// The time until a killed node starts again.
 const DOWNTIME: Duration = Duration::from_millis(50);
 
-fn is_whole(view: &View) -> bool {
+fn is_fault_tolerant(view: &View) -> bool {
     view.leader.is_some() && view.may_fail(&Capabilities::default(), &Times::default()) == Some(1)
 }
 
 /// Returns three nodes that have been running for a while: the leader first.
 async fn running(world: &Arc<World>) -> (BTreeMap<u64, Node>, [u64; 3]) {
-    let nodes = formed(world).await;
-    let leader = nodes[&1].sees(is_whole).await.leader.unwrap();
+    let nodes = bootstrapped(world).await;
+    let leader = nodes[&1].sees(is_fault_tolerant).await.leader.unwrap();
     sleep(Duration::from_secs(2)).await;
     (nodes, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
 }
@@ -45,26 +45,26 @@ async fn a_killed_node_follows_again_within_a_heartbeat() {
         let (mut nodes, ids) = running(&world).await;
         let (id, killed) = (ids[place], Instant::now());
         restart(&mut nodes, id, &world, true).await;
-        nodes[&id].sees(is_whole).await;
+        nodes[&id].sees(is_fault_tolerant).await;
         for node in nodes.values() {
-            node.sees(is_whole).await;
+            node.sees(is_fault_tolerant).await;
         }
         assert!(killed.elapsed() < DOWNTIME * 2, "{:?}", killed.elapsed());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_closed_port_the_next_boot_waits_r11() {
+async fn trust_after_a_restart_is_delayed_unless_the_port_was_seen_closed_r11() {
     let world = Arc::new(World::default());
     let (mut nodes, [_, id, _]) = running(&world).await;
     let killed = Instant::now();
     restart(&mut nodes, id, &world, false).await;
-    nodes[&id].sees(is_whole).await;
+    nodes[&id].sees(is_fault_tolerant).await;
     assert!(killed.elapsed() > Times::default().hello_interval);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_waits_until_the_others_trust_each_other_r33() {
+async fn a_stopping_leader_waits_until_its_followers_trust_each_other_r33() {
     let world = Arc::new(World::default());
     let (mut nodes, [leader, id, third]) = running(&world).await;
     // The third node misses the end: it cannot reach the port.
@@ -80,8 +80,8 @@ async fn a_leader_that_stops_waits_until_the_others_trust_each_other_r33() {
     let boot = nodes[&id].cluster.data_dir().boot();
     let trusts = || nodes[&third].cluster.view().borrow().peers[&id].running_boot() == Some(boot);
     assert!(!trusts());
-    assert!(!is_whole(&stopping.view().borrow()));
-    stopping.transfer(Instant::now() + PATIENCE).await.ok();
+    assert!(!is_fault_tolerant(&stopping.view().borrow()));
+    stopping.transfer(Instant::now() + TIMEOUT).await.ok();
     assert!(!stopping.view().borrow().is_leader && trusts());
 }
 

@@ -11,7 +11,9 @@ use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature};
 use tokio::time::{Instant, timeout};
 
-use super::simulation::{Node, PATIENCE, Spindle, World, address, bootstrap, key, lock, node_key};
+use super::simulation::{
+    FsyncDriver, Node, TIMEOUT, World, address, bootstrap, key, lock, node_key,
+};
 use super::world::attestation;
 use crate::cluster::{Capabilities, View};
 use crate::config::{Limits, Times};
@@ -22,8 +24,8 @@ use crate::request::{SignRequest, SignerRequest};
 use crate::sign::tests::signer::TestSigner;
 
 /// Bootstraps three nodes, enrolls a key, signs, kills the leader, and signs again.
-async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
-    let nodes = formed(&world).await;
+async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
+    let nodes = bootstrapped(&world).await;
     let mut paths = BTreeMap::new();
     for (id, node) in &nodes {
         let (limits, metrics) = (Limits::default(), Arc::default());
@@ -49,7 +51,7 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let first = ask(others[0], 10).await;
 
-    world.note(format!("{leader} is killed"));
+    world.record(format!("{leader} is killed"));
     let killed = Instant::now();
     nodes[&leader].disk.crash();
     nodes[&leader].process.end();
@@ -60,7 +62,7 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
     // Sooner than any timeout of Raft ends.
     assert!(killed.elapsed() < Times::default().heartbeat);
     let second = ask(others[1], 11).await;
-    world.note("signed".to_owned());
+    world.record("signed".to_owned());
 
     // The killed node has let go of its disk, so it can start again as a follower.
     let node = Node::start(leader, nodes[&leader].disk.clone(), &world).await;
@@ -70,9 +72,9 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
 }
 
 /// Bootstraps three nodes whose syncs take time.
-pub(super) async fn formed(world: &Arc<World>) -> BTreeMap<u64, Node> {
+pub(super) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<u64, Node> {
     let prepare = |node, disk: &MemoryDisk| {
-        disk.set_driver(Arc::new(Spindle {
+        disk.set_driver(Arc::new(FsyncDriver {
             node,
             disk: disk.clone(),
             world: Arc::clone(world),
@@ -98,7 +100,7 @@ async fn enroll(node: &Node, public_key: PublicKey) {
         },
         imports: vec![],
     }));
-    let proposed = node.cluster.propose(enrollment, Instant::now() + PATIENCE);
+    let proposed = node.cluster.propose(enrollment, Instant::now() + TIMEOUT);
     let committed = node.process.run(proposed).await.unwrap();
     assert_eq!(committed.outcome, Applied::Applied { generation: 1 });
 }
@@ -123,7 +125,7 @@ fn run(seed: u64, signer: &TestSigner) -> ([Signature; 2], Vec<String>) {
         .build()
         .unwrap();
     let world = Arc::new(World::default());
-    let signed = runtime.block_on(story(Arc::clone(&world), signer.clone()));
+    let signed = runtime.block_on(failover_scenario(Arc::clone(&world), signer.clone()));
     let events = std::mem::take(&mut *lock(&world.events));
     (signed, events)
 }
@@ -153,7 +155,7 @@ fn simulated_nodes_survive_a_dead_leader_deterministically() {
 
 /// R30. A leader whose token hangs needs to know which other nodes can sign.
 #[test]
-fn what_a_node_can_do_is_told_to_its_peers_at_once() {
+fn capability_changes_reach_peers_immediately() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -161,7 +163,7 @@ fn what_a_node_can_do_is_told_to_its_peers_at_once() {
         .unwrap();
     runtime.block_on(async {
         let world = Arc::new(World::default());
-        let nodes = formed(&world).await;
+        let nodes = bootstrapped(&world).await;
         let heartbeat = Times::default().heartbeat;
         let key = TestSigner::deterministic(Curve::Ed25519).key().hash();
         for able in [true, false, true, false, true] {
@@ -183,7 +185,7 @@ fn what_a_node_can_do_is_told_to_its_peers_at_once() {
 }
 
 #[test]
-fn a_full_disk_ends_its_node_with_the_code_for_io() {
+fn a_full_disk_stops_the_node_with_the_io_exit_code() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -194,21 +196,21 @@ fn a_full_disk_ends_its_node_with_the_code_for_io() {
         let disk = MemoryDisk::new();
         disk.create_node(node_key(1), ClusterState::None).unwrap();
         let node = Node::start(1, disk, &world).await;
-        let lines = [format!("{}#{}", address(1), key(1)).parse().unwrap()];
+        let members = [format!("{}#{}", address(1), key(1)).parse().unwrap()];
         node.process
-            .run(node.cluster.bootstrap(&lines))
+            .run(node.cluster.bootstrap(&members))
             .await
             .unwrap();
         node.sees(|view| view.is_leader).await;
         node.disk.set_full(true);
         let command = OperatorCommand::Format { format: 1 };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         drop(
             node.process
                 .run(node.cluster.propose(command, deadline))
                 .await,
         );
-        timeout(PATIENCE, node.cluster.must_stop()).await.unwrap()
+        timeout(TIMEOUT, node.cluster.must_stop()).await.unwrap()
     });
     let ExitError { exit, what } = stop;
     assert_eq!(exit, Exit::Io, "{what}");

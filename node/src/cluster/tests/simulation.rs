@@ -27,14 +27,14 @@ use crate::sign::chain_head::ChainHead;
 /// The time that each message and each fsync takes.
 pub(crate) const DELAY: Duration = Duration::from_millis(2);
 /// Longer than anything takes, in virtual time. A test that waits longer has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The network, and a log of what happened.
 #[derive(Debug, Default)]
 pub(crate) struct World {
     pub(crate) ports: Mutex<BTreeMap<String, Port>>,
     pub(crate) events: Mutex<Vec<String>>,
-    began: Mutex<Option<Instant>>,
+    started_at: Mutex<Option<Instant>>,
     /// The nodes that reach no other node.
     pub(crate) cut: Mutex<BTreeSet<u64>>,
     /// What happens to requests that one node forwards to another.
@@ -66,7 +66,7 @@ pub(crate) struct Port {
 
 /// The connection of one node to the network.
 #[derive(Debug)]
-pub(crate) struct End {
+pub(crate) struct Endpoint {
     node: u64,
     key: Fingerprint,
     process: Process,
@@ -75,7 +75,7 @@ pub(crate) struct End {
 
 /// Completes each fsync of one disk after [`DELAY`].
 #[derive(Debug)]
-pub(crate) struct Spindle {
+pub(crate) struct FsyncDriver {
     pub(crate) node: u64,
     pub(crate) disk: MemoryDisk,
     pub(crate) world: Arc<World>,
@@ -104,9 +104,9 @@ pub(crate) fn address(node: u64) -> String {
 }
 
 impl World {
-    pub(crate) fn note(&self, event: String) {
-        let began = *lock(&self.began).get_or_insert_with(Instant::now);
-        let at = began.elapsed().as_micros();
+    pub(crate) fn record(&self, event: String) {
+        let started_at = *lock(&self.started_at).get_or_insert_with(Instant::now);
+        let at = started_at.elapsed().as_micros();
         lock(&self.events).push(format!("{at} {event}"));
     }
 
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Delivers a message and returns the response, if both nodes are alive and connected.
-    async fn carry(
+    async fn deliver(
         &self,
         from: u64,
         key: Fingerprint,
@@ -142,27 +142,27 @@ impl World {
         let response = tokio::select! {
             biased;
             response = port.process.spawn(handling) => response.ok()?,
-            () = ended(&port.process) => return None,
+            () = wait_for_exit(&port.process) => return None,
         };
         let outcome = if response.is_ok() {
             "handled"
         } else {
             "rejected"
         };
-        self.note(format!("{from} -> {} {kind:?} {outcome}", port.node));
+        self.record(format!("{from} -> {} {kind:?} {outcome}", port.node));
         sleep(DELAY).await;
         let arrives = hops != Hops::ReplyLost && self.connected(from, port.node);
         arrives.then_some(response)
     }
 }
 
-async fn ended(process: &Process) {
+async fn wait_for_exit(process: &Process) {
     while !process.has_ended() {
         sleep(DELAY).await;
     }
 }
 
-impl Transport for End {
+impl Transport for Endpoint {
     fn serve(
         &self,
         pins: PinSet,
@@ -189,7 +189,7 @@ impl Transport for End {
         let (world, member) = (Arc::clone(&self.world), member.clone());
         let (from, key) = (self.node, self.key);
         // A message arrives even if its sender has ended.
-        let carried = tokio::spawn(async move { world.carry(from, key, member, request).await });
+        let carried = tokio::spawn(async move { world.deliver(from, key, member, request).await });
         Box::pin(async move {
             match timeout(time, carried).await {
                 Ok(Ok(Some(answer))) => answer,
@@ -215,7 +215,7 @@ impl Transport for End {
     }
 }
 
-impl Driver for Spindle {
+impl Driver for FsyncDriver {
     fn sync_requested(&self) {
         let disk = self.disk.clone();
         let watermark = disk.begin_sync();
@@ -227,19 +227,19 @@ impl Driver for Spindle {
 
     fn durable(&self, synced: &[Synced]) {
         for synced in synced {
-            self.world.note(format!("{} has {synced:?}", self.node));
+            self.world.record(format!("{} has {synced:?}", self.node));
         }
     }
 
     fn stopped(&self, reason: &str) {
-        self.world.note(format!("{} stops: {reason}", self.node));
+        self.world.record(format!("{} stops: {reason}", self.node));
     }
 }
 
 impl Node {
     pub(crate) async fn start(node: u64, disk: MemoryDisk, world: &Arc<World>) -> Self {
         let process = Process::new();
-        let transport = Arc::new(End {
+        let transport = Arc::new(Endpoint {
             node,
             key: key(node),
             process: process.clone(),
@@ -290,7 +290,7 @@ impl Node {
 
     pub(crate) async fn sees(&self, fits: impl Fn(&View) -> bool) -> View {
         let mut view = self.cluster.view();
-        let seen = timeout(PATIENCE, view.wait_for(|view| fits(view))).await;
+        let seen = timeout(TIMEOUT, view.wait_for(|view| fits(view))).await;
         seen.expect("nothing changes any more").unwrap().clone()
     }
 }

@@ -126,7 +126,7 @@ impl View {
             .collect();
         Latencies {
             nodes,
-            quorum: self.majority().unwrap_or_default(),
+            quorum: self.quorum_size().unwrap_or_default(),
         }
     }
 
@@ -182,7 +182,7 @@ impl View {
             self.voters.len() == 1 || self.quorum_ack_at.is_some_and(|at| at.elapsed() < limit)
         } else {
             let peer = self.peers.get(&leader)?;
-            let has_majority = Some(self.reached_by(leader).len()) >= self.majority();
+            let has_majority = Some(self.reached_by(leader).len()) >= self.quorum_size();
             peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_majority
         };
         is_followed.then_some(leader)
@@ -193,7 +193,7 @@ impl View {
     /// majority responds.
     #[must_use]
     pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
-        let (mut working, majority) = (self.responding(own, times), self.majority()?);
+        let (mut working, majority) = (self.responding(own, times), self.quorum_size()?);
         working.len().checked_sub(majority)?;
         working.retain(|id, _| self.followed_leader(times).is_some() && self.keeps_up(*id));
         let partners = |id: u64, among: &BTreeMap<u64, Capabilities>| {
@@ -214,7 +214,8 @@ impl View {
         // A node that can't take over still votes, but it is no standby for a failed keystore.
         working.retain(|id, node| self.leader == Some(*id) || node.can_take_over());
         let keys = own.can_sign.keys();
-        let for_keys = keys.map(|key| shares::spare(key, &working).unwrap_or_default());
+        let for_keys =
+            keys.map(|key| shares::key_fault_tolerance(key, &working).unwrap_or_default());
         Some(for_keys.fold(spare, usize::min))
     }
 
@@ -255,7 +256,7 @@ impl View {
         voters.collect()
     }
 
-    fn majority(&self) -> Option<usize> {
+    fn quorum_size(&self) -> Option<usize> {
         self.voters.len().checked_div(2)?.checked_add(1)
     }
 
@@ -326,7 +327,7 @@ impl View {
         };
         let staying = self.voters.iter().filter(stays).count();
         // If no majority stays, waiting for one would only delay the stop.
-        let needed = self.majority().unwrap_or_default().min(staying);
+        let needed = self.quorum_size().unwrap_or_default().min(staying);
         let latencies = self.latencies(times);
         let mut successors = self.live_voters(Liveness::Fresh, times);
         successors.retain(|id, _| {

@@ -69,7 +69,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
 }
 
 #[test]
-fn a_leader_that_no_majority_follows_is_none() {
+fn a_leader_without_a_quorum_is_not_reported() {
     let mut view = View {
         me: Some(1),
         leader: Some(2),
@@ -90,7 +90,7 @@ fn a_leader_that_no_majority_follows_is_none() {
 }
 
 #[test]
-fn nodes_may_fail_if_others_respond_and_have_the_keys() {
+fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
     let mut view = View {
         me: Some(1),
         voters: [1, 2, 3].into(),
@@ -136,7 +136,7 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
 }
 
 #[test]
-fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
+fn a_leaving_node_stays_while_its_vote_may_be_needed() {
     let leaving = NodeRecord {
         member: Member::default(),
         status: NodeStatus::Leaving,

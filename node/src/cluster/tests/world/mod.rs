@@ -26,30 +26,30 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-pub(super) use self::resources::count_a_boot;
-use self::resources::{free, listen, reserve_port, start_on};
+pub(super) use self::resources::increment_boot_counter;
+use self::resources::{listen, reserve_port, start_node, wait_until_unlocked};
 use crate::cluster::{Cluster, MemberSpec, Setup, View};
 use crate::config::{Snapshots, Times};
 use crate::exit::ExitError;
 use crate::peers::tls_transport::TlsTransport;
 
 /// The time after which a test fails.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The clock advances a second with each entry, so that levels may grow quickly.
 static CLOCK: AtomicU64 = AtomicU64::new(1_700_000_000);
 
-pub(super) fn soon() -> Instant {
-    Instant::now() + PATIENCE
+pub(super) fn deadline() -> Instant {
+    Instant::now() + TIMEOUT
 }
 
 /// Three nodes and their data directories.
 pub(super) struct World {
     pub(super) nodes: BTreeMap<u64, Cluster>,
-    others: Mutex<Vec<(Cluster, PathBuf)>>,
+    copies: Mutex<Vec<(Cluster, PathBuf)>>,
     at: BTreeMap<u64, SocketAddr>,
     _reserved: Vec<TcpSocket>,
-    pub(super) lines: Vec<MemberSpec>,
+    pub(super) members: Vec<MemberSpec>,
     key: SecretKey,
     root: TempDir,
 }
@@ -58,16 +58,16 @@ pub(super) struct World {
 /// guard would end the process.
 impl Drop for World {
     fn drop(&mut self) {
-        let others = std::mem::take(&mut *self.others.lock().unwrap());
+        let copies = std::mem::take(&mut *self.copies.lock().unwrap());
         let nodes = std::mem::take(&mut self.nodes)
             .into_iter()
             .map(|(id, node)| (node, self.directory(id)));
-        let all: Vec<_> = nodes.chain(others).collect();
+        let all: Vec<_> = nodes.chain(copies).collect();
         let end = async {
             for (node, directory) in all {
                 node.end().await;
                 drop(node);
-                free(&directory).await;
+                wait_until_unlocked(&directory).await;
             }
         };
         tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(end));
@@ -76,7 +76,7 @@ impl Drop for World {
 
 impl World {
     /// Starts three nodes that are in no cluster yet.
-    pub(super) async fn unformed() -> Self {
+    pub(super) async fn without_cluster() -> Self {
         // The log is shown if the test fails.
         let filter = Targets::new().with_target("node", tracing::Level::INFO);
         let log = tracing_subscriber::fmt::layer().with_test_writer();
@@ -93,34 +93,34 @@ impl World {
         // Node ids are in the order of addresses.
         addresses.sort_by_key(SocketAddr::port);
         let key = SecretKey::generate(Curve::Ed25519).unwrap();
-        let (nodes, at, lines) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let (nodes, at, members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let mut world = Self {
             nodes,
-            others: Mutex::default(),
+            copies: Mutex::default(),
             at,
             _reserved: reserved,
-            lines,
+            members,
             key,
             root,
         };
         for (id, address) in (1..).zip(addresses) {
             let fingerprint = DataDir::create(&world.directory(id)).unwrap();
             world
-                .lines
+                .members
                 .push(format!("{address}#{fingerprint}").parse().unwrap());
             world.at.insert(id, address);
             let directory = DataDir::open(&world.directory(id), None).unwrap();
-            let node = start_on(directory, listen(address).await).await.unwrap();
+            let node = start_node(directory, listen(address).await).await.unwrap();
             world.nodes.insert(id, node);
         }
         world
     }
 
     /// Starts a cluster with a leader.
-    pub(super) async fn formed() -> Self {
-        let world = Self::unformed().await;
+    pub(super) async fn bootstrapped() -> Self {
+        let world = Self::without_cluster().await;
         for node in world.nodes.values() {
-            node.bootstrap(&world.lines).await.unwrap();
+            node.bootstrap(&world.members).await.unwrap();
         }
         world.leader().await;
         world
@@ -128,10 +128,13 @@ impl World {
 
     /// Starts a cluster, and enrolls a key through a follower.
     pub(super) async fn enrolled() -> Self {
-        let world = Self::formed().await;
+        let world = Self::bootstrapped().await;
         let leader = world.leader().await;
         let follower = world.nodes.iter().find(|(id, _)| **id != leader).unwrap().1;
-        let committed = follower.propose(world.enrollment(), soon()).await.unwrap();
+        let committed = follower
+            .propose(world.enrollment(), deadline())
+            .await
+            .unwrap();
         assert_eq!(committed.outcome, ApplyOutcome::Applied { generation: 1 });
         world
     }
@@ -155,7 +158,7 @@ impl World {
         }))
     }
 
-    pub(super) fn pkh(&self) -> PublicKeyHash {
+    pub(super) fn key_hash(&self) -> PublicKeyHash {
         self.key.public_key().hash()
     }
 
@@ -177,26 +180,26 @@ impl World {
                 .filter(|leader| all_agree && self.nodes.contains_key(leader))
                 .ok_or_else(|| format!("{seen:?}"))
         };
-        wait_for("a common leader", PATIENCE, common_leader)
+        wait_for("a common leader", TIMEOUT, common_leader)
             .await
             .unwrap()
     }
 
     /// Requests a grant for an attestation at `level` from the leader. Tries again if the leader
     /// changes.
-    pub(super) async fn advance(&self, level: u32, salt: u8) -> GrantDecision {
+    pub(super) async fn request_grant(&self, level: u32, salt: u8) -> GrantDecision {
         let request = || async {
             let leader = self.leader().await;
-            self.try_advance(leader, level, salt)
+            self.try_request_grant(leader, level, salt)
                 .await
                 .map_err(|error| error.to_string())
         };
-        wait_for("a grant decision", PATIENCE, request)
+        wait_for("a grant decision", TIMEOUT, request)
             .await
             .unwrap()
     }
 
-    pub(super) async fn try_advance(
+    pub(super) async fn try_request_grant(
         &self,
         node: u64,
         level: u32,
@@ -204,7 +207,7 @@ impl World {
     ) -> Result<GrantDecision, CommitError> {
         let replica = self.nodes[&node].replica().unwrap();
         let request = Request {
-            key: self.pkh(),
+            key: self.key_hash(),
             message: SignableMessage::decode(Curve::Ed25519, attestation(level, salt)).unwrap(),
             authentication: None,
             version: None,
@@ -226,7 +229,7 @@ impl World {
                 let state = node.replica().unwrap().state();
                 let watermarks = state
                     .keys
-                    .get(&self.pkh())
+                    .get(&self.key_hash())
                     .map(|key| key.watermarks.clone());
                 let highest = watermarks
                     .into_iter()
@@ -241,7 +244,7 @@ impl World {
         };
         wait_for(
             &format!("a watermark at level {level}"),
-            PATIENCE,
+            TIMEOUT,
             all_reached,
         )
         .await
@@ -257,14 +260,14 @@ impl World {
     }
 
     /// Ends two nodes together, without waiting for their data directories.
-    pub(super) async fn end_both(&mut self, ids: [u64; 2]) {
+    pub(super) async fn stop_both(&mut self, ids: [u64; 2]) {
         let [one, other] = ids.map(|id| self.nodes.remove(&id).unwrap());
         tokio::join!(one.end(), other.end());
     }
 
     /// Waits until a node that was ended no longer uses its data directory.
     pub(super) async fn wait_until_free(&self, id: u64) {
-        free(&self.directory(id)).await;
+        wait_until_unlocked(&self.directory(id)).await;
     }
 
     /// Starts a node again at its address.
@@ -272,26 +275,26 @@ impl World {
         let directory = DataDir::open(&self.directory(id), None).unwrap();
         let listener = listen(self.at[&id]).await;
         self.nodes
-            .insert(id, start_on(directory, listener).await.unwrap());
+            .insert(id, start_node(directory, listener).await.unwrap());
     }
 
     /// Starts a node with another data directory.
-    pub(super) async fn start_folder(&self, path: &Path, at: SocketAddr) -> Cluster {
+    pub(super) async fn start_copy(&self, path: &Path, at: SocketAddr) -> Cluster {
         let directory = DataDir::open(path, None).unwrap();
         let listener = listen(at).await;
-        let node = start_on(directory, listener).await.unwrap();
+        let node = start_node(directory, listener).await.unwrap();
         let other = (node.clone(), path.to_owned());
-        self.others.lock().unwrap().push(other);
+        self.copies.lock().unwrap().push(other);
         node
     }
 
     /// Ends the nodes with other data directories.
-    pub(super) async fn end_others(&self) {
-        let others = std::mem::take(&mut *self.others.lock().unwrap());
-        for (node, path) in others {
+    pub(super) async fn stop_copies(&self) {
+        let copies = std::mem::take(&mut *self.copies.lock().unwrap());
+        for (node, path) in copies {
             node.end().await;
             drop(node);
-            free(&path).await;
+            wait_until_unlocked(&path).await;
         }
     }
 
@@ -320,15 +323,20 @@ impl World {
                     .as_ref()
                     .map(|hello| hello.boot.counter)
             };
-            self.sees(*other, "that boot", |view| of(view) == Some(boot))
+            self.wait_for_view(*other, "that boot", |view| of(view) == Some(boot))
                 .await;
         }
     }
 
     /// Waits until the view of a node meets a condition.
-    pub(super) async fn sees(&self, id: u64, what: &str, fits: impl Fn(&View) -> bool) -> View {
+    pub(super) async fn wait_for_view(
+        &self,
+        id: u64,
+        what: &str,
+        fits: impl Fn(&View) -> bool,
+    ) -> View {
         let mut view = self.nodes[&id].view();
-        let seen = timeout(PATIENCE, view.wait_for(|view| fits(view))).await;
+        let seen = timeout(TIMEOUT, view.wait_for(|view| fits(view))).await;
         seen.unwrap_or_else(|_| panic!("node {id} does not see {what}"))
             .unwrap()
             .clone()

@@ -17,12 +17,12 @@ pub(super) async fn listen(at: SocketAddr) -> TcpListener {
             .await
             .map_err(|error| error.to_string())
     };
-    wait_for(&format!("{at} to be free"), PATIENCE, bind)
+    wait_for(&format!("{at} to be free"), TIMEOUT, bind)
         .await
         .unwrap()
 }
 
-pub(super) async fn start_on(
+pub(super) async fn start_node(
     data_dir: DataDir,
     listener: TcpListener,
 ) -> Result<Cluster, ExitError> {
@@ -42,11 +42,11 @@ pub(super) async fn start_on(
 
 /// Waits until a data directory is no longer in use. The last task of a node ends a moment after
 /// the node.
-pub(super) async fn free(directory: &Path) {
+pub(super) async fn wait_until_unlocked(directory: &Path) {
     let is_unlocked = || async { fs::File::open(directory).unwrap().try_lock().is_ok() };
     wait_for(
         &format!("{} to be closed", directory.display()),
-        PATIENCE,
+        TIMEOUT,
         is_unlocked,
     )
     .await
@@ -54,6 +54,8 @@ pub(super) async fn free(directory: &Path) {
 }
 
 /// Opens and closes a data directory, which increases its boot counter.
-pub(in crate::cluster::tests) fn count_a_boot(directory: &Path) -> Result<(), DataDirError> {
+pub(in crate::cluster::tests) fn increment_boot_counter(
+    directory: &Path,
+) -> Result<(), DataDirError> {
     DataDir::open(directory, None).map(drop)
 }

@@ -22,7 +22,7 @@ struct Impostor {
 }
 
 impl Impostor {
-    fn of(world: &World) -> Self {
+    fn new(world: &World) -> Self {
         let (one, three) = (&world.nodes[&1], &world.nodes[&3]);
         let key = OwnKey::new(three.data_dir().identity().key()).unwrap();
         let member = one.view().borrow().members[&1].clone();
@@ -45,7 +45,7 @@ impl Impostor {
     }
 
     /// Returns why the request is rejected.
-    async fn rejected(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> String {
+    async fn rejection_reason(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> String {
         match self.call(kind, boot, body).await {
             Err(CallError::NotHandled(reason)) => reason,
             other => panic!("not rejected: {other:?}"),
@@ -53,7 +53,7 @@ impl Impostor {
     }
 }
 
-fn ask_vote(candidate: u64) -> Vec<u8> {
+fn pre_vote_request(candidate: u64) -> Vec<u8> {
     // A pre-vote changes nothing.
     let request = VoteRequest::<Types>::new(Vote::new(1, candidate), None);
     codec::encode_form(&Request::PreVote(request)).unwrap()
@@ -61,9 +61,9 @@ fn ask_vote(candidate: u64) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_with_another_nodes_id_is_refused_r22() {
-    let world = World::formed().await;
+    let world = World::bootstrapped().await;
     world
-        .sees(1, "what the others have committed", |view| {
+        .wait_for_view(1, "what the others have committed", |view| {
             let hello = |peer: u64| view.peers[&peer].hello.as_ref();
             [2, 3].iter().all(|peer| {
                 hello(*peer).is_some_and(|hello| hello.committed.is_some())
@@ -71,32 +71,32 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
             })
         })
         .await;
-    let impostor = Impostor::of(&world);
+    let impostor = Impostor::new(&world);
     // Its identity is accepted, but its empty log cannot win.
-    let valid = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(3));
+    let valid = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     let reason = valid.await;
     assert!(reason.contains("that of another node at"), "{reason}");
-    let wrong = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(2));
+    let wrong = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(2));
     assert_eq!(wrong.await, "message of node 2 on a connection of node 3");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_boot_without_a_hello_is_refused_r22() {
-    let world = World::formed().await;
-    let impostor = Impostor::of(&world);
+    let world = World::bootstrapped().await;
+    let impostor = Impostor::new(&world);
     let other = Boot {
         nonce: [7; 16],
         ..impostor.boot
     };
     let large = MAX_FRAME + 1;
     for (kind, body) in [
-        (RequestKind::Raft, ask_vote(3)),
-        (RequestKind::Snapshot, ask_vote(3)),
+        (RequestKind::Raft, pre_vote_request(3)),
+        (RequestKind::Snapshot, pre_vote_request(3)),
         (RequestKind::Snapshot, vec![0; large]),
-        (RequestKind::Forward, ask_vote(3)),
+        (RequestKind::Forward, pre_vote_request(3)),
     ] {
         assert_eq!(
-            impostor.rejected(kind, other, body).await,
+            impostor.rejection_reason(kind, other, body).await,
             format!(
                 "node 3 has sent no hello since its boot {}; send one first",
                 other.counter
@@ -107,8 +107,8 @@ async fn a_boot_without_a_hello_is_refused_r22() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
-    let world = World::formed().await;
-    let impostor = Impostor::of(&world);
+    let world = World::bootstrapped().await;
+    let impostor = Impostor::new(&world);
     let (inner, own) = (
         &world.nodes[&3].0,
         world.nodes[&3].0.context.raft_node.get().unwrap(),
@@ -157,7 +157,7 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
         reply.trust
     );
     // The trusted boot stays trusted.
-    let valid = impostor.call(RequestKind::Raft, impostor.boot, ask_vote(3));
+    let valid = impostor.call(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     if let Err(error) = valid.await {
         assert!(!error.to_string().contains("hello"), "{error}");
     }
@@ -166,8 +166,8 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
 /// A message of a leader could replace the old vote on a restored disk before any peer noticed it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
-    let mut world = World::formed().await;
-    let impostor = Impostor::of(&world);
+    let mut world = World::bootstrapped().await;
+    let impostor = Impostor::new(&world);
     world.stop(1).await;
     let hello = {
         let three = &world.nodes[&3].0;
@@ -185,7 +185,7 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     let reply: HelloReply = codec::decode(&reply.await.unwrap().body).unwrap();
     assert_eq!(reply.trust, PeerTrust::Trusted);
     // Node 3 is stopped, so it has not said yet that it trusts node 1.
-    let early = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(3));
+    let early = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     assert_eq!(
         early.await,
         "this node does not know yet whether it is trusted"
@@ -194,7 +194,7 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_does_not_forward_to_itself_r21() {
-    let world = World::formed().await;
+    let world = World::bootstrapped().await;
     let to_itself = world.nodes[&1].key_status(1, &[], Duration::from_secs(1));
     let error = to_itself.await.unwrap_err();
     assert!(matches!(error, CallError::NotHandled(_)), "{error}");

@@ -2,17 +2,17 @@
 
 use raft_store::replica::GrantDecision;
 
-use super::world::{World, soon};
+use super::world::{World, deadline};
 use crate::exit::Exit;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_is_repeatable_and_ignores_the_order() {
-    let world = World::unformed().await;
+    let world = World::without_cluster().await;
     let mut formed = Vec::new();
     for (shift, node) in world.nodes.values().enumerate() {
-        let mut lines = world.lines.clone();
-        lines.rotate_left(shift);
-        formed.push(node.bootstrap(&lines).await.unwrap());
+        let mut members = world.members.clone();
+        members.rotate_left(shift);
+        formed.push(node.bootstrap(&members).await.unwrap());
     }
     let wrote: Vec<_> = formed.iter().map(|formed| formed.initialized).collect();
     assert_eq!(
@@ -28,12 +28,12 @@ async fn bootstrap_is_repeatable_and_ignores_the_order() {
     world.leader().await;
     for node in world.nodes.values() {
         assert!(
-            !node.bootstrap(&world.lines).await.unwrap().initialized,
+            !node.bootstrap(&world.members).await.unwrap().initialized,
             "the second call does nothing"
         );
     }
 
-    let other = [world.lines[0].clone()];
+    let other = [world.members[0].clone()];
     let error = world.nodes[&1].bootstrap(&other).await.unwrap_err();
     assert!(error.what.contains("belongs to cluster"), "{error}");
     assert_eq!(error.exit, Exit::Identity);
@@ -41,19 +41,19 @@ async fn bootstrap_is_repeatable_and_ignores_the_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_completes_after_a_crash() {
-    let mut world = World::unformed().await;
+    let mut world = World::without_cluster().await;
     // Node 1 is bound and killed before it writes the first membership.
     let own = world.nodes[&1].data_dir().identity().fingerprint();
-    let binding = crate::cluster::bootstrap::binding(&world.lines, own).unwrap();
+    let binding = crate::cluster::bootstrap::binding(&world.members, own).unwrap();
     world.nodes[&1].data_dir().bind(binding).unwrap();
     world.stop(1).await;
     world.start(1).await;
     for id in [2, 3] {
-        world.nodes[&id].bootstrap(&world.lines).await.unwrap();
+        world.nodes[&id].bootstrap(&world.members).await.unwrap();
     }
     assert!(
         world.nodes[&1]
-            .bootstrap(&world.lines)
+            .bootstrap(&world.members)
             .await
             .unwrap()
             .initialized
@@ -65,18 +65,18 @@ async fn bootstrap_completes_after_a_crash() {
 async fn every_node_applies_a_granted_watermark() {
     let world = World::enrolled().await;
     assert!(matches!(
-        world.advance(100, 1).await,
+        world.request_grant(100, 1).await,
         GrantDecision::Grant(_)
     ));
     world.wait_for_watermark(100).await;
     assert!(
-        matches!(world.advance(100, 2).await, GrantDecision::Refused(_)),
+        matches!(world.request_grant(100, 2).await, GrantDecision::Refused(_)),
         "another digest"
     );
 
     // All grants have been dropped.
     let leader = world.leader().await;
     let index = world.nodes[&leader].view().borrow().committed.unwrap();
-    let outstanding = world.nodes[&leader].outstanding(index, soon()).await;
+    let outstanding = world.nodes[&leader].outstanding(index, deadline()).await;
     assert!(outstanding.done(), "{outstanding:?}");
 }

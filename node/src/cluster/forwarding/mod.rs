@@ -207,7 +207,7 @@ impl Cluster {
                 raft_node.replica.propose(command.clone(), deadline).await
             } else {
                 let proposal = ForwardedAction::Propose(command.clone());
-                match self.call(leader, proposal, left(deadline)).await {
+                match self.call(leader, proposal, time_left(deadline)).await {
                     Ok(result) => result,
                     Err(CallError::NotHandled(_)) => Err(CommitError::NotLeader { leader: None }),
                     Err(CallError::Unknown(_)) => Err(CommitError::TimedOut),
@@ -242,7 +242,7 @@ impl Cluster {
             return raft_node.replica.confirm(deadline).await;
         }
         let index: Result<Option<u64>, CommitError> = self
-            .call(leader, ForwardedAction::Confirm, left(deadline))
+            .call(leader, ForwardedAction::Confirm, time_left(deadline))
             .await
             .unwrap_or(Err(CommitError::NotLeader { leader: None }));
         match index? {
@@ -366,7 +366,7 @@ impl ForwardHandler {
 }
 
 /// Returns the time that is left until `deadline`.
-fn left(deadline: Instant) -> Duration {
+fn time_left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
