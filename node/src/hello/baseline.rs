@@ -1,11 +1,12 @@
 //! Compresses an exchange of hellos against the previous one.
 //!
-//! Consecutive hellos are nearly identical, so both ends remember the last request and reply, and send only a
-//! [`Delta`] of each. A request names its baseline by digest. If the responder has a different one, because a message
-//! was lost, duplicated or delayed, or because it has restarted, it rejects the request and the caller sends it in full.
+//! Consecutive hellos are nearly identical, so both ends remember the last request and reply, and
+//! send only a [`Delta`] of each. A request names its baseline by digest. If the responder has a
+//! different one, because a message was lost, duplicated or delayed, or because it has restarted,
+//! it rejects the request and the caller sends it in full.
 //!
-//! **Invariant:** the receiver gets exactly the bytes that the sender encoded, or an error. Compression never makes a
-//! part of a hello stale.
+//! **Invariant:** the receiver gets exactly the bytes that the sender encoded, or an error.
+//! Compression never makes a part of a hello stale.
 
 use raft_store::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};

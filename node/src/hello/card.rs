@@ -1,4 +1,5 @@
-//! What a node shows to each node that it meets outside its cluster.
+//! Cluster announcements, which nodes of different clusters exchange to find out whether they hold
+//! the same key. `cluster::rivals` sends and evaluates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,117 +11,132 @@ use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};
 
-/// The maximum number of members, and of stop orders, on a card.
+/// The maximum number of members, and of fencing orders, in an announcement.
 pub(crate) const NODES_MAX: usize = 32;
 
-/// The maximum number of claims on a card.
+/// The maximum number of claims in an announcement.
 pub(crate) const CLAIMS_MAX: usize = 2048;
 
-/// The maximum length of an attestation.
+/// An upper bound on the size of an attestation, in bytes.
 const MESSAGE_LENGTH_MAX: usize = 300;
 
-/// What a node says of its cluster. Only the signatures on it prove anything.
+/// A node's description of its cluster. Anyone can send one, so only the signatures in it prove
+/// anything.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Card {
-    /// The id of the cluster; `None` if the node is in none.
+    /// The cluster ID, or `None` if the sender doesn't belong to a cluster.
     pub cluster: Option<[u8; 16]>,
-    /// `host:port` of its peer port.
+    /// The address of the sender's peer port.
     #[serde(deserialize_with = "Address::stored")]
     pub address: Address,
-    /// The members, at their present addresses.
+    /// The members, with their current addresses.
     pub members: BTreeMap<u64, Member>,
-    /// The voters that it reaches, with itself. Empty unless they are a majority.
+    /// The voters that the sender can reach, including itself. Empty unless they form a quorum.
     pub majority: BTreeSet<Fingerprint>,
-    /// If it has stopped permanently: itself, and the members that have told it so. The claims cover them all.
+    /// Empty unless the sender has been fenced. It then lists the sender and the members that have
+    /// reported being fenced too, and the claims cover all of them.
     pub stopped: BTreeSet<Fingerprint>,
-    /// The stop orders that it knows, by cluster.
+    /// The fencing orders that the sender knows, by the ID of the cluster to be fenced.
     pub orders: BTreeMap<[u8; 16], Orders>,
-    /// Its keys.
     pub claims: Vec<Claim>,
 }
 
-/// What a cluster says of one key on one chain.
+/// A cluster's reported use of one key on one chain.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Claim {
-    /// The key.
     pub key: PublicKeyHash,
-    /// The chain; `None` for all chains without a separate claim.
+    /// `None` stands for every chain that has no claim of its own.
     pub chain: Option<ChainId>,
-    /// Whether the key is enabled.
     pub enabled: bool,
-    /// Its first level.
+    /// The lowest level that the key is allowed to sign.
     pub first: Level,
-    /// The level of its highest watermark.
+    /// The level of the key's highest watermark.
     pub highest: Option<Level>,
-    /// Whether it has not yet signed at or above its first level.
+    /// Whether the key has yet to sign at or above its first level.
     pub is_new: bool,
-    /// Its last signature.
+    /// The key's latest signature, as proof of the claim.
     pub last: Option<LastSigned>,
 }
 
-/// An attestation or preattestation that was released.
+/// A signed attestation or preattestation that was returned to the baker.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LastSigned {
-    /// The key that has signed.
     pub key: PublicKeyHash,
-    /// The whole message.
+    /// The complete message, so that the receiver can verify the signature.
     pub bytes: Vec<u8>,
-    /// The signature.
     pub signature: Signature,
 }
 
 impl Card {
-    /// Returns whether a card from outside is within the limits, and has only real addresses.
+    /// Returns whether a received announcement is within the size limits and contains only
+    /// addresses that can be connected to.
     pub(crate) fn is_valid(&self) -> bool {
-        let members = self.members.values().map(|member| &member.address);
-        let mut addresses = members.chain([&self.address]);
+        let has_valid_addresses = self
+            .members
+            .values()
+            .map(|member| &member.address)
+            .chain([&self.address])
+            .all(|address| address.is_specific() && *address != Address::default());
         let counts = [
             self.members.len(),
             self.majority.len(),
             self.stopped.len(),
             self.orders.len(),
         ];
-        addresses.all(|address| address.is_specific() && *address != Address::default())
+
+        has_valid_addresses
             && counts.iter().all(|count| *count <= NODES_MAX)
             && self.claims.len() <= CLAIMS_MAX
     }
 
-    /// Returns the claim that counts for a key on a chain.
+    /// Returns the claim for `key` on `chain`, falling back to its claim for all chains.
     pub(crate) fn claim(&self, key: PublicKeyHash, chain: Option<ChainId>) -> Option<&Claim> {
-        let on = |chain| {
-            let mut claims = self.claims.iter();
-            claims.find(|claim| (claim.key, claim.chain) == (key, chain))
+        let find = |chain| {
+            self.claims
+                .iter()
+                .find(|claim| claim.key == key && claim.chain == chain)
         };
-        on(chain).or_else(|| on(None))
+        find(chain).or_else(|| find(None))
     }
 
-    /// Adds what a stopped member has reported to the card of a stopped node.
+    /// Merges the report of another fenced member into this fenced node's announcement.
     pub(crate) fn add_stopped(&mut self, other: &Self) {
-        let members = self.members.values().map(|member| member.fingerprint);
-        let stopped = members.filter(|member| other.stopped.contains(member));
-        self.stopped.extend(stopped);
+        for member in self.members.values() {
+            if other.stopped.contains(&member.fingerprint) {
+                self.stopped.insert(member.fingerprint);
+            }
+        }
+
         for theirs in &other.claims {
-            let has_room = self.claims.len() < CLAIMS_MAX;
-            let mut claims = self.claims.iter_mut();
-            match claims.find(|ours| (ours.key, ours.chain) == (theirs.key, theirs.chain)) {
-                Some(ours) => ours.highest = ours.highest.max(theirs.highest),
-                None => self.claims.extend(has_room.then(|| theirs.clone())),
+            let existing = self
+                .claims
+                .iter_mut()
+                .find(|ours| ours.key == theirs.key && ours.chain == theirs.chain);
+            if let Some(ours) = existing {
+                ours.highest = ours.highest.max(theirs.highest);
+            } else if self.claims.len() < CLAIMS_MAX {
+                self.claims.push(theirs.clone());
             }
         }
     }
 }
 
 impl Claim {
-    /// Returns the claims of a cluster with this state, without signatures.
+    /// Returns the claims for every key in `state`, without signatures.
     pub(crate) fn all(state: &State) -> Vec<Self> {
-        let claims = state.keys.iter().flat_map(|(hash, key)| {
-            let chains = chains(key).into_iter();
-            chains.filter_map(move |chain| Self::of(*hash, key, chain))
-        });
-        claims.take(CLAIMS_MAX).collect()
+        state
+            .keys
+            .iter()
+            .flat_map(|(hash, key)| {
+                chains(key)
+                    .into_iter()
+                    .filter_map(move |chain| Self::of(*hash, key, chain))
+            })
+            .take(CLAIMS_MAX)
+            .collect()
     }
 
-    /// Returns the claim for a chain, if the key may sign there.
+    /// Returns the claim for `key` on `chain`, or `None` if its policy excludes that chain.
     pub(crate) fn of(
         hash: PublicKeyHash,
         key: &EnrolledKey,
@@ -130,10 +146,13 @@ impl Claim {
             (Chains::Any { first_level }, None) => *first_level,
             (chains, chain) => chains.first_level(chain?)?,
         };
-        let kinds = Kind::ALL.iter();
-        let mut watermarks = kinds.filter_map(|kind| key.watermarks.get(&(chain?, *kind)));
-        let has_signed =
-            watermarks.any(|it| it.granted().0.is_some() && it.level_round.level >= first);
+        let has_signed = Kind::ALL
+            .iter()
+            .filter_map(|kind| key.watermarks.get(&(chain?, *kind)))
+            .any(|watermark| {
+                watermark.granted().0.is_some() && watermark.level_round.level >= first
+            });
+
         Some(Self {
             key: hash,
             chain,
@@ -150,18 +169,23 @@ impl Claim {
 pub(crate) fn chains(key: &EnrolledKey) -> BTreeSet<Option<ChainId>> {
     match &key.policy.chains {
         Chains::Listed(listed) => listed.keys().copied().map(Some).collect(),
-        Chains::Any { .. } => {
-            let used = key.watermarks.keys().map(|(chain, _)| Some(*chain));
-            used.chain([None]).collect()
-        }
+        Chains::Any { .. } => key
+            .watermarks
+            .keys()
+            .map(|(chain, _)| Some(*chain))
+            .chain([None])
+            .collect(),
     }
 }
 
 impl LastSigned {
-    /// Decodes the message. Returns `None` if it is no attestation or preattestation.
+    /// Decodes the message. Returns `None` unless it is an attestation or a preattestation.
     pub fn message(&self) -> Option<ConsensusMessage> {
-        let bytes = (self.bytes.len() <= MESSAGE_LENGTH_MAX).then(|| self.bytes.clone())?;
-        match SignableMessage::decode(self.key.curve(), bytes).ok()? {
+        if self.bytes.len() > MESSAGE_LENGTH_MAX {
+            return None;
+        }
+
+        match SignableMessage::decode(self.key.curve(), self.bytes.clone()).ok()? {
             SignableMessage::Consensus(message) if message.kind() != Kind::Block => Some(message),
             SignableMessage::Consensus(_) | SignableMessage::Operation(_) => None,
         }

@@ -45,7 +45,8 @@ impl Delta {
         let mut rest = target;
 
         while let Some((&byte, tail)) = rest.split_first() {
-            // Most changes overwrite a field in place, so the base probably resumes right after the literal.
+            // Most changes overwrite a field in place, so the base probably resumes right after the
+            // literal.
             let expected = copied_to.saturating_add(literal.len());
             let Some(copy) = index.longest_match(rest, expected) else {
                 literal.push(byte);
@@ -102,30 +103,28 @@ impl<'a> Index<'a> {
         Self { base, blocks }
     }
 
-    /// Returns the longest prefix of `wanted` that starts at an aligned block or at the offset `expected`.
+    /// Returns the longest prefix of `wanted` that starts at an aligned block or at the offset
+    /// `expected`.
     fn longest_match(&self, wanted: &[u8], expected: usize) -> Option<Span> {
         let block = u64::from_le_bytes(*wanted.first_chunk()?);
         let first = self.blocks.partition_point(|(content, _)| *content < block);
-        let candidates = self
+        let starts = self
             .blocks
             .iter()
             .skip(first)
-            .take_while(|(content, _)| *content == block);
-        let starts = candidates
+            .take_while(|(content, _)| *content == block)
             .take(CANDIDATES_MAX)
             .map(|(_, offset)| *offset)
             .chain([expected]);
 
-        let spans = starts.map(|start| {
-            let available = self.base.get(start..).unwrap_or_default();
-            Span {
-                start,
-                length: zip(available, wanted)
+        starts
+            .map(|start| {
+                let available = self.base.get(start..).unwrap_or_default();
+                let length = zip(available, wanted)
                     .take_while(|(old, new)| old == new)
-                    .count(),
-            }
-        });
-        spans
+                    .count();
+                Span { start, length }
+            })
             .max_by_key(|span| span.length)
             .filter(|span| span.length >= BLOCK)
     }

@@ -1,11 +1,11 @@
 //! The extensions of a peer status message (`Hello`): their tags, payloads and encodings.
 //!
-//! The fields of `Hello` are fixed, so everything newer travels in `Hello::more`, where a node ignores the tags that it
-//! doesn't know. To add an extension, give it a [`Tag`] and a field in [`Extensions`], handle it in `encode` and
-//! `decode`, and add its bytes to the golden test.
+//! The fields of `Hello` are fixed, so everything newer travels in `Hello::more`, where a node
+//! ignores the tags that it doesn't know. To add an extension, give it a [`Tag`] and a field in
+//! [`Extensions`], handle it in `encode` and `decode`, and add its bytes to the golden test.
 //!
-//! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional fields, but binary
-//! payloads can't change at all.
+//! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional
+//! fields, but binary payloads can't change at all.
 
 pub(crate) mod baseline;
 pub(crate) mod card;
@@ -31,6 +31,9 @@ pub(crate) use self::payloads::{
 use crate::input::foreign;
 use crate::keys::device::Attempt;
 use crate::keys::share::Holdings;
+
+/// The maximum number of per-key records of one type in a hello.
+const BATCH_SIZE: usize = 32;
 
 /// Identifies an extension on the wire.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -64,16 +67,19 @@ impl From<Tag> for u8 {
 pub(crate) struct Extensions {
     /// Diagnostics that only the sender knows.
     pub(crate) note: Option<Note>,
+    /// The state of the sender's chain monitor.
     pub(crate) witness: Option<WitnessReport>,
     /// The boots that the sender trusts, by node. Versions up to 0.4.0 don't report them.
     pub(crate) trusted_boots: Option<BTreeMap<u64, Boot>>,
+    /// The sender's shares of threshold keys.
     pub(crate) shares: Holdings,
     /// Whether the sender's disk or audit file hangs.
     pub(crate) stuck: bool,
     /// Announcements of competing clusters, relayed so that the leader sees them.
     pub(crate) announcements: Vec<Arc<VerifiedAnnouncement>>,
     pub(crate) signing_history: Option<SigningHistory>,
-    /// The keys in the sender's devices, each with the consensus message that it failed to sign, if any.
+    /// The keys in the sender's devices, each with the consensus message that it failed to sign, if
+    /// any.
     pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
     /// Whether the sender has no keystore.
     pub(crate) votes_only: bool,
@@ -81,7 +87,7 @@ pub(crate) struct Extensions {
     pub(crate) latency: Option<Latency>,
     /// The failed device keys that the sender would try again as the leader.
     pub(crate) trial_keys: BTreeSet<PublicKeyHash>,
-    /// The automatic keys that the sender holds in a deterministic keystore.
+    /// The keys in `auto` signature mode that the sender holds in a deterministic keystore.
     pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
 }
 
@@ -89,11 +95,14 @@ pub(crate) struct Extensions {
 pub(crate) type DecodeErrors = BTreeMap<Tag, String>;
 
 impl Extensions {
-    /// Returns the value for `Hello::more`. An extension that can't be encoded is left out, so the hello is still sent.
+    /// Returns the value for `Hello::more`. An extension that can't be encoded is left out, so the
+    /// hello is still sent.
     pub(crate) fn encode(&self) -> BTreeMap<u8, Vec<u8>> {
         let mut encoded = BTreeMap::new();
         let mut put = |tag: Tag, bytes: Option<Vec<u8>>| {
-            encoded.extend(bytes.map(|bytes| (tag.into(), bytes)))
+            if let Some(bytes) = bytes {
+                encoded.insert(tag.into(), bytes);
+            }
         };
 
         if let Some(note) = &self.note {
@@ -173,12 +182,27 @@ impl Extensions {
     }
 }
 
+/// Returns the batch of records to send in the given round.
+///
+/// Batches rotate, so that hellos stay small and peers eventually receive every record. Records
+/// that fit in one batch keep their place, so a compressed hello carries only those that have
+/// changed.
+pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(
+    records: I,
+    round: usize,
+) -> impl Iterator<Item = I::Item> {
+    let count = records.len().min(BATCH_SIZE);
+    let first = round.wrapping_mul(count).checked_rem(records.len());
+    records.cycle().skip(first.unwrap_or(0)).take(count)
+}
+
 /// Adds `length` bytes that the receiver ignores.
 pub(crate) fn pad(hello: &mut Hello, length: usize) {
     hello.more.insert(Tag::Padding.into(), vec![0; length]);
 }
 
-/// Tells the receiver that it can send compressed hellos to this node. Versions up to 0.7.0 don't accept them.
+/// Tells the receiver that it can send compressed hellos to this node. Versions up to 0.7.0 don't
+/// accept them.
 pub(crate) fn offer_deltas(hello: &mut Hello) {
     hello.more.insert(Tag::AcceptsDeltas.into(), Vec::new());
 }
@@ -196,6 +220,7 @@ fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, 
         .collect())
 }
 
+/// Decodes extensions one at a time, collecting errors instead of stopping at the first.
 struct Reader<'a> {
     encoded: &'a BTreeMap<u8, Vec<u8>>,
     errors: DecodeErrors,

@@ -1,4 +1,5 @@
-//! The payloads that the leadership policy, the chain monitor and the detection of competing clusters send in hellos.
+//! The payloads that the leadership policy, the chain monitor and the detection of competing
+//! clusters send in hellos.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use tezos::PublicKeyHash;
 use super::card::{Card, LastSigned};
 use super::tally::Tally;
 
-/// What a node has measured of its own components.
+/// A node's measurements of its own disk, keystore and network links.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Latency {
     /// The duration of the last fsync, or the age of the oldest unfinished write if that is longer.
@@ -28,9 +29,9 @@ pub(crate) struct Latency {
 #[serde(default)]
 pub(crate) struct WitnessReport {
     pub(crate) records: Records,
-    /// Why the node would not notice another signer.
+    /// Why the chain monitor is currently unable to detect another signer.
     pub(crate) blind: Option<String>,
-    /// Only versions up to 0.6.0 read this.
+    /// Whether monitoring pings are configured. Only versions up to 0.6.0 read this.
     pub(crate) has_heartbeat: bool,
 }
 
@@ -38,6 +39,7 @@ pub(crate) struct WitnessReport {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Records {
+    /// Evidence that another signer is using the key.
     pub(crate) findings: BTreeMap<PublicKeyHash, Finding>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
 }
@@ -45,14 +47,17 @@ pub(crate) struct Records {
 impl Records {
     /// Returns the number of pending denunciations for the baker of a key.
     pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
-        let tally = self.tallies.get(&hash);
-        tally.map_or(0, |tally| tally.denunciations)
+        self.tallies
+            .get(&hash)
+            .map_or(0, |tally| tally.denunciations)
     }
 
-    /// Returns the finding that has disabled a key. The next command about the key ends it.
+    /// Returns the finding that caused a key to be disabled. It expires with the operator's next
+    /// change to the key, which starts a new generation.
     pub(crate) fn finding(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<&Finding> {
-        let finding = self.findings.get(&hash);
-        finding.filter(|finding| !key.enabled && finding.generation == key.generation)
+        self.findings
+            .get(&hash)
+            .filter(|finding| !key.enabled && finding.generation == key.generation)
     }
 }
 
@@ -68,7 +73,7 @@ pub(crate) struct VerifiedAnnouncement {
 #[serde(default)]
 pub(crate) struct SigningHistory {
     pub(crate) signed: Vec<SignatureRecord>,
-    /// For how long announcements have been sent to each retired node.
+    /// How many minutes of uptime have been spent probing each retired node.
     pub(crate) called_minutes: Vec<(Member, u32)>,
 }
 
@@ -76,7 +81,7 @@ pub(crate) struct SigningHistory {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct SignatureRecord {
     pub(crate) last: LastSigned,
-    /// Increases when the key or the members change. The first signature after that must not be lost, because it proves
-    /// that every earlier disk is outdated.
+    /// Increases when the key or the members change. The first signature after that must not be
+    /// lost, because it proves that every earlier disk is outdated.
     pub(crate) era: u64,
 }

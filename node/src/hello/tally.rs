@@ -1,66 +1,80 @@
-//! What one key has signed and missed today. These functions are pure.
+//! Per-key counts of the attestations and blocks that were signed or missed today.
+//!
+//! The leader's chain monitor updates the counts, and hellos carry them to the other nodes. Nothing
+//! here reads a clock: timestamps are passed in, as seconds since the Unix epoch.
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
 use status::Baker;
 use tezos::{ChainId, Level, PublicKeyHash};
 
-/// The counts of one key on one chain. It says up to which level it has counted, so the next leader can
-/// continue with any copy.
+const SECONDS_PER_DAY: u64 = 86_400;
+
+/// A synced octez-node never lags for this long. If it still reports a lower head afterward, the
+/// higher head must have been wrong.
+const LAG_MAX_S: u64 = 120;
+
+/// A streak of misses ends after this many attestations, or this many minutes, without a miss.
+const RECOVERY_ATTESTATIONS: u32 = 5;
+const RECOVERY_MINUTES: u32 = 5;
+
+/// This many misses in one minute, with nothing signed, mean that the baker is down.
+const BAKER_DOWN_MISSES: u32 = 3;
+
+/// The counts for one key on one chain. Each count records the level that it has reached, so a new
+/// leader can continue from any copy.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Tally {
-    /// Rises with each change. Of two copies, the higher one counts.
+    /// Increases with every change, so that nodes can tell which of two copies is newer.
     pub(crate) version: u64,
     pub(crate) chain: ChainId,
     pub(crate) day: Day,
     /// Whether earlier counts of this day were lost, because all nodes were off.
     pub(crate) is_partial: bool,
     pub(crate) attestations: Count,
-    /// The blocks in the chain. Without an octez-node, those that were signed.
+    /// The key's blocks that made it into the chain or, without an octez-node, those it signed.
     pub(crate) blocks: Count,
     /// The blocks that were due and are not in the chain, if the octez-node lists the rights.
     pub(crate) blocks_missed: Option<u32>,
     /// The baker that this key signs for.
     pub(crate) delegate: Option<PublicKeyHash>,
-    /// The head of the chain when it was last asked.
+    /// The chain's head at the last poll.
     pub(crate) head: Option<Level>,
-    /// When that was, in seconds since 1970.
+    /// When `head` was observed.
     pub(crate) head_at_s: u64,
-    /// The last answer about the delegate.
     pub(crate) missed: Option<Missed>,
-    /// The number of its pending denunciations.
+    /// The number of pending denunciations against the delegate.
     pub(crate) denunciations: u32,
-    /// The delegate has missed an attestation after this time, in seconds since 1970.
+    /// The time of the last poll before the most recent missed attestation.
     pub(crate) missed_after_s: u64,
-    /// The misses while the key signs.
     #[serde(default)]
-    pub(crate) missing: Missing,
-    /// More about the delegate.
+    pub(crate) missing: MissStreak,
+    /// The delegate's keys and activation status.
     pub(crate) baker: Option<Baker>,
     /// The protocol that the chain is adopting, and its first level.
     pub(crate) adoption: Option<(String, Level)>,
 }
 
-/// The attestations that were missed since a key last worked well.
+/// A streak of attestations that the chain counted as missed even though the key was signing.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Missing {
+pub(crate) struct MissStreak {
     pub(crate) count: u32,
-    /// The number of attestations when the last one was missed.
+    /// The key's attestation count at the last miss or reset.
     attested: u32,
     /// The minutes since then.
     minutes: u32,
 }
 
-/// The time that the counts are for. The chain counts by cycles, which take a day on Mainnet.
+/// The period that the counts cover. The chain counts by cycle, which lasts a day on Mainnet.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Day {
     Cycle(u32),
-    /// Days since 1970, while no octez-node has answered.
+    /// Days since the Unix epoch, used while the cycle is unknown.
     Date(u64),
 }
 
-/// A number of levels.
+/// A counter that counts each level at most once.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Count {
     pub(crate) count: u32,
@@ -72,30 +86,27 @@ pub(crate) struct Count {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Missed {
     pub(crate) levels: u32,
-    /// When the octez-node said so, in seconds since 1970.
+    /// When octez-node reported this.
     pub(crate) at_s: u64,
 }
 
-const SECONDS_PER_DAY: u64 = 86_400;
-
-/// Longer than a synced octez-node lags. After that, the higher head was wrong.
-const LAG_MAX_S: u64 = 120;
-
 impl Count {
-    /// Starts to count at this level.
+    /// Creates a counter that ignores the levels below `next`.
     pub(crate) const fn from(next: u32) -> Self {
         Self { count: 0, next }
     }
 
-    /// Counts those of these rising levels that are new.
+    /// Counts the levels that haven't been seen yet. `levels` must be in ascending order.
     pub(crate) fn add(&mut self, levels: &[Level]) {
-        levels.iter().for_each(|level| self.pass(*level, true));
+        for level in levels {
+            self.pass(*level, true);
+        }
     }
 
-    /// Moves past a level, unless that is done, and counts it or not.
-    pub(crate) fn pass(&mut self, level: Level, counts: bool) {
+    /// Advances past `level` if it hasn't been seen yet, and counts it if `should_count` is set.
+    pub(crate) fn pass(&mut self, level: Level, should_count: bool) {
         if level.get() >= self.next {
-            self.count = self.count.saturating_add(counts.into());
+            self.count = self.count.saturating_add(should_count.into());
             self.next = level.get().saturating_add(1);
         }
     }
@@ -117,83 +128,97 @@ impl Tally {
             missed: None,
             denunciations: 0,
             missed_after_s: 0,
-            missing: Missing::default(),
+            missing: MissStreak::default(),
             baker: None,
             adoption: None,
         }
     }
 
-    /// Starts again at midnight UTC. If the cycle is known, that needs a day without an answer from the chain.
+    /// Resets the counts at midnight UTC. A tally that counts by cycle falls back to dates only
+    /// after a full day without a response from octez-node.
     pub(crate) fn set_time(&mut self, now_s: u64) {
         let today = now_s / SECONDS_PER_DAY;
         let is_over = match self.day {
             Day::Date(day) => day < today,
             Day::Cycle(_) => now_s.saturating_sub(self.head_at_s) > SECONDS_PER_DAY,
         };
-        if is_over {
-            self.is_partial = matches!(self.day, Day::Cycle(_));
-            (self.day, self.blocks_missed, self.denunciations) = (Day::Date(today), None, 0);
-            (self.attestations.count, self.blocks.count) = (0, 0);
+        if !is_over {
+            return;
         }
+
+        self.is_partial = matches!(self.day, Day::Cycle(_));
+        self.day = Day::Date(today);
+        self.attestations.count = 0;
+        self.blocks.count = 0;
+        self.blocks_missed = None;
+        self.denunciations = 0;
     }
 
-    /// Takes the head of the chain. Returns false if the octez-node lags behind the one of the last leader.
+    /// Records the chain's head. Returns `false` and ignores it if this node's octez-node lags
+    /// behind the one that the previous leader used.
     pub(crate) fn set_head(&mut self, head: Level, now_s: u64) -> bool {
         let is_recent = now_s.saturating_sub(self.head_at_s) < LAG_MAX_S;
-        let lags = is_recent && Some(head) < self.head;
-        if !lags {
-            (self.head, self.head_at_s) = (Some(head), now_s);
+        if is_recent && Some(head) < self.head {
+            return false;
         }
-        !lags
+
+        self.head = Some(head);
+        self.head_at_s = now_s;
+        true
     }
 
-    /// Starts again if this is another cycle. `first` is its first level.
-    pub(crate) fn set_cycle(&mut self, cycle: u32, first: u32) {
+    /// Records the current cycle, and resets the counts if it has changed.
+    pub(crate) fn set_cycle(&mut self, cycle: u32, first_level: u32) {
         match self.day {
-            Day::Cycle(before) if before == cycle => return,
+            Day::Cycle(previous) if previous == cycle => return,
             Day::Cycle(_) => self.is_partial = false,
-            // The nodes remember only the last levels, and the count may go further back.
+            // The cycle is recounted from the replicated state, which keeps only recent levels.
             Day::Date(_) => self.is_partial |= self.attestations.count > GRANTED_LEVELS_MAX.into(),
         }
-        (self.attestations, self.blocks) = (Count::from(first), Count::from(first));
-        (self.day, self.blocks_missed) = (Day::Cycle(cycle), None);
+
+        self.day = Day::Cycle(cycle);
+        self.attestations = Count::from(first_level);
+        self.blocks = Count::from(first_level);
+        self.blocks_missed = None;
         if let Some(missed) = &mut self.missed {
             missed.levels = 0;
         }
     }
 
-    /// Takes the number of missed attestations from the chain. Returns how many of them are new.
+    /// Records the chain's total of missed attestations, and returns the increase since the last
+    /// poll.
     pub(crate) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
-        let Some(before) = self.missed.replace(Missed { levels, at_s }) else {
+        let previous = self.missed.replace(Missed { levels, at_s });
+        let Some(previous) = previous else {
             return 0;
         };
-        if levels > before.levels {
-            self.missed_after_s = before.at_s;
+
+        if levels > previous.levels {
+            self.missed_after_s = previous.at_s;
         }
-        levels.saturating_sub(before.levels)
+        levels.saturating_sub(previous.levels)
     }
 
-    /// Takes the misses of one more minute.
-    pub(crate) fn add_missing(&mut self, new: u32) {
-        let (before, attested) = (self.missing, self.attestations.count);
-        let signed = attested.abs_diff(before.attested);
-        self.missing = match new {
-            // A small baker has few turns, so a minute without a miss says little.
-            0 if signed < 5 && before.minutes < 5 => Missing {
-                minutes: before.minutes.saturating_add(1),
-                ..before
-            },
-            // All is well, or the baker is off, which is another problem.
-            _ if new == 0 || new >= 3 && signed == 0 => Missing {
-                attested,
-                ..Missing::default()
-            },
-            _ => Missing {
-                count: before.count.saturating_add(new),
-                attested,
-                minutes: 0,
-            },
-        };
+    /// Updates the streak with the attestations that were missed in the past minute.
+    pub(crate) fn add_missing(&mut self, new_misses: u32) {
+        let streak = &mut self.missing;
+        let signed = self.attestations.count.abs_diff(streak.attested);
+
+        // A small baker rarely has attestation rights, so one minute without a miss proves little.
+        if new_misses == 0 && signed < RECOVERY_ATTESTATIONS && streak.minutes < RECOVERY_MINUTES {
+            streak.minutes = streak.minutes.saturating_add(1);
+            return;
+        }
+
+        // A baker that is down is reported as a different problem.
+        let is_baker_down = new_misses >= BAKER_DOWN_MISSES && signed == 0;
+        if new_misses == 0 || is_baker_down {
+            streak.count = 0;
+        } else {
+            streak.count = streak.count.saturating_add(new_misses);
+        }
+        streak.attested = self.attestations.count;
+        streak.minutes = 0;
     }
 }
 
@@ -213,8 +238,10 @@ mod tests {
         tally.set_cycle(7, 90);
         tally.attestations.add(&levels(95..103));
         assert_eq!((tally.attestations.count, tally.is_partial), (13, true));
+
         tally.set_time(SECONDS_PER_DAY);
         assert_eq!(tally.attestations.count, 13);
+
         tally.set_cycle(8, 100);
         tally.attestations.add(&levels(95..104));
         assert_eq!((tally.attestations.count, tally.is_partial), (4, false));
@@ -240,6 +267,7 @@ mod tests {
         for (head, now_s, counts) in [(100, 10, true), (99, 70, false), (99, 130, true)] {
             assert_eq!(tally.set_head(Level::new(head).unwrap(), now_s), counts);
         }
+
         tally.set_cycle(7, 90);
         tally.attestations.add(&levels(90..99));
         tally.set_time(SECONDS_PER_DAY + 131);
@@ -259,6 +287,7 @@ mod tests {
             (0, 10, 0),
             (4, 6, 6),
         ];
+
         for (signed, missed, missing) in minutes {
             tally.attestations.count += signed;
             tally.add_missing(missed);
@@ -276,6 +305,7 @@ mod tests {
         assert_eq!(tally.set_missed(40, 60), 0);
         assert_eq!((tally.set_missed(43, 120), tally.missed_after_s), (3, 60));
         assert_eq!((tally.set_missed(43, 180), tally.missed_after_s), (0, 60));
+
         tally.set_cycle(8, 100);
         assert_eq!((tally.set_missed(2, 240), tally.missed_after_s), (2, 180));
     }
