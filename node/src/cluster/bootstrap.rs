@@ -1,4 +1,7 @@
-//! The members that a cluster is created from. The same list on every node gives the same cluster.
+//! Derives a new cluster's identity from the list of its initial members.
+//!
+//! The operator gives every node the same list, and each one computes the same cluster ID and node
+//! IDs from it without having to contact the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,6 +18,8 @@ use tezos::typed::trim;
 
 use crate::exit::{Exit, ExitError};
 
+const FINGERPRINT_DIGITS: usize = 64;
+
 /// A member, as `quorate init` prints it: `host:port#sha256:<64 hexadecimal digits>`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
@@ -23,44 +28,25 @@ pub struct MemberSpec {
     fingerprint: Fingerprint,
 }
 
-/// Why members cannot form a cluster.
+/// Why a list of members can't form a cluster.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BootstrapError {
-    /// The text is not a member.
     #[error("{found:?} is not a member; use `host:port#fingerprint`, as `quorate init` prints it")]
-    NotAMember {
-        /// The text.
-        found: String,
-    },
-    /// The fingerprint in the text is too short.
+    NotAMember { found: String },
     #[error(
         "{found:?} has {digits} of the 64 digits of a fingerprint: the line was cut; copy all of it"
     )]
-    Cut {
-        /// The text.
-        found: String,
-        /// The number of digits.
-        digits: usize,
-    },
-    /// The number of members is wrong.
+    TruncatedFingerprint { found: String, digits: usize },
     #[error("{0} members; a cluster has 1, 3 or 5")]
     Size(usize),
-    /// Two members have the same key or address.
+    /// Two members have the same fingerprint or address.
     #[error(
-        "{what} appears twice; list each node once. If two machines have one fingerprint, run `quorate \
-         init --again` on the copy"
+        "{value} appears twice; list each node once. If two machines have one fingerprint, run \
+         `quorate init --again` on the copy"
     )]
-    Twice {
-        /// The key or the address.
-        what: String,
-    },
-    /// This node is not one of the members.
+    Duplicate { value: String },
     #[error("no member has this node's key {own}; list this node as `quorate init` printed it")]
-    Absent {
-        /// The key of this node.
-        own: Fingerprint,
-    },
-    /// This node was created to join a cluster that exists already.
+    NotListed { own: Fingerprint },
     #[error(
         "this node was created with `quorate init --join`; run `quorate cluster add` or `quorate \
          cluster replace` on a node of the cluster that it joins"
@@ -78,35 +64,37 @@ impl FromStr for MemberSpec {
     type Err = BootstrapError;
 
     fn from_str(text: &str) -> Result<Self, BootstrapError> {
-        let found = || text.to_owned();
-        let parse = || {
-            let (address, fingerprint) = trim(text).split_once('#')?;
-            // `010` and `10` must make the same cluster.
-            let address = address.parse().ok().filter(Address::is_specific)?;
-            Some((
-                format!("{}:{}", address.host(), address.port())
-                    .parse()
-                    .ok()?,
-                fingerprint,
-            ))
+        let invalid = || BootstrapError::NotAMember {
+            found: text.to_owned(),
         };
-        let (address, digits) =
-            parse().ok_or_else(|| BootstrapError::NotAMember { found: found() })?;
-        let fingerprint = digits.parse().map_err(|_wrong| {
-            let digits = digits.trim_start_matches("sha256:");
-            match digits.len() < 64 && digits.chars().all(|digit| digit.is_ascii_hexdigit()) {
-                true => BootstrapError::Cut {
-                    found: found(),
-                    digits: digits.len(),
-                },
-                false => BootstrapError::NotAMember { found: found() },
-            }
-        })?;
-        Ok(Self {
-            address,
-            fingerprint,
-        })
+        let (address, fingerprint) = trim(text).split_once('#').ok_or_else(invalid)?;
+        let address = canonical_address(address).ok_or_else(invalid)?;
+        if let Ok(fingerprint) = fingerprint.parse() {
+            return Ok(Self {
+                address,
+                fingerprint,
+            });
+        }
+
+        // Copying only part of a wrapped line is a common mistake, so it gets its own error.
+        let digits = fingerprint.trim_start_matches("sha256:");
+        let is_hex = digits.chars().all(|digit| digit.is_ascii_hexdigit());
+        if is_hex && digits.len() < FINGERPRINT_DIGITS {
+            return Err(BootstrapError::TruncatedFingerprint {
+                found: text.to_owned(),
+                digits: digits.len(),
+            });
+        }
+        Err(invalid())
     }
+}
+
+/// Parses and normalizes an address, so that ports `010` and `10` yield the same cluster ID.
+fn canonical_address(text: &str) -> Option<Address> {
+    let address = text.parse().ok().filter(Address::is_specific)?;
+    format!("{}:{}", address.host(), address.port())
+        .parse()
+        .ok()
 }
 
 impl TryFrom<String> for MemberSpec {
@@ -130,7 +118,7 @@ impl fmt::Display for MemberSpec {
 }
 
 impl MemberSpec {
-    /// Returns the key to sort by. IP addresses are sorted by number, not as text.
+    /// Sorts host names first, followed by IP addresses in numeric order.
     fn sort_key(&self) -> (Option<IpAddr>, &str, u16, Fingerprint) {
         (
             self.address.ip(),
@@ -140,7 +128,6 @@ impl MemberSpec {
         )
     }
 
-    /// Returns the address and key of this member.
     pub fn member(&self) -> Member {
         Member {
             address: self.address.clone(),
@@ -149,32 +136,37 @@ impl MemberSpec {
     }
 }
 
-/// Returns the cluster of these members, for the node whose key is `own`.
+/// Computes the cluster binding for the member whose fingerprint is `own`.
 ///
-/// The members are sorted by address, so their order in `members` does not matter. Node ids count
-/// from 1 in that order, and the cluster id is a hash of all members. Fingerprints are random, so
-/// no two clusters have the same id.
+/// The members are sorted by address, so the order of `specs` doesn't matter. Node IDs count from 1
+/// in that order, and the cluster ID is a hash of all members. Fingerprints are random, so no two
+/// clusters have the same ID.
 pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding, BootstrapError> {
     if !SIZES.contains(&specs.len()) {
         return Err(BootstrapError::Size(specs.len()));
     }
+
     let mut sorted: Vec<_> = specs.iter().collect();
-    sorted.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
+    sorted.sort_by_key(|&spec| spec.sort_key());
+
     let mut seen = BTreeSet::new();
-    for what in sorted
-        .iter()
-        .flat_map(|spec| [spec.address.to_string(), spec.fingerprint.to_string()])
-    {
-        if !seen.insert(what.clone()) {
-            return Err(BootstrapError::Twice { what });
+    for spec in &sorted {
+        for value in [spec.address.to_string(), spec.fingerprint.to_string()] {
+            if !seen.insert(value.clone()) {
+                return Err(BootstrapError::Duplicate { value });
+            }
         }
     }
+
     let members: BTreeMap<u64, Member> = (1..)
         .zip(&sorted)
         .map(|(id, spec)| (id, spec.member()))
         .collect();
-    let me = members.iter().find(|(_, member)| member.fingerprint == own);
-    let me = *me.ok_or(BootstrapError::Absent { own })?.0;
+    let (&me, _) = members
+        .iter()
+        .find(|(_, member)| member.fingerprint == own)
+        .ok_or(BootstrapError::NotListed { own })?;
+
     Ok(ClusterBinding {
         cluster_id: cluster_id(&sorted),
         members,
@@ -207,10 +199,9 @@ mod tests {
         let first = binding(&members, Fingerprint([2; 32])).unwrap();
         members.reverse();
         let second = binding(&members, Fingerprint([1; 32])).unwrap();
-        assert_eq!(
-            (first.cluster_id, &first.members),
-            (second.cluster_id, &second.members)
-        );
+
+        assert_eq!(first.cluster_id, second.cluster_id);
+        assert_eq!(first.members, second.members);
         assert_eq!(&*first.members[&first.me].address, "10.0.0.9:7101");
         assert_eq!(
             (first.me, second.me),
@@ -218,6 +209,7 @@ mod tests {
             "names first, then addresses by number"
         );
         assert_eq!(second.members.len(), 3);
+
         members[0] = member("n1", 7, 4);
         let other = binding(&members, Fingerprint([1; 32])).unwrap();
         assert_ne!(
@@ -234,31 +226,34 @@ mod tests {
             binding(&[a.clone(), b.clone()], own),
             Err(BootstrapError::Size(2))
         );
+
         let refused = binding(&[a.clone(), b.clone(), member("a", 1, 4)], own);
         assert_eq!(
             refused,
-            Err(BootstrapError::Twice {
-                what: "a:1".to_owned()
+            Err(BootstrapError::Duplicate {
+                value: "a:1".to_owned()
             })
         );
+
         let refused = binding(&[a.clone(), b.clone(), member("c", 1, 2)], own);
         assert_eq!(
             refused,
-            Err(BootstrapError::Twice {
-                what: Fingerprint([2; 32]).to_string()
+            Err(BootstrapError::Duplicate {
+                value: Fingerprint([2; 32]).to_string()
             })
         );
+
         let own = Fingerprint([9; 32]);
         assert_eq!(
             binding(&[a, b, c], own),
-            Err(BootstrapError::Absent { own })
+            Err(BootstrapError::NotListed { own })
         );
     }
 
     #[test]
     fn a_truncated_fingerprint_is_reported_as_such() {
-        let cut = "n1:7101#sha256:0a0a".parse::<MemberSpec>().unwrap_err();
-        assert!(cut.to_string().contains("4 of the 64 digits"), "{cut}");
+        let error = "n1:7101#sha256:0a0a".parse::<MemberSpec>().unwrap_err();
+        assert!(error.to_string().contains("4 of the 64 digits"), "{error}");
     }
 
     #[test]
@@ -267,8 +262,10 @@ mod tests {
             let text = format!("{good}{}", Fingerprint([7; 32]));
             assert_eq!(text.parse::<MemberSpec>().unwrap().to_string(), text);
         }
+
         let hex = "07".repeat(32);
         assert_eq!(format!("n:1#{hex}").parse(), Ok(member("n", 1, 7)));
+
         for bad in [
             "n1", "n1:7101", ":1#", "n:0#", "n:70000#", "a/b:1#", "n 1:1#",
         ] {

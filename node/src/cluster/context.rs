@@ -1,4 +1,5 @@
-//! What all components of a cluster node share. State that belongs to one component lives in that component.
+//! The state that all cluster components share. Anything that belongs to a single component lives
+//! in that component instead.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::member::RaftNode;
-use super::{Capabilities, Ticker, View};
+use super::{Capabilities, Ticker, View, not_handled};
 use crate::config::Times;
 use crate::exit::{Exit, ExitError};
 use crate::keys::KeystoreTiming;
@@ -20,12 +21,13 @@ use crate::peers::link::Clients;
 use crate::peers::peer_table::PeerTable;
 use crate::peers::transport::CallError;
 
-/// This node's configuration, its picture of the cluster, and the means to stop it.
+/// This node's configuration, its view of the cluster, and the means to stop it.
 pub(super) struct Context {
     pub(super) data_dir: DataDir,
     pub(super) times: Times,
     pub(super) ticker: Ticker,
     pub(super) clock: Clock,
+    /// Where peers can reach this node.
     pub(super) address: Address,
     pub(super) peers: PeerTable,
     pub(super) clients: Clients,
@@ -35,13 +37,13 @@ pub(super) struct Context {
     pub(super) view: watch::Sender<View>,
     pub(super) capabilities: watch::Sender<Capabilities>,
     pub(super) keystore_timing: Mutex<KeystoreTiming>,
-    /// Why this node must stop.
+    /// The first fatal error, which makes the process exit.
     pub(super) exit_error: watch::Sender<Option<ExitError>>,
     pub(super) tasks: Mutex<JoinSet<()>>,
 }
 
 impl Context {
-    /// Returns what this node can do, to compare it with its peers.
+    /// Returns this node's capabilities with `reached_by` filled in, for comparison with its peers.
     pub(super) fn own_capabilities(&self) -> Capabilities {
         let view = self.view.borrow();
         let reached_by = view.me.map(|me| view.reached_by(me));
@@ -51,41 +53,48 @@ impl Context {
         }
     }
 
+    /// Marks this node as removed, and returns the error to exit with.
     pub(super) fn leave(&self) -> ExitError {
         self.retire(ClusterState::Removed);
-        let what = "this node was removed from its cluster; leave it stopped, and run `quorate erase` to delete its keys";
-        ExitError::new(Exit::Identity, what)
+        ExitError::new(
+            Exit::Identity,
+            "this node was removed from its cluster; leave it stopped, and run `quorate erase` to \
+             delete its keys",
+        )
     }
 
-    /// Stores that this node can never return.
+    /// Records in the data directory that this node must never start again.
     pub(super) fn retire(&self, state: ClusterState) {
         if let Err(error) = self.data_dir.retire(state) {
             tracing::warn!(%error, "cannot store that this node must not start again");
         }
     }
 
-    /// Makes this node stop. The first error counts.
+    /// Stops this node with a fatal error, unless an earlier error has already stopped it.
     pub(super) fn stop(&self, error: ExitError) {
-        self.exit_error.send_if_modified(|now| {
-            let first = now.is_none();
-            if first {
-                tracing::error!(exit_code = error.exit.code(), "this node stops: {error}");
-                *now = Some(error);
+        self.exit_error.send_if_modified(|current| {
+            if current.is_some() {
+                return false;
             }
-            first
+
+            tracing::error!(exit_code = error.exit.code(), "this node stops: {error}");
+            *current = Some(error);
+            true
         });
     }
 
-    /// Runs a task until this node's part in the cluster ends.
+    /// Spawns a background task, which is aborted at shutdown.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.tasks.lock();
-        tasks.spawn(within(task));
+        self.tasks.lock().spawn(within(task));
     }
 
-    /// Returns the Raft node, once this node is in a cluster.
+    /// Returns the Raft node, or an error if this node hasn't joined a cluster yet.
     pub(super) fn joined(&self) -> Result<&RaftNode, CallError> {
-        let text = "this node is in no cluster yet; run `quorate cluster bootstrap`";
-        let raft_node = self.raft_node.get().map(Arc::as_ref);
-        raft_node.ok_or_else(|| CallError::NotHandled(text.to_owned()))
+        match self.raft_node.get() {
+            Some(raft_node) => Ok(raft_node),
+            None => Err(not_handled(
+                "this node is in no cluster yet; run `quorate cluster bootstrap`",
+            )),
+        }
     }
 }

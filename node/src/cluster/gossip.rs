@@ -1,11 +1,15 @@
-//! Sends hellos to all peers: twice a second, and more often until both nodes trust each other. One
-//! exchange tells both of them.
+//! Exchanges peer status messages ("hellos") with the other members.
 //!
-//! When this node can do something else, trusts another boot, reaches other nodes or begins to lead, it sends them
-//! immediately: a leader needs to know who can take over, and a node whose disk hangs who has done that.
+//! A hello is answered with a hello, so one exchange updates both nodes. Exchanges normally happen
+//! twice a second, and on every heartbeat until the two nodes trust each other.
+//!
+//! Changes to this node's capabilities, trusted peers, connectivity or leadership are sent
+//! immediately. The leader needs to know who can take over, and a node with a hung disk can learn
+//! of a new leader in no other way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_store::data_dir::CREATE_AGAIN;
@@ -19,14 +23,13 @@ use status::Stuck;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::hello_channel::HelloChannel;
+use super::hello_channel::{HelloChannel, HelloReply};
 use super::member::RaftNode;
-use super::peer_server::HelloReply;
 use super::{Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Exit, ExitError};
 use crate::hello::{Extensions, Latency};
-use crate::peers::peer_table::{LeaderPosition, NumberedHello, ReceivedHello};
+use crate::peers::peer_table::{NumberedHello, ReceivedHello};
 use crate::peers::transport::{CallError, Peer, RequestKind};
 use crate::peers::trust::PeerTrust;
 
@@ -35,56 +38,81 @@ pub(super) struct Gossip {
     context: Arc<Context>,
     rivals: Arc<Rivals>,
     channel: HelloChannel,
-    /// The number of the last hello.
+    /// The sequence number of the last hello that this node created.
     sequence: Mutex<u64>,
     /// The extensions that other modules have published.
     published: Mutex<Extensions>,
 }
 
-/// Runs until it is aborted.
+/// The most recent exchange that this node started with a peer.
+struct Exchange {
+    started: Instant,
+    /// Whether something has changed since then that the peer should hear about immediately.
+    is_outdated: bool,
+    task: AbortHandle,
+}
+
+impl Exchange {
+    fn is_next_due(&self, interval: Duration) -> bool {
+        // Exchanges with one peer never overlap, or a slow one could overwrite a newer result.
+        (self.is_outdated || self.started.elapsed() >= interval) && self.task.is_finished()
+    }
+}
+
+/// Starts an exchange with each peer whenever one is due. Runs until it is aborted.
 pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
     let context = &gossip.context;
     let mut tick = context.ticker.interval(context.times.heartbeat);
-    let mut exchanges = JoinSet::new();
-    // The last exchange with each peer, and when it began, unless it is outdated. There is one at a time, so
-    // that an old one does not overwrite what a new one found.
-    let mut last = BTreeMap::<u64, (Option<Instant>, AbortHandle)>::new();
+    let mut tasks = JoinSet::new();
+    let mut exchanges = BTreeMap::<u64, Exchange>::new();
     let mut capabilities = context.capabilities.subscribe();
-    let (mut view, mut told) = (context.view.subscribe(), None);
+    let mut view = context.view.subscribe();
+    let mut previous_status = None;
+
     loop {
+        // `changed()` can't fail here, because `context` owns both senders.
         let has_news = tokio::select! {
-            // The senders are parts of `context`, so they exist as long as this loop.
             _ = capabilities.changed() => true,
             () = gossip.rivals.news.notified() => true,
             _ = view.changed() => {
+                // The view changes constantly, but only these parts are urgent.
                 let view = view.borrow();
-                let news = (context.peers.trusted_boots(), view.unreachable.clone(), view.is_leader);
-                told.replace(news) != told
+                let trusted_boots = context.peers.trusted_boots();
+                let status = Some((trusted_boots, view.unreachable.clone(), view.is_leader));
+                let has_changed = status != previous_status;
+                previous_status = status;
+                has_changed
             }
-            Some(_) = exchanges.join_next() => false,
+            Some(_) = tasks.join_next() => false,
             _ = tick.tick() => false,
         };
         if has_news {
-            last.values_mut().for_each(|(began, _)| *began = None);
-        }
-        for (id, member) in raft_node.members() {
-            let interval = match context.peers.is_trusted(id) && context.peers.trusts_this_node(id)
-            {
-                true => context.times.hello_interval,
-                false => context.times.heartbeat,
-            };
-            let is_over = |(began, task): &(Option<Instant>, AbortHandle)| {
-                began.is_none_or(|began| began.elapsed() >= interval) && task.is_finished()
-            };
-            if id != raft_node.binding.me && last.get(&id).is_none_or(is_over) {
-                let began = Some(Instant::now());
-                let gossip = Arc::clone(&gossip);
-                let raft_node = Arc::clone(&raft_node);
-                let exchange =
-                    within(async move { gossip.exchange(&raft_node, id, &member).await });
-                last.insert(id, (began, exchanges.spawn(exchange)));
+            for exchange in exchanges.values_mut() {
+                exchange.is_outdated = true;
             }
         }
+
+        for (id, member) in raft_node.members() {
+            let interval = gossip.interval_for(id);
+            let is_due = exchanges
+                .get(&id)
+                .is_none_or(|last| last.is_next_due(interval));
+            if id == raft_node.binding.me || !is_due {
+                continue;
+            }
+
+            let gossip = Arc::clone(&gossip);
+            let raft_node = Arc::clone(&raft_node);
+            let exchange = Exchange {
+                started: Instant::now(),
+                is_outdated: false,
+                task: tasks.spawn(within(async move {
+                    gossip.exchange(&raft_node, id, &member).await
+                })),
+            };
+            exchanges.insert(id, exchange);
+        }
+
         gossip.stop_if_duplicate();
     }
 }
@@ -105,15 +133,28 @@ impl Gossip {
         update(&mut self.published.lock());
     }
 
-    /// Creates the next hello. A later one never says less than an earlier one, because of the lock
-    /// and the order in which the values are read: an entry is on disk before it counts as
-    /// committed, and is applied before its grant is outstanding.
+    fn interval_for(&self, peer: u64) -> Duration {
+        let peers = &self.context.peers;
+        if peers.is_trusted(peer) && peers.trusts_this_node(peer) {
+            self.context.times.hello_interval
+        } else {
+            self.context.times.heartbeat
+        }
+    }
+
+    /// Creates a hello with this node's current status and the next sequence number.
     pub(super) fn next_hello(&self, raft_node: &RaftNode) -> NumberedHello {
+        // Hold the lock until the hello is complete. If a higher sequence number could carry an
+        // older log position, peers would take that for a rollback.
         let mut sequence = self.sequence.lock();
         *sequence = sequence.saturating_add(1);
+
+        // Read the log, the applied state and the outstanding grants in the order in which an entry
+        // passes through them. In particular, a grant that `outstanding` misses must come from an
+        // entry after `applied`.
         let capabilities = self.context.capabilities.borrow().clone();
-        let (log, replica) = (&raft_node.log, &raft_node.replica);
-        let durable = log.durable();
+        let replica = &raft_node.replica;
+        let durable = raft_node.log.durable();
         let (applied, state) = {
             let state = replica.state();
             (state.applied().map(|id| id.index), state.hash())
@@ -125,14 +166,10 @@ impl Gossip {
         extensions.device_keys = capabilities.device_keys;
         extensions.trial_keys = capabilities.trial_keys;
         extensions.deterministic_keys = capabilities.deterministic_keys;
-        let keystore = self
-            .context
-            .keystore_timing
-            .lock()
-            .last_signature
-            .map(|sample| sample.duration);
+
+        let last_signature = self.context.keystore_timing.lock().last_signature;
         extensions.latency = Some(Latency {
-            keystore,
+            keystore: last_signature.map(|sample| sample.duration),
             ..self.context.view.borrow().own_latency()
         });
         extensions.votes_only = capabilities.votes_only;
@@ -191,27 +228,34 @@ impl Gossip {
     ) -> HelloReply {
         let trust = self.receive_hello(raft_node, peer, &received);
 
-        // The peer rejects Raft's messages until it knows that it is trusted, so it may have missed this leader's first.
-        let is_news = |leader: LeaderPosition| received.hello.vote != Some(leader.vote);
-        if trust == PeerTrust::Trusted && raft_node.leader_position().is_some_and(is_news) {
+        // The peer rejects Raft messages until it knows that we trust it, so it may have missed our
+        // first heartbeat as the leader.
+        if trust == PeerTrust::Trusted
+            && let Some(leader) = raft_node.leader_position()
+            && received.hello.vote != Some(leader.vote)
+        {
             raft_node.resume_replication(peer.id).await;
         }
+
         HelloReply {
             trust,
             hello: self.next_hello(raft_node),
         }
     }
 
-    /// Decides whether to trust the sender of a hello.
+    /// Records a peer's hello, and returns whether this node trusts the sender.
     fn receive_hello(&self, raft_node: &RaftNode, peer: Peer, hello: &ReceivedHello) -> PeerTrust {
         if raft_node.is_removed(peer.id) {
             return PeerTrust::Removed;
         }
-        let (cluster, leadership) = (raft_node.binding.cluster_id, raft_node.leader_position());
+
+        let cluster = raft_node.binding.cluster_id;
+        let leader = raft_node.leader_position();
         let trust = self
             .context
             .peers
-            .receive_hello(peer, cluster, hello, leadership);
+            .receive_hello(peer, cluster, hello, leader);
+
         if trust == PeerTrust::Trusted
             && let Some(batch) = &hello.extensions.signing_history
         {
@@ -220,46 +264,48 @@ impl Gossip {
         trust
     }
 
-    /// Stops this node if a peer has seen data of it that its disk no longer has, or knows that it
-    /// was removed.
+    /// Stops this node if a peer reports that it was rolled back or removed.
     fn handle_distrust(&self, peer: u64, trust: &PeerTrust) {
         match trust {
             PeerTrust::RolledBack(reason) => {
-                // Later, the peer that noticed it may be gone.
+                // Persist the verdict, because that peer may be down the next time we start.
                 self.context.retire(ClusterState::Outdated);
-                let what = format!(
+                let message = format!(
                     "node {peer} has seen newer data of this node than {} has: {reason}; leave \
                      it stopped, or {CREATE_AGAIN}",
                     self.context.data_dir.path().display()
                 );
-                self.context.stop(ExitError::new(Exit::Damaged, what));
+                self.context.stop(ExitError::new(Exit::Damaged, message));
             }
             PeerTrust::Removed => self.context.stop(self.context.leave()),
             PeerTrust::Trusted | PeerTrust::Duplicate(_) | PeerTrust::Foreign(_) => {}
         }
     }
 
+    /// Tries each known address of a peer until one answers, and records the outcome.
     async fn exchange(&self, raft_node: &RaftNode, id: u64, member: &Member) {
-        let mut first_error = None;
+        let peers = &self.context.peers;
         let announced = self.rivals.address_to_confirm_removal(member.fingerprint);
-        let mut addresses = self.context.peers.possible_addresses(id, member);
-        addresses.extend(announced.filter(|address| !addresses.contains(address)));
+        let mut addresses = peers.possible_addresses(id, member);
+        if let Some(address) = announced
+            && !addresses.contains(&address)
+        {
+            addresses.push(address);
+        }
+
+        let mut first_error = None;
         for address in addresses {
             let started = Instant::now();
-            let fingerprint = member.fingerprint;
             let member = Member {
                 address,
-                fingerprint,
+                fingerprint: member.fingerprint,
             };
             match self.send_hello(raft_node, id, &member).await {
                 Ok(trust) => {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
-                    if self
-                        .context
-                        .peers
-                        .record_exchange(id, member.address, trust, round_trip)
-                    {
+                    let has_returned = peers.record_exchange(id, member.address, trust, round_trip);
+                    if has_returned {
                         raft_node.resume_replication(id).await;
                     }
                     return;
@@ -270,9 +316,8 @@ impl Gossip {
                 }
             }
         }
-        self.context
-            .peers
-            .record_call_error(id, first_error.unwrap_or_default());
+
+        peers.record_call_error(id, first_error.unwrap_or_default());
     }
 
     /// Exchanges hellos with a peer, and returns whether the peer trusts this node.
@@ -282,48 +327,59 @@ impl Gossip {
         id: u64,
         member: &Member,
     ) -> Result<PeerTrust, String> {
-        let hello = self.next_hello(raft_node);
-        let (before, timeout) = self.context.peers.read(id, |peer| {
-            // After a failure, the peer may be farther away than this node knows.
-            let least = peer
-                .call_error
-                .as_ref()
-                .map(|_| self.context.times.response_timeout());
-            let timeout = plus_round_trips(self.context.times.peer_timeout(), 4, peer.rtt());
-            (peer.last_hello(), timeout.max(least.unwrap_or_default()))
+        let times = &self.context.times;
+        let request = self.next_hello(raft_node);
+        let (previous_hello, timeout) = self.context.peers.read(id, |peer| {
+            let mut timeout = plus_round_trips(times.peer_timeout(), 4, peer.rtt());
+            if peer.call_error.is_some() {
+                // The last call may have failed because the latency is higher than we measured.
+                timeout = timeout.max(times.response_timeout());
+            }
+            (peer.last_hello(), timeout)
         });
-        let HelloReply { trust, hello } = self
+
+        let HelloReply {
+            trust,
+            hello: reply,
+        } = self
             .channel
-            .call(id, member, hello, timeout)
+            .call(id, member, request, timeout)
             .await
             .map_err(|error| error.to_string())?;
-        let boot = hello.hello.boot;
-        if before.is_some_and(|before| before.0 == boot && before.1 >= hello.sequence) {
-            let sign = "its answer is older than a hello that came before the question";
-            self.context.peers.record_restore(id, boot, sign);
+
+        // The peer created this reply after `previous_hello` had arrived here. If its sequence
+        // number isn't higher, the process must have been restored from a memory snapshot.
+        if let Some((boot, sequence)) = previous_hello
+            && reply.hello.boot == boot
+            && reply.sequence <= sequence
+        {
+            let evidence = "its answer is older than a hello that came before the question";
+            self.context.peers.record_restore(id, boot, evidence);
         }
+
         let peer = Peer {
             id,
             key: member.fingerprint,
         };
-        self.receive_hello(raft_node, peer, &hello.decode());
+        self.receive_hello(raft_node, peer, &reply.decode());
         Ok(trust)
     }
 
-    /// Stops this node if another process with the same data directory was there first.
+    /// Stops this node if a peer keeps hearing from an earlier process with the same node key.
     fn stop_if_duplicate(&self) {
+        // A quick restart also looks like a duplicate, but only until the old process times out.
         let timeout = self.context.times.peer_timeout().saturating_mul(4);
         for (id, peer) in self.context.peers.all() {
             if let Some(reported) = peer.reported
                 && let PeerTrust::Duplicate(reason) = &reported.trust
                 && reported.duration() > timeout
             {
-                let what = format!(
+                let message = format!(
                     "node {id} does not trust this node: {reason}; stop one of the two, and never \
                      start {} while a copy of it runs",
                     self.context.data_dir.path().display()
                 );
-                self.context.stop(ExitError::new(Exit::Identity, what));
+                self.context.stop(ExitError::new(Exit::Identity, message));
             }
         }
     }

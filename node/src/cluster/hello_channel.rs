@@ -1,8 +1,8 @@
 //! Carries hellos between nodes, compressed whenever both ends share a [`Baseline`].
 //!
-//! A link that drops large packets would pass compressed hellos but not Raft's entries. Some hellos are therefore
-//! padded to fill a packet, as probes. After any failure, every hello is a probe until one succeeds, so such a link
-//! doesn't appear to recover in between.
+//! A link that drops large packets would pass compressed hellos but not Raft's entries. Some hellos
+//! are therefore padded to fill a packet, as probes. After any failure, every hello is a probe
+//! until one succeeds, so such a link doesn't appear to recover in between.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use raft_store::codec::{self, CodecError};
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Context;
-use super::peer_server::{HelloReply, not_handled};
+use super::{Context, not_handled};
 use crate::config::plus_round_trips;
 use crate::hello::baseline::{Baseline, ExpandError};
 use crate::hello::{accepts_deltas, offer_deltas, pad};
@@ -24,9 +24,19 @@ use crate::peers::peer_table::{NumberedHello, PeerState};
 use crate::peers::transport::{CallError, PACKET_MAX, RequestKind};
 use crate::peers::trust::PeerTrust;
 
-/// A hello is a probe if the last probe is this old. The wait for that hello and its timeout add 1.5 s by default,
-/// which leaves a margin within the five seconds in which the status must show a failed link.
+/// A hello is a probe if the last probe is this old. The wait for that hello and its timeout add
+/// 1.5 s by default, which leaves a margin within the five seconds in which the status must show a
+/// failed link.
 const PROBE_AFTER: Duration = Duration::from_millis(1_750);
+
+/// The response to a hello.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct HelloReply {
+    /// Whether the responder trusts the caller.
+    pub(super) trust: PeerTrust,
+    /// The responder's own status.
+    pub(super) hello: NumberedHello,
+}
 
 pub(super) struct HelloChannel {
     context: Arc<Context>,
@@ -80,17 +90,14 @@ impl HelloChannel {
             }
 
             let request = codec::encode(&hello)?;
-            match send(
-                RequestKind::HelloDelta,
-                baseline.compress_request(&request, min_length)?,
-            )
-            .await
-            {
+            let compressed = baseline.compress_request(&request, min_length)?;
+            match send(RequestKind::HelloDelta, compressed).await {
                 Ok(response) => {
                     let reply = baseline.expand_reply(&response.body)?;
                     return Ok(self.finish_call(peer, request, reply, probed_at)?);
                 }
-                // The peer may have a different baseline, or have been rolled back to a version without deltas.
+                // The peer may have a different baseline, or have been rolled back to a version
+                // without deltas.
                 Err(CallError::NotHandled(_)) if started.elapsed() < timeout => {}
                 Err(error) => return Err(error.into()),
             }
@@ -101,7 +108,8 @@ impl HelloChannel {
         Ok(self.finish_call(peer, request, response.body, started)?)
     }
 
-    /// Decodes a peer's hello, passes it to `respond`, and encodes the reply in the same form as the request.
+    /// Decodes a peer's hello, passes it to `respond`, and encodes the reply in the same form as
+    /// the request.
     pub(super) async fn serve<F: Future<Output = HelloReply>>(
         &self,
         peer: u64,
@@ -110,12 +118,11 @@ impl HelloChannel {
         respond: impl FnOnce(NumberedHello) -> F,
     ) -> Result<Vec<u8>, CallError> {
         let (request, baseline) = if kind == RequestKind::HelloDelta {
-            let baseline = self.incoming.lock().get(&peer).cloned();
-            let baseline = baseline.ok_or_else(|| not_handled(ExpandError::UnknownBaseline))?;
-            (
-                baseline.expand_request(&body).map_err(not_handled)?,
-                Some(baseline),
-            )
+            let Some(baseline) = self.incoming.lock().get(&peer).cloned() else {
+                return Err(not_handled(ExpandError::UnknownBaseline));
+            };
+            let request = baseline.expand_request(&body).map_err(not_handled)?;
+            (request, Some(baseline))
         } else {
             (body, None)
         };
@@ -137,7 +144,8 @@ impl HelloChannel {
         Ok(response)
     }
 
-    /// A lost probe takes four round trips longer to time out on a high-latency link, so it is sent that much earlier.
+    /// A lost probe takes four round trips longer to time out on a high-latency link, so it is sent
+    /// that much earlier.
     fn is_probe_due(&self, peer: u64, probed_at: Instant) -> bool {
         let rtt = self.context.peers.read(peer, PeerState::rtt);
         plus_round_trips(probed_at.elapsed(), 4, rtt) >= PROBE_AFTER

@@ -1,7 +1,8 @@
-//! Lets a new node join a cluster that exists already.
+//! Joins a new node to an existing cluster.
 //!
-//! The new node asks the members that `quorate init --join` stored for it, until an operator has
-//! added it on one of them. The reply tells it which cluster it belongs to, under which id.
+//! The new node polls the members that were passed to `quorate init --join` until an operator has
+//! added it to the cluster. The reply contains its *binding*: the cluster ID, the members and its
+//! own node ID.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,29 +13,33 @@ use rules::member::Member;
 use rules::state::NodeStatus;
 use tokio::time::sleep;
 
-use super::Cluster;
 use super::member::RaftNode;
+use super::{Cluster, Context, not_handled};
 use crate::exit::ExitError;
 use crate::peers::transport::{CallError, Peer, RequestKind};
 
-/// How long the new node waits before it asks again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks `members` until one of them lets this node join.
+/// Polls `members` until one of them admits this node, and then starts Raft.
 pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
     tracing::info!("waiting until this node is added with `quorate cluster add` or `replace`");
-    let mut logged = BTreeMap::new();
+
+    let context = &cluster.0.context;
+    let mut logged_errors = BTreeMap::new();
     loop {
-        for (number, member) in (1..).zip(&members) {
-            match cluster.request_binding(number, member).await {
-                Ok(binding) => match cluster.bind(binding).await {
-                    Ok(()) => return,
-                    Err(error) => return cluster.0.context.stop(error),
-                },
-                Err(error) if logged.get(&number) == Some(&error) => {}
+        // The members' real IDs aren't known yet, so use their positions to tell them apart.
+        for (position, member) in (1..).zip(&members) {
+            match request_binding(context, position, member).await {
+                Ok(binding) => {
+                    if let Err(error) = bind(&cluster, binding).await {
+                        context.stop(error);
+                    }
+                    return;
+                }
+                Err(error) if logged_errors.get(&position) == Some(&error) => {}
                 Err(error) => {
                     tracing::info!(member = %member.address, "cannot join yet: {error}");
-                    logged.insert(number, error);
+                    logged_errors.insert(position, error);
                 }
             }
         }
@@ -42,32 +47,28 @@ pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
     }
 }
 
-impl Cluster {
-    /// Asks a member for the cluster. This node does not know any ids yet, so `number` only tells
-    /// the members apart.
-    async fn request_binding(
-        &self,
-        number: u64,
-        member: &Member,
-    ) -> Result<ClusterBinding, String> {
-        let timeout = self.0.context.times.response_timeout();
-        let clients = &self.0.context.clients;
-        let response = clients
-            .call(number, member, RequestKind::Join, Vec::new(), timeout)
-            .await
-            .map_err(|error| error.to_string())?;
-        codec::decode(&response.body).map_err(|error| error.to_string())
-    }
-
-    async fn bind(&self, binding: ClusterBinding) -> Result<(), ExitError> {
-        let _one_at_a_time = self.0.bootstrapping.lock().await;
-        self.0.context.data_dir.bind(binding.clone())?;
-        tracing::info!(me = binding.me, "joined the cluster");
-        self.start_raft(binding).await
-    }
+async fn request_binding(
+    context: &Context,
+    position: u64,
+    member: &Member,
+) -> Result<ClusterBinding, String> {
+    let timeout = context.times.response_timeout();
+    let response = context
+        .clients
+        .call(position, member, RequestKind::Join, Vec::new(), timeout)
+        .await
+        .map_err(|error| error.to_string())?;
+    codec::decode(&response.body).map_err(|error| error.to_string())
 }
 
-/// Returns the cluster for a node that was added to it.
+async fn bind(cluster: &Cluster, binding: ClusterBinding) -> Result<(), ExitError> {
+    let _guard = cluster.0.bootstrapping.lock().await;
+    cluster.0.context.data_dir.bind(binding.clone())?;
+    tracing::info!(me = binding.me, "joined the cluster");
+    cluster.start_raft(binding).await
+}
+
+/// Answers a join request with the binding for `peer`, provided that an operator has added it.
 pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBinding, CallError> {
     let state = raft_node.replica.state();
     let members = state
@@ -80,8 +81,9 @@ pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBin
         members: members.collect(),
         me: peer.id,
     };
+
     match binding.members.get(&peer.id) {
         Some(member) if member.fingerprint == peer.key => Ok(binding),
-        Some(_) | None => Err(CallError::NotHandled("this node was not added".to_owned())),
+        Some(_) | None => Err(not_handled("this node was not added")),
     }
 }

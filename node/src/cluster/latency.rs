@@ -26,28 +26,30 @@ impl Latencies {
         self.nodes.get(&node)?.keystore
     }
 
-    /// Returns the round-trip time between two nodes. If both ends have measured it, the worse result counts.
-    pub(super) fn rtt(&self, one: u64, other: u64) -> Duration {
-        if one == other {
+    /// Returns the round-trip time between two nodes. If both ends have measured it, the worse
+    /// result counts.
+    pub(super) fn rtt(&self, from: u64, to: u64) -> Duration {
+        if from == to {
             return Duration::ZERO;
         }
 
         let measured = |from, to| self.nodes.get(&from)?.rtts.get(&to).copied();
-        // An unmeasured link must not look attractive, so assume that it is as bad as the worst one.
-        let worst = || {
-            self.nodes
-                .values()
-                .flat_map(|latency| latency.rtts.values())
-                .max()
-                .copied()
-        };
-        measured(one, other)
-            .max(measured(other, one))
-            .or_else(worst)
+        if let Some(rtt) = measured(from, to).max(measured(to, from)) {
+            return rtt;
+        }
+
+        // An unmeasured link must not look attractive, so assume that it is as bad as the worst
+        // one.
+        self.nodes
+            .values()
+            .flat_map(|latency| latency.rtts.values())
+            .max()
+            .copied()
             .unwrap_or_default()
     }
 
-    /// Returns how long `leader` takes to get an entry onto the disks of a quorum, which needn't include its own.
+    /// Returns how long `leader` takes to get an entry onto the disks of a quorum, which needn't
+    /// include its own.
     pub(super) fn commit(&self, leader: u64) -> Duration {
         self.until_quorum(|node| self.rtt(leader, node).saturating_add(self.disk(node)))
     }
@@ -57,8 +59,9 @@ impl Latencies {
         self.until_quorum(|node| self.disk(node))
     }
 
-    /// Returns how long an election of `candidate` waits for disks before the first heartbeat. The candidate stores
-    /// its vote, the voters store theirs, and the candidate then stores that it has won.
+    /// Returns how long an election of `candidate` waits for disks before the first heartbeat. The
+    /// candidate stores its vote, the voters store theirs, and the candidate then stores that it
+    /// has won.
     pub(super) fn election(&self, candidate: u64) -> Duration {
         let voters = self.until_quorum(|node| {
             if node == candidate {

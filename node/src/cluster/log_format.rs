@@ -12,8 +12,7 @@ use rules::log_format::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use super::forwarding::after;
-use super::{Cluster, Context, ProposeError};
+use super::{Cluster, Context, after};
 
 /// Why a log format can't be activated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -33,8 +32,8 @@ impl Cluster {
             .is_some_and(|replica| check_support(&self.0.context, replica, format).is_ok())
     }
 
-    /// Checks that `format` is active or can be activated. Waits until `deadline` for missing status
-    /// messages, which may still be on their way after a bootstrap or restart.
+    /// Checks that `format` is active or can be activated. Waits until `deadline` for missing
+    /// status messages, which may still be on their way after a bootstrap or restart.
     pub(crate) async fn wait_for_format_support(
         &self,
         replica: &Replica,
@@ -52,50 +51,10 @@ impl Cluster {
             sleep_until(after(context.times.heartbeat).min(deadline)).await;
         }
     }
-
-    /// Activates the format that `command` needs.
-    ///
-    /// **Invariant:** this version authorizes a second baker without format 3 only if a node is known
-    /// to be too old for it. The format must come first, because that command records what the first baker
-    /// has already received.
-    pub(super) async fn activate_format_for(
-        &self,
-        command: &OperatorCommand,
-        deadline: Instant,
-    ) -> Result<(), ProposeError> {
-        // Until there is a leader, this node may not know the members.
-        let (raft_node, _) = self.raft_node_and_leader(deadline).await?;
-        let replica = &raft_node.replica;
-        let format = needed_by_command(&replica.state(), command);
-        let is_active = |format| format <= replica.state().format.max(INITIAL_FORMAT);
-        if is_active(format) {
-            return Ok(());
-        }
-
-        match self
-            .wait_for_format_support(replica, format, deadline)
-            .await
-        {
-            Ok(()) => {
-                self.catch_up(deadline).await?;
-                if let Some(refusal) = predict_refusal(&self.0.context, replica, command) {
-                    return Err(ProposeError::Refused(refusal));
-                }
-
-                let result = self
-                    .commit(OperatorCommand::Format { format }, deadline)
-                    .await;
-                log_activation(format, &result);
-                result.map(drop).map_err(ProposeError::from)
-            }
-            // The older node can read the command, and the leader activates the format after the upgrade.
-            Err(FormatUnavailable::Outdated(_)) if is_active(command.format()) => Ok(()),
-            Err(reason) => Err(ProposeError::Format { format, reason }),
-        }
-    }
 }
 
-/// Activates the format for a command that a follower has forwarded. Versions up to 0.7.0 leave that to the leader.
+/// Activates the format for a command that a follower has forwarded. Versions up to 0.7.0 leave
+/// that to the leader.
 pub(super) async fn activate_format_for_forwarded(
     context: &Context,
     replica: &Replica,
@@ -103,9 +62,10 @@ pub(super) async fn activate_format_for_forwarded(
     deadline: Instant,
 ) -> Result<(), CommitError> {
     let format = needed_by_command(&replica.state(), command);
-    if format <= replica.state().format.max(INITIAL_FORMAT) {
+    if is_active(replica, format) {
         return Ok(());
     }
+
     match check_support(context, replica, format) {
         Ok(()) => {}
         Err(FormatUnavailable::Outdated(_)) => return Ok(()),
@@ -127,7 +87,12 @@ pub(super) async fn activate_format_for_forwarded(
     result.map(drop)
 }
 
-fn predict_refusal(
+pub(super) fn is_active(replica: &Replica, format: u16) -> bool {
+    format <= replica.state().format.max(INITIAL_FORMAT)
+}
+
+/// Returns why the rules would refuse `command` even with its format active.
+pub(super) fn predict_refusal(
     context: &Context,
     replica: &Replica,
     command: &OperatorCommand,
@@ -135,14 +100,16 @@ fn predict_refusal(
     refusal_after_activation(&replica.state(), command, (context.clock)().as_secs())
 }
 
-/// Activates a format that the state already needs, once the last node is upgraded. Only for the leader.
+/// Activates a format that the state already needs, once the last node is upgraded. Only for the
+/// leader.
 pub(super) async fn activate_pending_format(context: &Context, replica: &Replica) {
     let active = replica.state().format;
     let needed = needed_by_state(&replica.state());
     let is_ready =
         |format: &u16| *format > active && check_support(context, replica, *format).is_ok();
 
-    // A converted state leaves format 0 even while a later format has to wait.
+    // State converted from a pre-release build has format 0. Move it to the initial format even if
+    // the needed one has to wait.
     if let Some(format) = [needed, INITIAL_FORMAT].into_iter().find(is_ready) {
         let result = replica
             .propose(
@@ -154,7 +121,7 @@ pub(super) async fn activate_pending_format(context: &Context, replica: &Replica
     }
 }
 
-fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
+pub(super) fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
     match result {
         Ok(committed) => {
             tracing::info!(format, entry = %committed.entry, "the nodes use a new log format")
@@ -181,7 +148,8 @@ fn check_support(
     let mut reports = BTreeMap::new();
     for id in view.members.keys().chain(&view.voters) {
         let hello = view.peers.get(id).and_then(|peer| peer.hello.as_ref());
-        // An unreachable joining node doesn't count, because it can't become a voter without the format.
+        // An unreachable joining node doesn't count, because it can't become a voter without the
+        // format.
         if hello.is_some() || view.voters.contains(id) {
             reports.insert(*id, hello.map(|hello| hello.formats.as_slice()));
         }

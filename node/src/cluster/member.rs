@@ -1,4 +1,4 @@
-//! The Raft node that runs once this node is in a cluster.
+//! The running Raft instance and its storage, which exist once this node belongs to a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -18,24 +18,24 @@ use tokio::time::Instant;
 use crate::peers::peer_table::LeaderPosition;
 use crate::peers::pins::Pins;
 
-/// What runs once a node is in a cluster.
 pub(super) struct RaftNode {
     pub(super) binding: ClusterBinding,
     pub(super) raft: Raft,
     pub(super) replica: Replica,
     pub(super) log: Log,
     pub(super) reader: StateReader,
-    /// The state after all entries that the log had at the start, and the index of the last one.
+    /// The state that results from every entry that was in the log at startup, committed or not,
+    /// and the index of the last of those entries.
     pub(super) at_start: (State, u64),
-    /// Whether this node has listened for other clusters, which it does before it leads.
-    pub(super) may_lead: AtomicBool,
-    /// The time at which this node first reached a majority.
+    /// Whether competing clusters have had time to announce themselves. Until then, this node
+    /// doesn't stand for election.
+    pub(super) discovery_finished: AtomicBool,
+    /// When this node first reached a quorum, which starts the discovery period.
     pub(super) reached_quorum_at: OnceLock<Instant>,
 }
 
 impl RaftNode {
-    /// Returns the members in the membership. If that does not list this node, it is from before the
-    /// node joined, so the members in the binding count too.
+    /// Returns all members, including this node and those that don't vote.
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -43,13 +43,17 @@ impl RaftNode {
             .nodes()
             .map(|(id, member)| (*id, member.clone()))
             .collect();
+
+        // A new node that is still copying the log sees memberships from before it joined. Its
+        // binding is more recent than those.
         if !members.contains_key(&self.binding.me) {
             members.extend(self.binding.members.clone());
         }
         members
     }
 
-    /// Returns the other voters. Before this node has a membership, these are the other members.
+    /// Returns the voters other than this node. Until the log contains a membership, every member
+    /// in the binding counts as a voter.
     pub(super) fn other_voters(&self) -> BTreeSet<u64> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -57,37 +61,44 @@ impl RaftNode {
         if voters.is_empty() {
             voters.extend(self.binding.members.keys());
         }
+
         voters.remove(&self.binding.me);
         voters
     }
 
-    /// Returns the keys of all nodes that ever belonged to the cluster. A removed node may connect,
-    /// but it only learns that it was removed.
+    /// Returns the node keys of all current and former members. A removed node can still connect,
+    /// but only to learn that it was removed.
     pub(super) fn pins(&self) -> Pins {
-        let (members, state) = (self.members(), self.replica.state());
-        let known = state.nodes.iter().map(|(id, node)| (id, &node.member));
-        let all = members.iter().chain(known);
-        all.map(|(id, member)| (member.fingerprint, *id)).collect()
-    }
-
-    /// Returns whether a node was removed from the cluster.
-    pub(super) fn is_removed(&self, id: u64) -> bool {
+        let members = self.members();
         let state = self.replica.state();
-        let node = state.nodes.get(&id);
-        node.is_some_and(|node| node.status == NodeStatus::Removed)
-            && !mutant::active(Mutant::RemovedNodeTrusted)
+        let recorded = state.nodes.iter().map(|(id, node)| (id, &node.member));
+        members
+            .iter()
+            .chain(recorded)
+            .map(|(id, member)| (member.fingerprint, *id))
+            .collect()
     }
 
-    /// Makes a leader send to a peer that is back, without waiting for a back-off or the next heartbeat.
+    pub(super) fn is_removed(&self, id: u64) -> bool {
+        let status = self.replica.state().nodes.get(&id).map(|node| node.status);
+        status == Some(NodeStatus::Removed) && !mutant::active(Mutant::RemovedNodeTrusted)
+    }
+
+    /// Makes the leader contact a returning peer immediately, instead of waiting for the backoff or
+    /// the next heartbeat.
     pub(super) async fn resume_replication(&self, peer: u64) {
         self.raft.trigger().reset_backoff([peer]).await.ok();
         self.raft.trigger().heartbeat().await.ok();
     }
 
-    /// Returns the leadership of this node, if it leads.
+    /// Returns this node's vote and last committed entry if it is the leader.
     pub(super) fn leader_position(&self) -> Option<LeaderPosition> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        (metrics.state == ServerState::Leader).then_some(LeaderPosition {
+        if metrics.state != ServerState::Leader {
+            return None;
+        }
+
+        Some(LeaderPosition {
             vote: metrics.vote,
             committed: metrics.local_committed,
         })

@@ -1,8 +1,9 @@
-//! Changes the membership of Raft until it has the nodes that an operator wants.
+//! Moves the Raft membership toward the one that the operator has requested.
 //!
-//! A committed command says which nodes these are (`raft_store::rules`). At each heartbeat, the
-//! leader takes one step, which it chooses only from the current state. So if any node crashes, the
-//! next leader continues, and no command has to be repeated.
+//! The desired membership is part of the replicated state. On every heartbeat, the leader takes at
+//! most one step toward it: add the new nodes as learners, replace the voters, or remove the old
+//! nodes. The step depends only on the current state, so after a crash the next leader continues
+//! without the operator having to repeat anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,235 +17,276 @@ use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::{Instant, timeout};
 
+use super::capabilities::key_fault_tolerance;
 use super::member::RaftNode;
-use super::shares::key_fault_tolerance;
-use super::{Capabilities, Context};
+use super::{Capabilities, Context, View};
 
-/// A change of the membership.
 type Change = ChangeMembers<u64, Member>;
 
-/// Runs until it is aborted.
+/// Reconciles the membership whenever this node is the leader. Runs until it is aborted.
 pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     let mut tick = context.ticker.interval(context.times.heartbeat);
-    let mut leader = Leader::default();
+    let mut reconciler = Reconciler::default();
     loop {
         tick.tick().await;
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
-        let change = match metrics.state {
-            ServerState::Leader => leader.next(&context, &raft_node, &metrics),
-            ServerState::Learner
-            | ServerState::Follower
-            | ServerState::Candidate
-            | ServerState::Shutdown => {
-                leader = Leader::default();
-                None
-            }
+        if metrics.state != ServerState::Leader {
+            reconciler = Reconciler::default();
+            continue;
+        }
+        let Some(change) = reconciler.poll(&context, &raft_node, &metrics) else {
+            continue;
         };
-        if let Some(change) = change {
-            tracing::info!(%change, "changing the membership");
-            let last_membership_log_id = *metrics.membership_config.log_id();
-            let unchanged = Precondition::LastMembershipLogId {
-                last_membership_log_id,
-            };
-            let changing = raft_node
-                .raft
-                .change_membership_if(change, true, [unchanged]);
-            // After any error, the next step follows from the state again.
-            match timeout(context.times.operator_deadline, changing).await {
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => tracing::info!(%error, "the membership was not changed yet"),
-                Err(_elapsed) => tracing::info!("a change of the membership takes long"),
-            }
+
+        tracing::info!(%change, "changing the membership");
+        // The change is only valid for the membership from which it was computed.
+        let precondition = Precondition::LastMembershipLogId {
+            last_membership_log_id: *metrics.membership_config.log_id(),
+        };
+        let commit = raft_node
+            .raft
+            .change_membership_if(change, true, [precondition]);
+
+        // A failure needs no handling, because the next tick starts from the current state again.
+        match timeout(context.times.operator_deadline, commit).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => tracing::info!(%error, "the membership was not changed yet"),
+            Err(_elapsed) => tracing::info!("a change of the membership takes long"),
         }
     }
 }
 
-/// What a leader remembers from one step to the next.
+/// What the leader remembers from one heartbeat to the next.
 #[derive(Debug, Default)]
-struct Leader {
-    /// The last entry that was committed one heartbeat ago, and when that was.
-    committed: Option<(LogId, Instant)>,
-    /// Since when leaving nodes have not voted.
-    left: BTreeMap<u64, Instant>,
-    /// Why the change waits. It is logged once.
-    waits: Option<String>,
+struct Reconciler {
+    /// The last committed entry as of the previous heartbeat, and the time of that heartbeat.
+    previous_commit: Option<(LogId, Instant)>,
+    /// When each leaving node stopped being a voter.
+    demoted_at: BTreeMap<u64, Instant>,
+    /// Why the change is blocked, so that each reason is logged only once.
+    blocked_by: Option<String>,
 }
 
-impl Leader {
-    /// Returns the next change, if one is possible now.
-    fn next(
+impl Reconciler {
+    /// Advances by one heartbeat, and returns the change to make now, if any.
+    fn poll(
         &mut self,
         context: &Context,
         raft_node: &RaftNode,
         metrics: &RaftMetrics<Types>,
     ) -> Option<Change> {
-        let previous = std::mem::replace(
-            &mut self.committed,
-            metrics.local_committed.map(|id| (id, Instant::now())),
-        );
-        // After this process was paused, the previous heartbeat is too old to show that a new node has caught up.
-        let committed = previous
-            .filter(|(_, at)| at.elapsed() < context.times.election_max)
+        // A new node has caught up once it has everything that was committed a heartbeat ago. If
+        // this process was paused in between, that target is too old to prove anything.
+        let catch_up_target = self
+            .previous_commit
+            .filter(|(_, seen_at)| seen_at.elapsed() < context.times.election_max)
             .map(|(id, _)| id);
+        self.previous_commit = metrics.local_committed.map(|id| (id, Instant::now()));
+
+        // Raft allows only one uncommitted membership change at a time.
         if metrics.membership_config != metrics.committed_membership_config {
             return None;
         }
+
         let nodes = raft_node.replica.state().nodes.clone();
         let membership = metrics.membership_config.membership();
-        let gone = self.gone(context, &nodes, membership);
-        match next_step(&nodes, membership, metrics.id, &gone)? {
-            Step::Change(change) => Some(change),
-            Step::ReplaceVoters(voters) => {
-                let ready = check_ready(context, raft_node, metrics, &voters, committed);
-                let current: BTreeSet<u64> = membership.voter_ids().collect();
-                let change = match voters.is_subset(&current) {
-                    false if mutant::active(Mutant::FourVoters) => Change::AddVoterIds(voters),
-                    true | false => voters.into(),
-                };
-                self.log(ready.err()).then_some(change)
+        self.track_demotions(&nodes, membership);
+        let removable = self.removable_nodes(context);
+        let voters = match next_step(&nodes, membership, metrics.id, &removable)? {
+            Step::Change(change) => return Some(change),
+            Step::ReplaceVoters(voters) => voters,
+        };
+
+        if let Err(reason) = check_ready(context, raft_node, metrics, &voters, catch_up_target) {
+            if self.blocked_by.as_ref() != Some(&reason) {
+                tracing::info!("the change of members waits: {reason}");
             }
+            self.blocked_by = Some(reason);
+            return None;
+        }
+        self.blocked_by = None;
+
+        let adds_voter = voters.iter().any(|id| !is_voter(membership, *id));
+        if adds_voter && mutant::active(Mutant::FourVoters) {
+            return Some(Change::AddVoterIds(voters));
+        }
+        Some(voters.into())
+    }
+
+    fn track_demotions(&mut self, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) {
+        let demoted: BTreeSet<u64> = nodes
+            .iter()
+            .filter(|(id, node)| node.status == NodeStatus::Leaving && !is_voter(membership, **id))
+            .map(|(id, _)| *id)
+            .collect();
+
+        self.demoted_at.retain(|id, _| demoted.contains(id));
+        for id in demoted {
+            self.demoted_at.entry(id).or_insert_with(Instant::now);
         }
     }
 
-    /// Logs a new reason to wait. Returns whether there is none.
-    fn log(&mut self, waits: Option<String>) -> bool {
-        if let Some(reason) = waits.as_ref().filter(|_| waits != self.waits) {
-            tracing::info!("the change of members waits: {reason}");
-        }
-        self.waits = waits;
-        self.waits.is_none()
-    }
-
-    /// Returns the leaving nodes that no longer vote and do not respond. A node that responds gets
-    /// some time to finish its requests and to store that it was removed.
-    fn gone(
-        &mut self,
-        context: &Context,
-        nodes: &BTreeMap<u64, NodeRecord>,
-        membership: &Membership,
-    ) -> BTreeSet<u64> {
+    /// Returns the demoted nodes that can be dropped from the membership. A node that still
+    /// responds gets a grace period to finish its requests and record its removal.
+    fn removable_nodes(&self, context: &Context) -> BTreeSet<u64> {
         let times = &context.times;
         let view = context.view.borrow();
-        let leaving = nodes.iter().filter(|(id, node)| {
-            node.status == NodeStatus::Leaving && membership.voter_ids().all(|voter| voter != **id)
-        });
-        let leaving: BTreeSet<u64> = leaving.map(|(id, _)| *id).collect();
-        self.left.retain(|id, _| leaving.contains(id));
-        let is_gone = |id: &u64| {
+
+        let mut removable = BTreeSet::new();
+        for (id, demoted_at) in &self.demoted_at {
             let is_responsive = view
                 .peers
                 .get(id)
                 .is_some_and(|peer| peer.liveness(times).is_responsive());
-            let left = self.left.entry(*id).or_insert_with(Instant::now);
-            !is_responsive || left.elapsed() >= times.operator_deadline
-        };
-        leaving.into_iter().filter(is_gone).collect()
+            if !is_responsive || demoted_at.elapsed() >= times.operator_deadline {
+                removable.insert(*id);
+            }
+        }
+        removable
     }
 }
 
-/// The next step of a change.
 #[derive(Debug, Eq, PartialEq)]
 enum Step {
-    /// Change the membership now.
+    /// Make this change immediately.
     Change(Change),
-    /// Let these nodes vote, once they are ready.
+    /// Make these nodes the voters, once they pass [`check_ready`].
     ReplaceVoters(BTreeSet<u64>),
 }
 
-/// Chooses the next step of the leader `me`. Returns none if there is nothing to do, or a node must
-/// do something first. The nodes in `gone` can be removed.
+/// Chooses the next step from `membership` toward `nodes`. Returns `None` if there is nothing for
+/// this leader to do yet.
 fn next_step(
     nodes: &BTreeMap<u64, NodeRecord>,
     membership: &Membership,
-    me: u64,
-    gone: &BTreeSet<u64>,
+    leader: u64,
+    removable: &BTreeSet<u64>,
 ) -> Option<Step> {
     let voters = match membership.get_joint_config().as_slice() {
         [voters] => voters,
-        // A leader was lost during this change. It must be completed before anything else.
+        // A leader failed during joint consensus, which must be completed before anything else.
         [.., voters] => return Some(Step::Change(voters.clone().into())),
         [] => return None,
     };
-    let staying = nodes.iter().filter(|(_, node)| node.status.stays());
-    let staying: BTreeSet<u64> = staying.map(|(id, _)| *id).collect();
-    // A leader that does not vote would continue to lead. So it transfers leadership first, if it can.
-    if !staying.contains(&me) && staying.iter().any(|id| voters.contains(id)) {
+    let staying: BTreeSet<u64> = nodes
+        .iter()
+        .filter(|(_, node)| node.status.stays())
+        .map(|(id, _)| *id)
+        .collect();
+
+    // A leader that demotes itself would keep leading. If another voter is staying, wait for the
+    // leadership policy to hand over to it.
+    if !staying.contains(&leader) && !staying.is_disjoint(voters) {
         return None;
     }
-    let new = nodes.iter().filter(|(id, node)| {
-        node.status == NodeStatus::Joining && membership.get_node(id).is_none()
-    });
-    let new: BTreeMap<_, _> = new.map(|(id, node)| (*id, node.member.clone())).collect();
-    if !new.is_empty() {
-        return Some(Step::Change(Change::AddNodes(new)));
+
+    let learners: BTreeMap<_, _> = nodes
+        .iter()
+        .filter(|(id, node)| {
+            node.status == NodeStatus::Joining && membership.get_node(id).is_none()
+        })
+        .map(|(id, node)| (*id, node.member.clone()))
+        .collect();
+
+    if !learners.is_empty() {
+        Some(Step::Change(Change::AddNodes(learners)))
+    } else if !removable.is_empty() {
+        Some(Step::Change(Change::RemoveNodes(removable.clone())))
+    } else if staying != *voters {
+        Some(Step::ReplaceVoters(staying))
+    } else {
+        None
     }
-    if !gone.is_empty() {
-        return Some(Step::Change(Change::RemoveNodes(gone.clone())));
-    }
-    (staying != *voters).then_some(Step::ReplaceVoters(staying))
 }
 
-/// Checks that `voters` can replace the current voters without a loss.
+/// Checks that `voters` can replace the current voters without endangering the quorum or a key.
 fn check_ready(
     context: &Context,
     raft_node: &RaftNode,
     metrics: &RaftMetrics<Types>,
     voters: &BTreeSet<u64>,
-    committed: Option<LogId>,
+    catch_up_target: Option<LogId>,
 ) -> Result<(), String> {
     let view = context.view.borrow();
-    let hello = |id: &u64| view.peers.get(id)?.trusted_hello();
     let format = raft_node.replica.state().format;
     let membership = metrics.membership_config.membership();
+    // A new leader doesn't know what is committed until it has committed an entry in its own term.
+    let catch_up_target = catch_up_target.filter(|id| id.leader_id.term == metrics.current_term);
+
     for id in voters.iter().filter(|id| **id != metrics.id) {
-        let acked = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
-        let is_new = membership.voter_ids().all(|voter| voter != *id);
-        let skipped = match is_new {
-            true => Mutant::VotesTooEarly,
-            false => Mutant::NewNodeUnknown,
-        };
-        if mutant::active(skipped) {
+        let is_new = !is_voter(membership, *id);
+        if (is_new && mutant::active(Mutant::VotesTooEarly))
+            || (!is_new && mutant::active(Mutant::NewNodeUnknown))
+        {
             continue;
         }
-        // A voter that has not stored the last membership rejects the keys of new nodes. If one
-        // more node failed, the rest could not talk to each other.
+
+        // A voter that hasn't stored the latest membership rejects connections from the new nodes.
+        // If one more node failed, the rest would be unable to talk to each other.
+        let acked = metrics
+            .replication
+            .as_ref()
+            .and_then(|progress| *progress.get(id)?);
         if acked < *metrics.membership_config.log_id() {
             return Err(format!("node {id} does not respond"));
         }
-        // A new leader does not know what is committed until an entry of its own term is.
-        let committed = committed.filter(|id| id.leader_id.term == metrics.current_term);
-        if is_new && (committed.is_none() || acked < committed) {
+        if is_new && (catch_up_target.is_none() || acked < catch_up_target) {
             return Err(format!("node {id} is still copying the log"));
         }
+
+        let hello = view.peers.get(id).and_then(|peer| peer.trusted_hello());
         let state = raft_node.replica.state();
-        let same = hello(id).and_then(|hello| state.hash_at(hello.applied?)?.same(hello.state?));
-        if same == Some(false) {
+        let same_state = hello.and_then(|hello| state.hash_at(hello.applied?)?.same(hello.state?));
+        if same_state == Some(false) {
             return Err(format!("node {id} has another state than this node"));
         }
-        if !hello(id).is_some_and(|hello| hello.formats.contains(&format)) {
+        if !hello.is_some_and(|hello| hello.formats.contains(&format)) {
             return Err(format!("node {id} cannot read log format {format}"));
         }
     }
-    // The key of a node that does not respond is lost already.
-    let alive = |id: &u64| {
-        view.peers
-            .get(id)
-            .filter(|peer| peer.liveness(&context.times).is_responsive())
-    };
+
+    check_keys_remain_usable(context, &view, metrics, voters)
+}
+
+/// Checks that `voters` can sign with every key that the current voters can sign with.
+fn check_keys_remain_usable(
+    context: &Context,
+    view: &View,
+    metrics: &RaftMetrics<Types>,
+    voters: &BTreeSet<u64>,
+) -> Result<(), String> {
     let own = context.capabilities.borrow().clone();
-    let node = |id: u64| match id == metrics.id {
-        true => Some((id, own.clone())),
-        false => Some((id, Capabilities::of_trusted(alive(&id)?)?)),
+    let with_capabilities = |id: u64| {
+        if id == metrics.id {
+            return Some((id, own.clone()));
+        }
+
+        // An unresponsive node's keys are already unavailable, so removing it loses nothing.
+        let peer = view.peers.get(&id)?;
+        if !peer.liveness(&context.times).is_responsive() {
+            return None;
+        }
+        Some((id, Capabilities::of_trusted(peer)?))
     };
-    let now = membership.voter_ids().filter_map(node).collect();
-    let then = voters.iter().copied().filter_map(node).collect();
-    let is_lost = |key: &&_| {
-        key_fault_tolerance(key, &now).is_some() && key_fault_tolerance(key, &then).is_none()
-    };
-    if let Some(key) = own.can_sign.keys().find(is_lost) {
-        return Err(format!("the nodes that stay cannot sign with {key}"));
+
+    let current_voters = metrics.membership_config.membership().voter_ids();
+    let before = current_voters.filter_map(with_capabilities).collect();
+    let after = voters
+        .iter()
+        .copied()
+        .filter_map(with_capabilities)
+        .collect();
+    for key in own.can_sign.keys() {
+        if key_fault_tolerance(key, &before).is_some() && key_fault_tolerance(key, &after).is_none()
+        {
+            return Err(format!("the nodes that stay cannot sign with {key}"));
+        }
     }
     Ok(())
+}
+
+fn is_voter(membership: &Membership, id: u64) -> bool {
+    membership.voter_ids().any(|voter| voter == id)
 }
 
 #[cfg(test)]
@@ -261,25 +303,23 @@ mod tests {
         }
     }
 
+    /// Returns node 1's next step. `voter_sets` has two elements during joint consensus.
     fn step(
-        nodes: &[(u64, NodeStatus)],
-        voters: &[&[u64]],
-        listed: &[u64],
-        gone: &[u64],
+        desired: &[(u64, NodeStatus)],
+        voter_sets: &[&[u64]],
+        members: &[u64],
+        removable: &[u64],
     ) -> Option<Step> {
-        let nodes = nodes.iter().map(|(id, status)| {
-            let (member, status) = (member(*id), *status);
-            (*id, NodeRecord { member, status })
-        });
-        let sets = voters.iter().map(|set| set.iter().copied().collect());
-        let listed: BTreeMap<_, _> = listed.iter().map(|id| (*id, member(*id))).collect();
-        let membership = Membership::new(sets.collect(), listed).unwrap();
-        next_step(
-            &nodes.collect(),
-            &membership,
-            1,
-            &gone.iter().copied().collect(),
-        )
+        let mut nodes = BTreeMap::new();
+        for &(id, status) in desired {
+            let member = member(id);
+            nodes.insert(id, NodeRecord { member, status });
+        }
+
+        let voter_sets = voter_sets.iter().map(|set| set.iter().copied().collect());
+        let members: BTreeMap<_, _> = members.iter().map(|id| (*id, member(*id))).collect();
+        let membership = Membership::new(voter_sets.collect(), members).unwrap();
+        next_step(&nodes, &membership, 1, &removable.iter().copied().collect())
     }
 
     #[test]
@@ -287,11 +327,14 @@ mod tests {
         let goal = [(1, Voter), (2, Voter), (3, Leaving), (4, Joining)];
         let add = Some(Step::Change(Change::AddNodes([(4, member(4))].into())));
         assert_eq!(step(&goal, &[&[1, 2, 3]], &[1, 2, 3], &[]), add);
+
         let voters = Some(Step::ReplaceVoters([1, 2, 4].into()));
         assert_eq!(step(&goal, &[&[1, 2, 3]], &[1, 2, 3, 4], &[]), voters);
+
         let voted = [(1, Voter), (2, Voter), (3, Leaving), (4, Voter)];
         let remove = Some(Step::Change(Change::RemoveNodes([3].into())));
         assert_eq!(step(&voted, &[&[1, 2, 4]], &[1, 2, 3, 4], &[3]), remove);
+
         let removed = [(1, Voter), (2, Voter), (3, Removed), (4, Voter)];
         assert_eq!(step(&removed, &[&[1, 2, 4]], &[1, 2, 4], &[]), None);
     }
@@ -314,6 +357,7 @@ mod tests {
     fn a_leaving_leader_transfers_leadership_if_it_can() {
         let three = [(1, Leaving), (2, Voter), (3, Voter), (4, Joining)];
         assert_eq!(step(&three, &[&[1, 2, 3]], &[1, 2, 3, 4], &[]), None);
+
         let alone = [(1, Leaving), (2, Joining)];
         let voters = Some(Step::ReplaceVoters([2].into()));
         assert_eq!(step(&alone, &[&[1]], &[1, 2], &[]), voters);

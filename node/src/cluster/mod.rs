@@ -1,12 +1,19 @@
-//! This node's part in its cluster: Raft, hellos, forwarded requests, and who should lead.
+//! Runs this node as a member of a Raft cluster.
+//!
+//! The rest of the node uses the [`Cluster`] handle to find the leader, forward requests and commit
+//! operator commands. Behind the handle, background tasks exchange peer status messages ("hellos"),
+//! hold elections, transfer leadership, change the membership and detect competing clusters.
+//! `start.rs` launches all of them, so it's a good place to start reading.
 
 pub mod bootstrap;
 pub mod capabilities;
 mod context;
+mod deadline;
 mod forwarding;
 mod gossip;
 mod hello_channel;
 mod join;
+mod key_holder;
 mod latency;
 mod leader_watch;
 mod leadership;
@@ -17,7 +24,9 @@ mod outstanding;
 mod peer_server;
 mod peer_watch;
 mod progress;
+mod propose;
 mod raft_config;
+mod raft_error;
 mod rivals;
 mod shares;
 mod start;
@@ -29,7 +38,7 @@ mod view_loop;
 #[cfg(test)]
 #[expect(
     clippy::arithmetic_side_effects,
-    reason = "a deadline of a test is near"
+    reason = "test deadlines are far too short to overflow"
 )]
 pub(crate) mod tests;
 
@@ -39,8 +48,7 @@ use std::{fmt, future};
 
 use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
-use raft_store::replica::{Clock, Replica};
-use rules::names::Address;
+use raft_store::replica::Replica;
 use rules::state::{KeyRole, State};
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
@@ -49,55 +57,40 @@ use tokio::time::{Instant, timeout_at};
 pub use self::bootstrap::{BootstrapError, MemberSpec};
 pub use self::capabilities::Capabilities;
 use self::context::Context;
+pub(crate) use self::deadline::after;
 use self::forwarding::ForwardHandler;
-pub use self::forwarding::{Forwarded, KeyHolder, ProposeError};
-pub(crate) use self::forwarding::{KeyReceiver, after};
 use self::gossip::Gossip;
+pub(crate) use self::key_holder::KeyReceiver;
+pub use self::key_holder::{Forwarded, KeyHolder, NodeShares};
 use self::leader_watch::LeaderMonitor;
 use self::leadership::Leadership;
 pub use self::leadership::TransferError;
 pub use self::log_format::FormatUnavailable;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
+pub use self::propose::ProposeError;
 use self::rivals::Rivals;
 pub use self::rivals::card_at;
 pub(crate) use self::rivals::proven;
-pub use self::shares::NodeShares;
-pub use self::start::Bootstrapped;
+pub use self::start::{Bootstrapped, Setup};
 pub use self::state_check::StateCheck;
 pub use self::ticker::Ticker;
 pub use self::view::View;
-use crate::config::{Snapshots, Times};
+use crate::config::Snapshots;
 use crate::exit::ExitError;
 use crate::hello::Extensions;
 pub use crate::hello::card::{Card, Claim, LastSigned};
+pub(crate) use crate::hello::rotating_batch;
 use crate::keys::KeystoreTiming;
 use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
-use crate::peers::transport::Transport;
+use crate::peers::transport::CallError;
 
-/// What a node needs to take part in a cluster.
-pub struct Setup {
-    /// Its open data directory.
-    pub data_dir: DataDir,
-    /// Its peer port, and its connections to peers.
-    pub transport: Arc<dyn Transport>,
-    /// The times in the configuration.
-    pub times: Times,
-    /// When a snapshot is made.
-    pub snapshots: Snapshots,
-    /// The time of day, which limits how far a level may be ahead.
-    pub clock: Clock,
-    /// Receives audit events.
-    pub audit: Option<Arc<dyn AuditSink>>,
-    /// `host:port` of its peer port, for other nodes.
-    pub address: Address,
-}
-
-/// This node's part in its cluster. Cheap to clone.
+/// A handle to this node's cluster components. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
-/// The components of a node. `start.rs` wires them together, and `peer_server.rs` routes peer requests to them.
+/// The components of a node. `start.rs` wires them together, and `peer_server.rs` routes peer
+/// requests to them.
 struct Inner {
     context: Arc<Context>,
     gossip: Arc<Gossip>,
@@ -105,14 +98,16 @@ struct Inner {
     leadership: Arc<Leadership>,
     rivals: Arc<Rivals>,
     forward_handler: ForwardHandler,
+    /// The node keys that the peer port accepts.
     pins: PinSet,
     snapshots: Snapshots,
     audit: Option<Arc<dyn AuditSink>>,
+    /// Held while binding this node to a cluster, so that Raft is started only once.
     bootstrapping: tokio::sync::Mutex<()>,
 }
 
 impl Cluster {
-    /// Returns what this node knows of the cluster, as it changes.
+    /// Subscribes to this node's view of the cluster.
     pub fn view(&self) -> watch::Receiver<View> {
         self.0.context.view.subscribe()
     }
@@ -124,30 +119,32 @@ impl Cluster {
 
     /// Returns the replicated state, once this node is in a cluster.
     pub fn replica(&self) -> Option<&Replica> {
-        self.0
-            .context
-            .raft_node
-            .get()
-            .map(|raft_node| &raft_node.replica)
+        let raft_node = self.0.context.raft_node.get()?;
+        Some(&raft_node.replica)
     }
 
-    /// Returns the state after all entries of the log, and the index of the last one.
+    /// Returns the state that would result from applying the entire log, including uncommitted
+    /// entries, and the index of the last entry.
     pub(crate) fn state_with_whole_log(&self) -> Option<(State, u64)> {
         let raft_node = self.0.context.raft_node.get()?;
         raft_node.reader.with_whole_log(&raft_node.log).ok()
     }
 
-    /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
+    /// Extends a timeout by `trips` round trips to the member with the highest latency.
     pub(crate) fn plus_round_trips(&self, time: Duration, trips: u32) -> Duration {
         self.0.context.view.borrow().plus_round_trips(time, trips)
     }
 
-    /// Returns the time limit of a request. It gets two round trips to miss a leader, two to elect the next one, and two
-    /// to forward and commit.
+    /// Returns the timeout for a signing request.
+    ///
+    /// It allows six round trips: two to detect a failed leader, two to elect the next one, and two
+    /// to forward the request and commit it.
     pub(crate) fn deadline(&self) -> Duration {
         let deadline = self.0.context.times.deadline;
         let view = self.0.context.view.borrow();
-        // If every quorum is slow, a retry only adds another commit. The load balancer's timeout leaves this much room.
+
+        // If every quorum has a slow disk, timing out only makes the baker's retry add another
+        // commit. Wait longer instead, but stay within the load balancer's timeout.
         let fsyncs = view
             .quorum_fsync
             .saturating_mul(2)
@@ -155,12 +152,11 @@ impl Cluster {
         view.plus_round_trips(deadline.saturating_add(fsyncs), 6)
     }
 
-    /// Returns the clock of this node, as the time since 1970.
+    /// Returns this node's wall-clock time since the Unix epoch.
     pub fn now(&self) -> Duration {
         (self.0.context.clock)()
     }
 
-    /// Returns the data directory.
     pub fn data_dir(&self) -> &DataDir {
         &self.0.context.data_dir
     }
@@ -168,21 +164,22 @@ impl Cluster {
     /// Waits until this node knows a leader, or until `deadline`.
     pub async fn wait_for_leader(&self, deadline: Instant) -> Option<u64> {
         let mut view = self.view();
-        let found = timeout_at(deadline, view.wait_for(|view| view.leader.is_some())).await;
-        found.ok()?.ok()?.leader
+        match timeout_at(deadline, view.wait_for(|view| view.leader.is_some())).await {
+            Ok(Ok(view)) => view.leader,
+            Ok(Err(_)) | Err(_) => None,
+        }
     }
 
-    /// Sets what this node can do now. Its peers get that with the next hello. If this node leads,
-    /// it may transfer leadership because of it.
+    /// Updates the capabilities that this node reports to its peers. On the leader, a change can
+    /// trigger a leadership transfer.
     pub fn set_capabilities(&self, capabilities: Capabilities) {
-        self.0.context.capabilities.send_if_modified(|now| {
-            let changed = *now != capabilities;
-            *now = capabilities;
+        self.0.context.capabilities.send_if_modified(|current| {
+            let changed = *current != capabilities;
+            *current = capabilities;
             changed
         });
     }
 
-    /// Returns what this node can do now.
     pub fn capabilities(&self) -> Capabilities {
         self.0.context.capabilities.borrow().clone()
     }
@@ -197,6 +194,7 @@ impl Cluster {
                 let Some(peer) = view.peers.get(id) else {
                     return false;
                 };
+
                 let cannot_sign = peer
                     .hello
                     .as_ref()
@@ -206,22 +204,23 @@ impl Cluster {
             })
     }
 
-    /// Returns the part of this node that has its keys, while it signs.
+    /// Returns the key holder, or `None` while the node is starting or after it has shut down.
     pub fn key_holder(&self) -> Option<Arc<dyn KeyHolder>> {
         self.0.forward_handler.key_holder.lock().clone()
     }
 
-    /// Sets the part of this node that has its keys.
+    /// Registers the handler for signing requests that peers forward to this node.
     pub fn set_key_holder(&self, key_holder: Arc<dyn KeyHolder>) {
         self.0.forward_handler.key_holder.lock().replace(key_holder);
     }
 
-    /// Sets the part of this node that stores the keys which other nodes send.
+    /// Registers the handler for secret keys that peers send to this node.
     pub(crate) fn set_key_receiver(&self, receiver: Weak<dyn KeyReceiver>) {
         self.0.forward_handler.key_receiver.set(receiver).ok();
     }
 
-    /// Lets the followers apply a committed entry immediately, because they will be asked about it.
+    /// Tells the followers that entry `index` is committed without waiting for the next heartbeat,
+    /// because they are about to receive a request that depends on it.
     pub(crate) fn announce(&self, index: u64) {
         let urgent = &self.0.context.clients.urgent;
         urgent.send_modify(|last| *last = index.max(*last));
@@ -232,43 +231,49 @@ impl Cluster {
         self.0.gossip.publish(update);
     }
 
-    /// Waits until this node must stop, and returns why. It signs nothing from then on.
+    /// Waits for a fatal error. The node signs nothing afterward.
     pub async fn must_stop(&self) -> ExitError {
-        let mut error = self.0.context.exit_error.subscribe();
-        let set = error.wait_for(Option::is_some).await;
-        match set.ok().and_then(|error| error.clone()) {
+        let mut exit_error = self.0.context.exit_error.subscribe();
+        let error = match exit_error.wait_for(Option::is_some).await {
+            Ok(error) => error.clone(),
+            Err(_closed) => None,
+        };
+
+        match error {
             Some(error) => error,
-            None => future::pending().await, // the cluster was ended on purpose
+            // A deliberate shutdown isn't an error.
+            None => future::pending().await,
         }
     }
 
-    /// Waits until this node no longer votes, because it leaves the cluster. Call
-    /// [`leave`](Self::leave) once its requests are finished.
+    /// Waits until this node is being removed and no longer votes. The caller should finish its
+    /// pending requests and then call [`leave`](Self::leave).
     pub async fn left(&self) {
-        let left = |view: &View| view.has_left();
-        if self.view().wait_for(left).await.is_err() {
-            future::pending::<()>().await; // the cluster was ended on purpose
+        if self.view().wait_for(View::has_left).await.is_err() {
+            // A deliberate shutdown isn't a removal.
+            future::pending::<()>().await;
         }
     }
 
-    /// Stores that this node was removed, so that it never starts again. Returns why it stops.
+    /// Marks the data directory as removed, so that this node never starts again, and returns the
+    /// error to exit with.
     pub fn leave(&self) -> ExitError {
         self.0.context.leave()
     }
 
-    /// Ends this node's part in the cluster. Another process can use the data directory once all
-    /// clones are gone.
+    /// Shuts down the background tasks and Raft. The data directory is unlocked once every clone of
+    /// this handle has been dropped.
     pub async fn end(&self) {
-        let mut tasks = {
-            let mut tasks = self.0.context.tasks.lock();
-            std::mem::take(&mut *tasks)
-        };
+        let mut tasks = std::mem::take(&mut *self.0.context.tasks.lock());
         tasks.shutdown().await;
+
         if let Some(raft_node) = self.0.context.raft_node.get()
             && let Err(error) = raft_node.raft.shutdown().await
         {
             tracing::warn!(%error, "Raft did not shut down properly");
         }
+
+        // The key holder owns a clone of this handle, so break the reference cycle.
         self.0.forward_handler.key_holder.lock().take();
         self.0.rivals.store_last_signed();
         self.0.context.data_dir.close();
@@ -283,13 +288,14 @@ impl Cluster {
         *self.0.context.keystore_timing.lock() = timing;
     }
 
-    /// Transfers leadership to the best successor, and waits until another node leads. This
-    /// may be a third one, if the successor does not take over in time.
+    /// Transfers leadership to the best successor and returns the new leader, which can be a
+    /// different node if the successor doesn't take over in time.
     pub async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
         self.0.leadership.transfer(deadline).await
     }
 
-    /// Returns whether this node, with these capabilities, leaves the keys that its device has failed to another node.
+    /// Returns whether this node should stop advertising the keys that its device failed to sign
+    /// with, so that a peer's device is tried next.
     pub(crate) fn leaves_failed_keys(&self, own: &Capabilities) -> bool {
         let view = self.0.context.view.borrow();
         let mut peers = view.live_voters(Liveness::Fresh, &self.0.context.times);
@@ -304,25 +310,13 @@ impl Cluster {
     }
 }
 
-/// Returns the next 32 records, round-robin, so that hellos stay small and peers eventually receive every record.
-/// Records that fit in one batch keep their place, so a compressed hello carries only those that have changed.
-pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(
-    records: I,
-    round: usize,
-) -> impl Iterator<Item = I::Item> {
-    let count = records.len().min(32);
-    let first = round.wrapping_mul(count).checked_rem(records.len());
-    records.cycle().skip(first.unwrap_or(0)).take(count)
-}
-
 impl fmt::Debug for Cluster {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "Cluster({})", self.0.context.data_dir.fingerprint())
     }
 }
 
-impl fmt::Debug for Setup {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Setup").finish_non_exhaustive()
-    }
+/// Rejects a peer's request with the given reason.
+fn not_handled(reason: impl ToString) -> CallError {
+    CallError::NotHandled(reason.to_string())
 }

@@ -1,4 +1,7 @@
-//! Waits until no node can still sign with a grant from before an operator's command.
+//! Waits until no node holds a grant from before a given log entry.
+//!
+//! Disabling a key prevents new grants, but a node may still be signing with one that it obtained
+//! earlier. The key isn't safe to use elsewhere until those grants are gone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,24 +12,26 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Cluster;
 
+/// Hellos arrive only twice a second, but this node's own grants can be released at any time.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The nodes that may still hold a grant from before an entry.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OutstandingGrants {
-    /// The nodes, and why each may hold one.
     pub waiting: BTreeMap<u64, OutstandingReason>,
 }
 
 /// Why a node may still hold a grant.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum OutstandingReason {
-    /// It has sent no hello. It may be cut off and hold a grant.
+    /// The node has sent no hello, so it could be signing behind a network partition.
     NotHeard,
-    /// It has not applied the entry yet.
+    /// The node hasn't applied the entry yet.
     Behind {
         /// The last entry that it has applied.
         applied: Option<u64>,
     },
-    /// It holds a grant from an earlier entry.
+    /// The node holds a grant from an earlier entry.
     Granted {
         /// The earliest entry that such a grant may come from.
         outstanding: u64,
@@ -50,9 +55,9 @@ impl Cluster {
             if outstanding.done() || Instant::now() >= deadline {
                 return outstanding;
             }
-            // Hellos come twice a second, but this node's own grants may end at any time.
-            let soon = Instant::now().checked_add(Duration::from_millis(50));
-            sleep_until(soon.unwrap_or(deadline).min(deadline)).await;
+
+            let next_poll = Instant::now().checked_add(POLL_INTERVAL);
+            sleep_until(next_poll.unwrap_or(deadline).min(deadline)).await;
         }
     }
 
@@ -63,27 +68,29 @@ impl Cluster {
                 waiting: BTreeMap::from([(0, OutstandingReason::NotHeard)]),
             };
         };
-        // A node that no longer votes may still hold a grant from when it was the leader.
-        let never_voted = |id: &&u64| {
-            let node = view.nodes.get(id);
-            node.is_some_and(|node| node.status == NodeStatus::Joining)
-        };
-        let waiting = view.members.keys().filter(|id| !never_voted(id));
-        let waiting = waiting.filter_map(|id| {
-            let waiting = if Some(*id) == view.me {
+
+        let mut waiting = BTreeMap::new();
+        for id in view.members.keys() {
+            // A joining node has never been the leader. A leaving node may have been, so it counts
+            // even if it no longer votes.
+            let status = view.nodes.get(id).map(|node| node.status);
+            if status == Some(NodeStatus::Joining) {
+                continue;
+            }
+
+            let reason = if Some(*id) == view.me {
                 let applied = replica.state().applied().map(|id| id.index);
                 check(index, applied, replica.outstanding())
+            } else if let Some(hello) = view.peers.get(id).and_then(|peer| peer.hello.as_ref()) {
+                check(index, hello.applied, hello.outstanding)
             } else {
-                match view.peers.get(id).and_then(|peer| peer.hello.as_ref()) {
-                    Some(hello) => check(index, hello.applied, hello.outstanding),
-                    None => Some(OutstandingReason::NotHeard),
-                }
+                Some(OutstandingReason::NotHeard)
             };
-            Some((*id, waiting?))
-        });
-        OutstandingGrants {
-            waiting: waiting.collect(),
+            if let Some(reason) = reason {
+                waiting.insert(*id, reason);
+            }
         }
+        OutstandingGrants { waiting }
     }
 }
 
@@ -93,6 +100,7 @@ fn check(index: u64, applied: Option<u64>, outstanding: Option<u64>) -> Option<O
     if applied.is_none_or(|applied| applied < index) {
         return Some(OutstandingReason::Behind { applied });
     }
+
     let outstanding = outstanding.filter(|outstanding| *outstanding <= index)?;
     Some(OutstandingReason::Granted { outstanding })
 }

@@ -1,4 +1,5 @@
-//! The requests that a node handles for its peers: hellos, Raft's messages, forwarded requests.
+//! Checks the sender of each request on the peer port, and routes the request to the component that
+//! handles it.
 
 use std::future::pending;
 use std::net::IpAddr;
@@ -12,29 +13,17 @@ use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
 use raft_store::types::{LeaderId, Types};
 use rules::member::Fingerprint;
-use serde::{Deserialize, Serialize};
 
-use super::Inner;
 use super::forwarding::ForwardedRequest;
-use super::join;
+use super::leader_watch::ElectionCause;
 use super::member::RaftNode;
+use super::{Inner, join, not_handled};
 use crate::peers::link::split_snapshot;
-use crate::peers::peer_table::NumberedHello;
 use crate::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
 };
-use crate::peers::trust::PeerTrust;
 
-/// The response to a hello.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct HelloReply {
-    /// Whether the responding node trusts the other one.
-    pub(super) trust: PeerTrust,
-    /// The hello of the responding node.
-    pub(super) hello: NumberedHello,
-}
-
-// Weak, so that the peer port does not keep its node alive.
+// The node owns the server task, so a strong reference here would keep it alive forever.
 impl PeerService for Weak<Inner> {
     fn check(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<(), CallError> {
         running(self)?.check_sender(peer, kind, boot).map(drop)
@@ -47,11 +36,14 @@ impl PeerService for Weak<Inner> {
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let node = Self::clone(self);
         Box::pin(async move {
+            // A watch request is never answered: the peer only wants to see the connection close
+            // when this process exits. Don't hold a strong reference while it waits.
             if request.kind == RequestKind::Watch {
                 let boot = request.message.boot;
                 running(&node)?.check_sender(peer, request.kind, boot)?;
                 return pending().await;
             }
+
             let node = running(&node)?;
             let body = node.handle_request(peer, request).await?;
             let boot = node.context.data_dir.boot();
@@ -75,7 +67,7 @@ impl PeerService for Weak<Inner> {
 }
 
 impl Inner {
-    /// Checks that the sender is trusted. Anyone with a pinned key may send a hello, or ask to join.
+    /// Checks that this node and the sender trust each other enough for this kind of request.
     fn check_sender(
         &self,
         peer: Peer,
@@ -86,38 +78,42 @@ impl Inner {
         if self.rivals.is_stopping() {
             return Err(not_handled("this node has an order to stop"));
         }
+
+        // These requests establish trust in the first place, so a pinned node key is sufficient.
         if matches!(
             kind,
             RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Join
         ) {
             return Ok(raft_node);
         }
+
         if raft_node.is_removed(peer.id) {
-            let text = format!("node {} was removed from the cluster", peer.id);
-            return Err(CallError::NotHandled(text));
+            let reason = format!("node {} was removed from the cluster", peer.id);
+            return Err(CallError::NotHandled(reason));
         }
         if let Some(reason) = self.context.peers.untrusted_because(peer.id, boot) {
             return Err(CallError::NotHandled(reason));
         }
-        // Otherwise, a message of a leader could replace the old vote on a restored disk. That vote may
-        // be all that shows the other nodes that the disk is old.
-        match self.context.peers.trusts_this_node(peer.id) {
-            true => Ok(raft_node),
-            false => Err(not_handled(
+
+        // If this node's disk was restored, its old vote may be the only evidence of that. The peer
+        // must see it in a hello before a Raft message gets the chance to overwrite it.
+        if !self.context.peers.trusts_this_node(peer.id) {
+            return Err(not_handled(
                 "this node does not know yet whether it is trusted",
-            )),
+            ));
         }
+        Ok(raft_node)
     }
 
     /// Handles a request, and returns the body of the response.
     async fn handle_request(&self, peer: Peer, request: PeerRequest) -> Result<Vec<u8>, CallError> {
         let PeerMessage { boot, body } = request.message;
         let raft_node = self.check_sender(peer, request.kind, boot)?;
+
         match request.kind {
             RequestKind::Hello | RequestKind::HelloDelta => {
                 self.gossip.serve(raft_node, peer, request.kind, body).await
             }
-            // Tells a node that an operator has added to which cluster it belongs.
             RequestKind::Join => {
                 codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled)
             }
@@ -144,23 +140,24 @@ impl Inner {
     ) -> Result<Vec<u8>, CallError> {
         let request: Request = codec::decode_form(body).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
-        if let Request::Vote(r) | Request::PreVote(r) = &request {
+        if let Request::Vote(request) | Request::PreVote(request) = &request {
             self.leader_monitor
-                .check_candidate(raft_node, r.last_log_id)?;
+                .check_candidate(raft_node, request.last_log_id)?;
         }
+
         let raft = &raft_node.raft;
         let response = match request {
-            Request::Append(r) => {
-                let _turn = self.leader_monitor.acquire_append_permit().await?;
-                let appended = raft.append_entries(r).await.map_err(not_handled)?;
+            Request::Append(request) => {
+                let _permit = self.leader_monitor.acquire_append_permit().await?;
+                let appended = raft.append_entries(request).await.map_err(not_handled)?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     self.leader_monitor.record_append(raft_node);
                 }
                 Response::Append(appended)
             }
-            Request::Vote(r) => {
-                let LeaderId { term, voted_for } = r.vote.leader_id;
-                let vote = raft.vote(r).await.map_err(not_handled)?;
+            Request::Vote(request) => {
+                let LeaderId { term, voted_for } = request.vote.leader_id;
+                let vote = raft.vote(request).await.map_err(not_handled)?;
                 if vote.vote_granted {
                     raft_node.replica.auditor().emit(|| AuditEvent::Vote {
                         term,
@@ -169,14 +166,15 @@ impl Inner {
                 }
                 Response::Vote(vote)
             }
-            Request::PreVote(r) => {
-                Response::Vote(self.leader_monitor.pre_vote(raft_node, r).await?)
+            Request::PreVote(request) => {
+                Response::Vote(self.leader_monitor.pre_vote(raft_node, request).await?)
             }
-            Request::TransferLeader(r) => {
-                let next_term = r.from_leader().leader_id.term.saturating_add(1);
+            Request::TransferLeader(request) => {
+                let next_term = request.from_leader().leader_id.term.saturating_add(1);
+                let successor = *request.to_node_id();
                 self.leader_monitor
-                    .record_election(next_term, *r.to_node_id(), true);
-                raft.handle_transfer_leader(r)
+                    .record_election(next_term, successor, ElectionCause::Transfer);
+                raft.handle_transfer_leader(request)
                     .await
                     .map(Response::TransferLeader)
                     .map_err(not_handled)?
@@ -185,6 +183,7 @@ impl Inner {
                 return Err(not_handled("a snapshot must be sent to its own path"));
             }
         };
+
         codec::encode_form(&response).map_err(not_handled)
     }
 
@@ -201,8 +200,10 @@ impl Inner {
         let Request::Snapshot { vote, meta, .. } = request else {
             return Err(not_handled("this request is for snapshots only"));
         };
-        let _turn = self.leader_monitor.acquire_append_permit().await?;
-        // It also stops if it installs a snapshot that ends before its log does. It skips one whose entries are committed.
+        let _permit = self.leader_monitor.acquire_append_permit().await?;
+
+        // Openraft stops if it installs a snapshot that ends before the local log does, but it
+        // skips a snapshot whose entries are already committed. So commit those entries first.
         let last = meta.last_log_id;
         if raft_node.log.durable().last > last {
             let commit = AppendEntriesRequest {
@@ -217,6 +218,7 @@ impl Inner {
                 .await
                 .map_err(not_handled)?;
         }
+
         let snapshot = SnapshotOf::<Types, _> {
             meta,
             snapshot: data.to_vec(),
@@ -232,7 +234,7 @@ fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {
         .ok_or_else(|| not_handled("this node is shutting down"))
 }
 
-/// **Invariant:** the key of the connection says who sent a message, not the message.
+/// **Invariant:** the connection's node key identifies the sender, whatever the message claims.
 fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
     if sender == peer.id {
         return Ok(());
@@ -241,8 +243,4 @@ fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
         "message of node {sender} on a connection of node {}",
         peer.id
     )))
-}
-
-pub(super) fn not_handled(error: impl ToString) -> CallError {
-    CallError::NotHandled(error.to_string())
 }

@@ -1,11 +1,11 @@
-//! Notices within milliseconds that the process of a peer has ended.
+//! Detects within milliseconds that a peer's process has exited.
 //!
-//! A node keeps a request open at each peer, which never responds. When a process ends, for any reason, the
-//! kernel closes its connections and refuses new ones. A node that hangs or loses power does neither: then
-//! timeouts decide.
+//! Each node keeps a watch request open at every peer, which the peer never answers. When a process
+//! exits for any reason, the kernel closes its connections and refuses new ones. A host that hangs
+//! or loses power does neither, so those failures are left to timeouts.
 //!
-//! **Invariant:** a closed port alone proves nothing, because the address may now belong to a copy of the
-//! node. The connection to the trusted boot must have broken just before.
+//! **Invariant:** a closed port alone proves nothing, because the address may now belong to a clone
+//! of the node. The connection to the trusted process must have broken just before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,35 +22,40 @@ use crate::peers::transport::{CallError, RequestKind};
 /// How long the request stays open before it is sent again.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the port is checked after the connection broke. The kernel may close it a moment later.
+/// How many times to check the port, which the kernel may close a moment after the connection.
 const PORT_CHECKS: usize = 25;
 const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Watches the boot of each member that has answered a hello. Runs until it is aborted.
+/// Keeps one watcher running for the current process (boot) of each peer that has answered a hello.
+/// Runs until it is aborted.
 pub(super) async fn run(context: Arc<Context>) {
     let mut view = context.view.subscribe();
     let mut tasks = JoinSet::new();
-    let mut watched = BTreeMap::<u64, (Boot, AbortHandle)>::new();
+    let mut watchers = BTreeMap::<u64, (Boot, AbortHandle)>::new();
+
     loop {
-        let boots: BTreeMap<u64, Boot> = {
-            let view = view.borrow_and_update();
-            let peers = view.peers.iter();
-            let boots = peers.filter_map(|(id, peer)| Some((*id, peer.answered?)));
-            boots.collect()
-        };
-        let old = watched.extract_if(.., |id, (boot, _)| boots.get(id) != Some(boot));
-        old.for_each(|(_, (_, task))| task.abort());
-        while tasks.try_join_next().is_some() {}
-        for (id, boot) in boots {
-            let start = || {
-                (
-                    boot,
-                    tasks.spawn(within(watch(Arc::clone(&context), id, boot))),
-                )
-            };
-            watched.entry(id).or_insert_with(start);
+        let boots: BTreeMap<u64, Boot> = view
+            .borrow_and_update()
+            .peers
+            .iter()
+            .filter_map(|(id, peer)| Some((*id, peer.answered?)))
+            .collect();
+
+        let outdated = watchers.extract_if(.., |id, (boot, _)| boots.get(id) != Some(boot));
+        for (_, (_, task)) in outdated {
+            task.abort();
         }
+        // Reap finished tasks so that the set doesn't grow.
+        while tasks.try_join_next().is_some() {}
+
+        for (id, boot) in boots {
+            watchers.entry(id).or_insert_with(|| {
+                let task = tasks.spawn(within(watch(Arc::clone(&context), id, boot)));
+                (boot, task)
+            });
+        }
+
         if view.changed().await.is_err() {
             return;
         }
@@ -59,31 +64,38 @@ pub(super) async fn run(context: Arc<Context>) {
 
 async fn watch(context: Arc<Context>, peer: u64, boot: Boot) {
     loop {
-        let since = Instant::now();
-        if wait_for_exit(&context, peer).await {
+        let started = Instant::now();
+        let has_exited = wait_for_exit(&context, peer).await;
+        if has_exited {
             context.peers.record_end(peer, boot);
         }
-        sleep(context.times.heartbeat.saturating_sub(since.elapsed())).await;
+
+        // Don't spin if the request fails immediately.
+        sleep(context.times.heartbeat.saturating_sub(started.elapsed())).await;
     }
 }
 
-/// Waits until the process of a peer has ended. Returns false if that is not certain.
+/// Holds a watch request open until it fails, and returns whether the peer has certainly exited.
 async fn wait_for_exit(context: &Context, peer: u64) -> bool {
     let Some(member) = context.view.borrow().members.get(&peer).cloned() else {
         return false;
     };
+
     let clients = &context.clients;
-    let since = Instant::now();
-    let watched = clients
+    let started = Instant::now();
+    let result = clients
         .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), WATCH_TIMEOUT)
         .await;
-    tracing::debug!(peer, result = ?watched, "the watch request has returned");
-    if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= WATCH_TIMEOUT {
+    tracing::debug!(peer, ?result, "the watch request has returned");
+
+    let connection_broke =
+        matches!(result, Err(CallError::Unknown(_))) && started.elapsed() < WATCH_TIMEOUT;
+    if !connection_broke {
         return false;
     }
 
-    // The kernel can drop a connection attempt that arrives while it is closing the port, and TCP would wait a second
-    // before sending it again.
+    // The kernel can drop a connection attempt that arrives while it is closing the port, and TCP
+    // would wait a second before sending it again.
     let check_timeout = context
         .view
         .borrow()

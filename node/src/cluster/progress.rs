@@ -1,69 +1,80 @@
-//! Finds the nodes that answer, but do not store and apply entries in time.
+//! Detects stuck nodes: those that respond to their peers but don't store and apply entries.
 //!
-//! Each node times its own writes, and says in its hellos if they hang. And each node gets a goal from every other:
-//! the last entry of the leader. If its hellos do not show in time that it has stored and applied that entry,
-//! it is behind, whatever the reason. So that both work without a baker, an idle leader adds empty entries.
+//! There are two checks. Each node times its own writes, and reports in its hellos when they hang.
+//! Each node also sets a target for every member, namely the leader's last entry, and considers a
+//! member behind if it doesn't reach the target in time. An idle leader appends empty entries so
+//! that both checks work without a baker.
 //!
-//! **Invariant:** this decides which node leads and what operators see, never what is signed.
+//! **Invariant:** this affects which node leads and what operators see, never what is signed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::database::Log;
-use raft_store::hello::{Boot, Hello};
+use raft_store::hello::Boot;
 use rules::mutant::{self, Mutant};
+use status::Stuck;
 use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
 use super::{Context, View};
 use crate::config::Times;
-use status::Stuck;
 
-/// The goals of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct ProgressTracker {
-    /// The entry that this node must apply next, and since when.
+    /// The committed index that this node is waiting to apply, and when the wait began.
     applying: Option<(Option<u64>, Instant)>,
-    /// By node and boot, so that a restart gets new time. This node has no boot here.
-    targets: BTreeMap<u64, (Option<Boot>, Target)>,
-    /// Since when there has been no leader.
+    targets: BTreeMap<u64, Target>,
+    /// When the cluster lost its leader.
     paused_at: Option<Instant>,
 }
 
+/// The entry that a node must reach next.
 #[derive(Clone, Copy, Debug)]
 struct Target {
+    /// The process that the target was set for, so that a restarted node starts afresh.
+    boot: Option<Boot>,
     index: Option<u64>,
-    since: Instant,
+    set_at: Instant,
+    /// Set when the node misses a target, and cleared only when it reaches one in time.
     is_behind: bool,
 }
 
-/// What a node has stored and applied, and when it said so.
-type Position = (Option<Boot>, Option<u64>, Instant);
+/// How far a node has advanced through the log.
+struct Position {
+    /// `None` for this node.
+    boot: Option<Boot>,
+    /// The last entry that is both stored and applied.
+    index: Option<u64>,
+    reported_at: Instant,
+}
 
 impl ProgressTracker {
-    /// Adds to a view which nodes are stuck.
+    /// Fills in the view's delays and its list of stuck nodes.
     pub(super) fn update(&mut self, view: &mut View, log: &Log, times: &Times) {
         let stored = log.durable().last.map(|id| id.index);
         self.update_with(view, stored, log.delay(), times);
     }
 
-    /// This node has its log on disk up to `stored`, and its oldest write has the age `writing`.
+    /// `stored` is the last index on this node's disk, and `write_delay` is the age of its oldest
+    /// unfinished write.
     fn update_with(
         &mut self,
         view: &mut View,
         stored: Option<u64>,
-        writing: Duration,
+        write_delay: Duration,
         times: &Times,
     ) {
         let now = Instant::now();
         self.applying.take_if(|(index, _)| view.applied >= *index);
-        let (_, since) = self.applying.get_or_insert((view.committed, now));
-        view.apply_delay = since.elapsed();
-        view.delay = writing.max(view.apply_delay);
+        let (_, waiting_since) = self.applying.get_or_insert((view.committed, now));
+        view.apply_delay = waiting_since.elapsed();
+        view.delay = write_delay.max(view.apply_delay);
         if view.delay > times.stall() {
             adopt_reported_leader(view);
         }
+
         let limit = times.stuck();
         let quorum_fsync = view.latencies(times).quorum_fsync();
         view.quorum_fsync = if quorum_fsync > limit {
@@ -72,121 +83,167 @@ impl ProgressTracker {
             quorum_fsync
         };
 
-        let mut positions = BTreeMap::from_iter(
-            view.me
-                .map(|me| (me, (None, stored.min(view.applied), now))),
-        );
-        let mut stuck = BTreeMap::from_iter(
-            view.me
-                .filter(|_| view.delay > limit)
-                .map(|me| (me, Stuck::Disk)),
-        );
-        // Not only what is committed, because a cluster that commits nothing would reach every goal.
-        let mut newest = view.committed.max(stored.filter(|_| view.is_leader));
-        for (id, peer) in view
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.liveness(times).is_responsive() && !peer.has_ended())
-        {
-            if let Some((hello, at)) = peer.trusted_hello().zip(peer.hello_at) {
-                let stored = hello.durable.map(|id| id.index);
-                positions.insert(*id, (Some(hello.boot), stored.min(hello.applied), at));
-                newest = newest.max(hello.committed.map(|id| id.index));
-                newest = newest.max(stored.filter(|_| view.leader == Some(*id)));
-                stuck.extend(peer.extensions.stuck.then_some((*id, Stuck::Disk)));
+        let mut positions = BTreeMap::new();
+        let mut stuck = BTreeMap::new();
+        if let Some(me) = view.me {
+            let position = Position {
+                boot: None,
+                index: stored.min(view.applied),
+                reported_at: now,
+            };
+            positions.insert(me, position);
+            if view.delay > limit {
+                stuck.insert(me, Stuck::Disk);
             }
         }
-        // A node gets missing entries only from a leader.
+
+        // Include the leader's uncommitted entries in the target index. Otherwise, every node in a
+        // stalled cluster would appear to be caught up.
+        let mut newest = view.committed;
+        if view.is_leader {
+            newest = newest.max(stored);
+        }
+
+        for (&id, peer) in &view.peers {
+            if !peer.liveness(times).is_responsive() || peer.has_ended() {
+                continue;
+            }
+            let Some((hello, reported_at)) = peer.trusted_hello().zip(peer.hello_at) else {
+                continue;
+            };
+
+            let stored = hello.durable.map(|entry| entry.index);
+            let position = Position {
+                boot: Some(hello.boot),
+                index: stored.min(hello.applied),
+                reported_at,
+            };
+            positions.insert(id, position);
+            if peer.extensions.stuck {
+                stuck.insert(id, Stuck::Disk);
+            }
+
+            newest = newest.max(hello.committed.map(|entry| entry.index));
+            if view.leader == Some(id) {
+                newest = newest.max(stored);
+            }
+        }
+
+        // A node can only catch up while there is a leader to send it entries.
         if view.followed_leader(times).is_none() || mutant::active(Mutant::BehindCounted) {
             self.pause(view.committed, limit);
         } else {
             self.resume();
             let limit = view.plus_round_trips(limit.saturating_add(view.quorum_fsync), 1);
-            for id in self.behind(&positions, newest, limit) {
-                stuck.entry(id).or_insert(Stuck::Behind);
+            self.advance_targets(&positions, newest, limit);
+            for (id, target) in &self.targets {
+                if target.is_behind {
+                    stuck.entry(*id).or_insert(Stuck::Behind);
+                }
             }
         }
+
         if !mutant::active(Mutant::HellosCounted) {
             view.stuck = stuck;
         }
     }
 
-    /// Stops the clock during an election. Starting over each time would let frequent transfers hide a node that is
-    /// behind, but nobody is to blame for missing an entry that wasn't committed, or for a long outage.
+    /// Stops the clock during an election. Starting over each time would let frequent transfers
+    /// hide a node that is behind, but nobody is to blame for missing an entry that wasn't
+    /// committed, or for a long outage.
     fn pause(&mut self, committed: Option<u64>, limit: Duration) {
         let paused_at = *self.paused_at.get_or_insert_with(Instant::now);
         self.targets
-            .retain(|_, (_, goal)| goal.index <= committed && paused_at.elapsed() < limit);
+            .retain(|_, target| target.index <= committed && paused_at.elapsed() < limit);
     }
 
     fn resume(&mut self) {
         let Some(paused_at) = self.paused_at.take() else {
             return;
         };
-        for (_, goal) in self.targets.values_mut() {
-            goal.since = goal
-                .since
-                .checked_add(paused_at.elapsed())
-                .unwrap_or(goal.since);
+
+        for target in self.targets.values_mut() {
+            if let Some(shifted) = target.set_at.checked_add(paused_at.elapsed()) {
+                target.set_at = shifted;
+            }
         }
     }
 
-    /// Returns the nodes that have missed their goal, and have reached none in time since. A node that has reached
-    /// its goal gets `newest` as the next one.
-    fn behind(
+    /// Marks the nodes that have missed their target, and assigns `newest` as the next target to
+    /// those that have reached theirs.
+    fn advance_targets(
         &mut self,
         positions: &BTreeMap<u64, Position>,
         newest: Option<u64>,
         limit: Duration,
-    ) -> Vec<u64> {
-        self.targets
-            .retain(|id, (boot, _)| positions.get(id).is_some_and(|now| now.0 == *boot));
-        let next = |is_behind| Target {
-            index: newest,
-            since: Instant::now(),
-            is_behind,
-        };
-        for (id, (boot, index, at)) in positions {
-            let (_, goal) = self
-                .targets
-                .entry(*id)
-                .or_insert_with(|| (*boot, next(false)));
-            let is_late = at.saturating_duration_since(goal.since) > limit;
-            // The next leader may have a shorter log.
-            match *index >= goal.index.min(newest) {
-                true => *goal = next(goal.is_behind && is_late),
-                false => goal.is_behind |= is_late,
+    ) {
+        self.targets.retain(|id, target| {
+            positions
+                .get(id)
+                .is_some_and(|position| position.boot == target.boot)
+        });
+
+        for (id, position) in positions {
+            let target = self.targets.entry(*id).or_insert_with(|| Target {
+                boot: position.boot,
+                index: newest,
+                set_at: Instant::now(),
+                is_behind: false,
+            });
+            let is_late = position
+                .reported_at
+                .saturating_duration_since(target.set_at)
+                > limit;
+
+            // A new leader's log may end before the target, which then can't be reached.
+            if position.index >= target.index.min(newest) {
+                target.index = newest;
+                target.set_at = Instant::now();
+                if !is_late {
+                    target.is_behind = false;
+                }
+            } else if is_late {
+                target.is_behind = true;
             }
         }
-        let behind = self.targets.iter().filter(|(_, (_, goal))| goal.is_behind);
-        behind.map(|(id, _)| *id).collect()
     }
 }
 
-/// Takes a newer leader from the hellos. Raft tells of it only after this node has stored its vote.
+/// Updates the view with a newer leader that peers have reported. Raft itself reports a leader only
+/// after storing the vote, which a stalled disk prevents.
 fn adopt_reported_leader(view: &mut View) {
-    let hellos = view.peers.values().filter_map(|peer| peer.trusted_hello());
-    let votes = hellos.filter_map(|hello: &Hello| hello.vote.filter(|vote| vote.committed));
-    let newest = votes
+    let newest = view
+        .peers
+        .values()
+        .filter_map(|peer| peer.trusted_hello()?.vote)
+        .filter(|vote| vote.committed)
         .map(|vote| vote.leader_id)
         .max_by_key(|leader| leader.term);
-    let is_news = |term| term > view.term || (term == view.term && view.leader.is_none());
-    if let Some(leader) = newest.filter(|it| is_news(it.term) && Some(it.voted_for) != view.me) {
-        (view.leader, view.is_leader) = (Some(leader.voted_for), false);
+    let Some(leader) = newest else {
+        return;
+    };
+
+    let is_newer = leader.term > view.term || (leader.term == view.term && view.leader.is_none());
+    if is_newer && Some(leader.voted_for) != view.me {
+        view.leader = Some(leader.voted_for);
+        view.is_leader = false;
     }
 }
 
-/// Gives the nodes of an idle cluster something to store. Runs until it is aborted.
+/// Appends an empty entry whenever the leader's log has been idle. Runs until it is aborted.
 pub(super) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<RaftNode>) {
-    // Together with the limit of a goal, less than the five seconds that the manual promises.
+    // This plus the time to reach a target must stay below the five seconds within which a stuck
+    // node is documented to be reported.
     let idle_max = context.times.election_max.saturating_mul(3);
     let mut view = context.view.subscribe();
+
     loop {
         let last = view.borrow().last_log;
         // On slow disks, an empty entry between two levels would delay the next request.
         let pause = idle_max.saturating_add(view.borrow().quorum_fsync.saturating_mul(3));
         let grown = view.wait_for(|view| view.last_log != last);
         let is_idle = timeout(pause, grown).await.is_err();
+
         if is_idle && view.borrow().is_leader && !mutant::active(Mutant::NoEmptyEntry) {
             timeout(idle_max, raft_node.raft.write_blank()).await.ok();
         }
@@ -201,14 +258,17 @@ mod tests {
     use crate::cluster::view::tests::peer;
     use crate::peers::candidate_filter::tests::id;
 
-    /// Returns who is stuck for node 1 after three seconds, if it leads and has stored entry 9. Each node has stored and
-    /// applied up to the given entries.
-    async fn stuck(applied: u64, follower: (u64, u64)) -> Vec<u64> {
-        let (mut progress, mut view) = (ProgressTracker::default(), View::default());
+    /// Returns the nodes that the leader, node 1, considers stuck after three seconds. The leader
+    /// has stored entry 9, and the follower is node 2.
+    async fn stuck(applied: u64, follower_stored: u64, follower_applied: u64) -> Vec<u64> {
+        let mut progress = ProgressTracker::default();
+        let mut view = View::default();
         for _ in 0..4 {
             let mut peer = peer(&[]);
             let hello = peer.hello.as_mut().unwrap();
-            (hello.durable, hello.applied) = (id(1, follower.0), Some(follower.1));
+            hello.durable = id(1, follower_stored);
+            hello.applied = Some(follower_applied);
+
             view = View {
                 me: Some(1),
                 leader: Some(1),
@@ -228,9 +288,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_must_store_and_apply_the_leaders_entries_r18() {
-        assert_eq!(stuck(9, (9, 9)).await, [0; 0]);
-        assert_eq!(stuck(9, (8, 9)).await, [2], "its disk hangs");
-        assert_eq!(stuck(9, (9, 8)).await, [2], "its audit file hangs");
-        assert_eq!(stuck(8, (8, 8)).await, [1, 2], "only heartbeats arrive");
+        assert_eq!(stuck(9, 9, 9).await, [0; 0]);
+        assert_eq!(stuck(9, 8, 9).await, [2], "the follower's disk hangs");
+        assert_eq!(stuck(9, 9, 8).await, [2], "the follower's audit file hangs");
+        assert_eq!(stuck(8, 8, 8).await, [1, 2], "only heartbeats arrive");
     }
 }

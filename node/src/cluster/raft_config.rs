@@ -9,22 +9,25 @@ use rules::mutant::{self, Mutant};
 use crate::config::{Snapshots, Times};
 use crate::peers::link::SNAPSHOT_TIMEOUT;
 
-/// Creates the configuration for these times and snapshots.
 pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>, ConfigError> {
-    let response_timeout = match mutant::active(Mutant::RaftImpatient) {
-        true => times.heartbeat,
-        false => times.response_timeout(),
+    let response_timeout = if mutant::active(Mutant::RaftImpatient) {
+        times.heartbeat
+    } else {
+        times.response_timeout()
     };
+
     let config = Config {
         cluster_name: "quorate".to_owned(),
-        // Openraft gives up a message after this time, and its times cannot change while it runs. So they are long
-        // enough for any network, and `leader_watch` sends the heartbeats and starts the elections.
+        // Openraft also uses this as the timeout for an append, and can't change it at run time. We
+        // make it long enough for any network, and trigger heartbeats and elections ourselves in
+        // `leader_watch`.
         heartbeat_interval: millis(response_timeout),
-        // Also the time limit of a vote.
+        // This is also the timeout for a vote request.
         election_timeout_min: millis(response_timeout.saturating_add(times.election_min)),
-        // Also the lease, without which a leader takes no entries. It permits no signature.
+        // This is also the leader's lease, which it needs to accept entries. The lease never
+        // authorizes a signature.
         election_timeout_max: millis(response_timeout.saturating_add(times.election_max)),
-        // The default is 300. A message must cross an ocean in time, even if packets are lost.
+        // A batch must arrive in time even on a lossy intercontinental link. The default is 300.
         max_payload_entries: 100,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every),
@@ -39,10 +42,9 @@ pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>,
         enable_pre_vote: Some(true),
         // A node becomes a candidate only after it has heard from its peers: see `CandidateFilter`.
         enable_elect: false,
-        // A follower whose log became shorter has lost data. It must be refused, not filled up
-        // again.
+        // A follower whose log has shrunk has lost data, so it must be rejected, not repaired.
         allow_log_reversion: None,
-        // The default is 200 ms, which is too long for a peer that was away for a moment.
+        // The default of 200 ms is too long for a peer that was only briefly unreachable.
         backoff: "50ms 100ms 200ms ..400ms".to_owned(),
         ..Config::default()
     };

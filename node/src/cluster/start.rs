@@ -1,16 +1,22 @@
-//! Starts a node. Until it is in a cluster, it listens but trusts no peer.
+//! Wires the cluster components together and starts their background tasks.
+//!
+//! Startup has two phases. The peer port opens immediately, but trusts no one. Raft starts once the
+//! node is bound to a cluster, whether by an earlier run, by a bootstrap or by joining.
 
+use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
-use raft_store::audit::Auditor;
+use raft_store::audit::{AuditSink, Auditor};
+use raft_store::data_dir::DataDir;
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::replica::{Clock, Replica};
 use raft_store::state_machine::{Raft, StateMachine, run_blocking};
 use rules::mutant::{self, Mutant};
+use rules::names::Address;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -18,31 +24,49 @@ use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor,
-    Leadership, Rivals, Setup, Ticker, View, gossip, join, leader_watch, leadership, membership,
-    peer_watch, progress, raft_config, rivals, view_loop,
+    Leadership, Rivals, Ticker, View, gossip, join, leader_watch, leadership, membership,
+    peer_watch, progress, raft_config, raft_error, rivals, view_loop,
 };
-use crate::config::{RTT_MAX, Times, plus_round_trips};
+use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::link::{Clients, Links};
 use crate::peers::peer_table::PeerTable;
-use crate::peers::pins::{self, PinSet};
+use crate::peers::pins::{PinSet, Pins};
+use crate::peers::transport::Transport;
+
+/// The input to [`Cluster::start`].
+pub struct Setup {
+    pub data_dir: DataDir,
+    /// Serves the peer port and connects to peers.
+    pub transport: Arc<dyn Transport>,
+    pub times: Times,
+    pub snapshots: Snapshots,
+    /// The wall clock, which limits how quickly levels can advance.
+    pub clock: Clock,
+    pub audit: Option<Arc<dyn AuditSink>>,
+    /// Where peers can reach this node.
+    pub address: Address,
+}
+
+impl fmt::Debug for Setup {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Setup").finish_non_exhaustive()
+    }
+}
 
 /// The result of [`Cluster::bootstrap`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Bootstrapped {
-    /// The cluster and this node's id in it.
+    /// The cluster, and this node's ID within it.
     pub binding: ClusterBinding,
-    /// Whether this call wrote the first membership. Only the node with the lowest id does, once.
+    /// Whether this call wrote the initial membership, which only the node with the lowest ID does.
     pub initialized: bool,
 }
 
 impl Cluster {
-    /// Listens for peers and, if the data directory belongs to a cluster, joins that.
-    ///
-    /// # Errors
-    /// Returns an error with the exit code of the process.
+    /// Opens the peer port, and starts Raft if the data directory belongs to a cluster.
     pub async fn start(setup: Setup) -> Result<Self, ExitError> {
         let Setup {
             data_dir,
@@ -53,6 +77,7 @@ impl Cluster {
             audit,
             address,
         } = setup;
+
         let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
         let clients = Clients {
             transport: Arc::clone(&transport),
@@ -61,7 +86,7 @@ impl Cluster {
             heartbeat: times.heartbeat,
             urgent: watch::Sender::default(),
         };
-        let pins = PinSet::new(pins::Pins::new());
+        let pins = PinSet::new(Pins::new());
         let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
         let context = Arc::new(Context {
             data_dir,
@@ -100,17 +125,19 @@ impl Cluster {
             bootstrapping: tokio::sync::Mutex::default(),
         });
 
-        let served = transport.serve(pins, Arc::new(Arc::downgrade(&inner)));
-        let served = served.map_err(|error| {
-            let error = describe(error.as_ref());
-            let what = format!("this node's key cannot be used for TLS: {error}");
-            ExitError::new(Exit::Damaged, what)
-        })?;
-        inner.context.spawn(served);
+        let server = transport
+            .serve(pins, Arc::new(Arc::downgrade(&inner)))
+            .map_err(|error| {
+                let error = describe(error.as_ref());
+                let message = format!("this node's key cannot be used for TLS: {error}");
+                ExitError::new(Exit::Damaged, message)
+            })?;
+        inner.context.spawn(server);
+
         let cluster = Self(inner);
         match cluster.0.context.data_dir.cluster() {
             ClusterState::Bound(binding) => {
-                let _one_at_a_time = cluster.0.bootstrapping.lock().await;
+                let _guard = cluster.0.bootstrapping.lock().await;
                 cluster.start_raft(binding).await?;
             }
             ClusterState::Joining(members) => {
@@ -121,19 +148,23 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Binds this node to the cluster of these members. The member with the lowest id then writes
-    /// the first membership. After a crash, the same call completes what is missing. A node that is
-    /// bound accepts no other members.
+    /// Binds this node to a new cluster of `members`, and starts Raft.
+    ///
+    /// This is idempotent, so repeating it after a crash completes the bootstrap. It fails if the
+    /// node is already bound to different members.
     pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<Bootstrapped, ExitError> {
-        let _one_at_a_time = self.0.bootstrapping.lock().await;
-        if let ClusterState::Joining(_) = self.0.context.data_dir.cluster() {
+        let _guard = self.0.bootstrapping.lock().await;
+        let context = &self.0.context;
+        if let ClusterState::Joining(_) = context.data_dir.cluster() {
             return Err(BootstrapError::Joining.into());
         }
-        let binding = binding(members, self.0.context.data_dir.fingerprint())?;
-        run_blocking(|| self.0.context.data_dir.bind(binding.clone()))?;
-        if self.0.context.raft_node.get().is_none() {
+
+        let binding = binding(members, context.data_dir.fingerprint())?;
+        run_blocking(|| context.data_dir.bind(binding.clone()))?;
+        if context.raft_node.get().is_none() {
             self.start_raft(binding.clone()).await?;
         }
+
         let initialized = self.initialize(&binding).await?;
         Ok(Bootstrapped {
             binding,
@@ -141,76 +172,100 @@ impl Cluster {
         })
     }
 
+    /// Writes the initial membership if this node has the lowest ID. Returns whether it did.
     async fn initialize(&self, binding: &ClusterBinding) -> Result<bool, ExitError> {
-        let is_first = binding.members.keys().next() == Some(&binding.me);
-        let Some(raft_node) = self.0.context.raft_node.get().filter(|_| is_first) else {
+        if binding.members.keys().next() != Some(&binding.me) {
+            return Ok(false);
+        }
+        let Some(raft_node) = self.0.context.raft_node.get() else {
             return Ok(false);
         };
+
         match raft_node.raft.initialize(binding.members.clone()).await {
             Ok(()) => Ok(true),
             // This node has a log or a vote, so it was initialized before.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(error) => {
-                let what = format!("cannot write the membership: {error}");
-                Err(ExitError::new(Exit::Damaged, what))
+                let message = format!("cannot write the membership: {error}");
+                Err(ExitError::new(Exit::Damaged, message))
             }
         }
     }
 
-    /// Opens the store and starts Raft. Called once, while `bootstrapping` is locked.
+    /// Starts Raft and the background tasks. The caller must hold the `bootstrapping` lock.
     pub(super) async fn start_raft(&self, binding: ClusterBinding) -> Result<(), ExitError> {
-        let inner = &self.0;
-        let context = &inner.context;
-        let config = raft_config::create(&context.times, inner.snapshots);
-        let config = config.map_err(|error| {
-            let what = format!("the times in the configuration do not fit together: {error}");
-            ExitError::new(Exit::Config, what)
+        let context = &self.0.context;
+        let raft_node = Arc::new(self.open_raft_node(binding).await?);
+        self.check_own_key(&raft_node)?;
+
+        // Publish the Raft node last, so that whoever finds it also finds a matching view.
+        self.0.pins.replace(raft_node.pins());
+        context
+            .view
+            .send_replace(view_loop::current_view(context, &raft_node));
+        if context.raft_node.set(Arc::clone(&raft_node)).is_err() {
+            // Unreachable while the caller holds the lock.
+            return Ok(());
+        }
+
+        self.spawn_tasks(raft_node);
+        Ok(())
+    }
+
+    async fn open_raft_node(&self, binding: ClusterBinding) -> Result<RaftNode, ExitError> {
+        let context = &self.0.context;
+        let config = raft_config::create(&context.times, self.0.snapshots).map_err(|error| {
+            let message = format!("the times in the configuration do not fit together: {error}");
+            ExitError::new(Exit::Config, message)
         })?;
-        // With this, the records have every node's current address, even when they are read from a stopped node's disk.
+
+        // Store our own address too, so that a command that reads a stopped node's disk finds the
+        // current address of every member.
         context
             .data_dir
             .peer_records()
             .set_address(binding.me, &context.address);
-        let auditor = Auditor::new(binding.me, inner.audit.clone());
+
+        let auditor = Auditor::new(binding.me, self.0.audit.clone());
         let (log, machine) = run_blocking(|| {
             let log = context.data_dir.open_store(&auditor)?;
             let machine = StateMachine::open(log.clone())
-                .map_err(|error| view_loop::storage_error(error.to_string()))?;
+                .map_err(|error| raft_error::storage_error(error.to_string()))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
-        let whole = reader.with_whole_log(&log);
-        let at_start = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
+        let (startup_state, startup_index) = reader
+            .with_whole_log(&log)
+            .map_err(|error| raft_error::storage_error(error.to_string()))?;
+
         let network = Links(context.clients.clone(), log.clone());
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|fatal| {
-                let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
-                view_loop::exit_error(&fatal).unwrap_or_else(stopped)
+                raft_error::exit_error(&fatal)
+                    .unwrap_or_else(|| ExitError::new(Exit::Damaged, "Raft did not start"))
             })?;
         let clock = Clock::clone(&context.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
-        // Another cluster can have only the keys that are enabled here.
-        let listens = at_start.0.keys.values().any(|key| key.enabled)
+
+        // Without an enabled key, there is nothing that another cluster could compete for.
+        let needs_discovery = startup_state.keys.values().any(|key| key.enabled)
             && !mutant::active(Mutant::NoWaitAtStart);
-        let raft_node = Arc::new(RaftNode {
+        Ok(RaftNode {
             binding,
             raft,
             replica,
             log,
             reader,
-            at_start,
-            may_lead: AtomicBool::new(!listens),
+            at_start: (startup_state, startup_index),
+            discovery_finished: AtomicBool::new(!needs_discovery),
             reached_quorum_at: OnceLock::new(),
-        });
-        self.check_own_key(&raft_node)?;
-        inner.pins.replace(raft_node.pins());
-        context
-            .view
-            .send_replace(view_loop::current_view(context, &raft_node));
-        if context.raft_node.set(Arc::clone(&raft_node)).is_err() {
-            return Ok(()); // impossible: `bootstrapping` is locked
-        }
+        })
+    }
+
+    fn spawn_tasks(&self, raft_node: Arc<RaftNode>) {
+        let inner = &self.0;
+        let context = &inner.context;
 
         context.spawn(view_loop::run(
             Arc::clone(context),
@@ -244,30 +299,35 @@ impl Cluster {
         context.spawn(rivals::run(self.clone()));
         context.spawn(rivals::keep(Arc::clone(&inner.rivals)));
         context.spawn(membership::run(Arc::clone(context), raft_node));
-        Ok(())
     }
 
-    /// Checks that this node's id has not been given to another node since it was bound.
+    /// Checks that this node's ID hasn't been given to another node since it was bound.
     fn check_own_key(&self, raft_node: &RaftNode) -> Result<(), ExitError> {
-        let (me, own) = (raft_node.binding.me, self.0.context.data_dir.fingerprint());
-        match raft_node.members().get(&me) {
-            Some(member) if member.fingerprint != own => {
-                let what = format!(
-                    "node {me} of this cluster has the key {}, but {} has {own}",
-                    member.fingerprint,
-                    self.0.context.data_dir.path().display()
-                );
-                Err(ExitError::new(Exit::Identity, what))
-            }
-            Some(_) | None => Ok(()),
+        let data_dir = &self.0.context.data_dir;
+        let me = raft_node.binding.me;
+        let own = data_dir.fingerprint();
+
+        if let Some(member) = raft_node.members().get(&me)
+            && member.fingerprint != own
+        {
+            let message = format!(
+                "node {me} of this cluster has the key {}, but {} has {own}",
+                member.fingerprint,
+                data_dir.path().display()
+            );
+            return Err(ExitError::new(Exit::Identity, message));
         }
+        Ok(())
     }
 }
 
-/// Returns how long a started node listens before it votes. It knows no distance yet, and a first hello needs three round trips.
+/// Returns how long a starting node waits for its peers' hellos before it votes.
+///
+/// The first hello takes three round trips, and the node hasn't measured its links yet, so it
+/// allows for the highest supported latency.
 fn initial_hello_timeout(times: &Times) -> Duration {
-    match mutant::active(Mutant::ListensTooShort) {
-        true => times.peer_timeout(),
-        false => plus_round_trips(times.peer_timeout(), 2, RTT_MAX),
+    if mutant::active(Mutant::ListensTooShort) {
+        return times.peer_timeout();
     }
+    plus_round_trips(times.peer_timeout(), 2, RTT_MAX)
 }

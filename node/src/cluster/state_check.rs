@@ -1,4 +1,7 @@
-//! Compares the states of the nodes. All apply the same entries, so their states must be equal (R37).
+//! Detects divergence of the replicated state (requirement R37).
+//!
+//! All nodes apply the same entries, so their state hashes at any given entry must match. A
+//! mismatch means a bug or corruption, and the majority decides which node is wrong.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +13,7 @@ pub enum StateCheck {
     /// No difference is known, or a majority has the same state as this node.
     #[default]
     Same,
-    /// A majority has another state, so this node is wrong.
+    /// A majority agrees on a different state, so this node has diverged.
     Wrong {
         /// The voters of that majority.
         nodes: Vec<u64>,
@@ -19,37 +22,52 @@ pub enum StateCheck {
     },
     /// Another voter has a different state, and no majority shows which one is right.
     Unclear {
-        /// That voter.
         node: u64,
         /// The entry at which the states differ.
         entry: u64,
     },
 }
 
-/// Compares states. `peers` has the last applied entry and the state of each other voter that
-/// responds, `own` returns this node's state after an entry, and `voters` is the number of voters.
+/// Compares this node's state with the states that the other voters have reported.
+///
+/// `reports` contains each peer's last applied index and its hash at that index. `own_hash_at`
+/// returns this node's hash at an index, if it is known.
 pub(super) fn check(
-    own: impl Fn(u64) -> Option<StateHash>,
-    peers: &BTreeMap<u64, (u64, StateHash)>,
-    voters: usize,
+    own_hash_at: impl Fn(u64) -> Option<StateHash>,
+    reports: &BTreeMap<u64, (u64, StateHash)>,
+    voter_count: usize,
 ) -> StateCheck {
-    let same = |(entry, state): &(u64, StateHash)| own(*entry)?.same(*state);
-    let different = peers.iter().find(|(_, peer)| same(peer) == Some(false));
-    let Some((node, reported)) = different else {
+    let matches_own = |(entry, hash): &(u64, StateHash)| own_hash_at(*entry)?.same(*hash);
+    let is_majority = |count: usize| count.saturating_mul(2) > voter_count;
+
+    let Some((&node, conflicting)) = reports
+        .iter()
+        .find(|(_, report)| matches_own(report) == Some(false))
+    else {
         return StateCheck::Same;
     };
-    let is_majority = |count: usize| count.saturating_mul(2) > voters;
-    let agree = peers.values().filter(|peer| same(peer) == Some(true));
-    if is_majority(agree.count().saturating_add(1)) {
-        return StateCheck::Same; // the other node finds out that it is wrong
+
+    let agreeing_peers = reports
+        .values()
+        .filter(|report| matches_own(report) == Some(true))
+        .count();
+    if is_majority(agreeing_peers.saturating_add(1)) {
+        // The other node runs the same check, and will find that it has diverged.
+        return StateCheck::Same;
     }
-    let entry = reported.0;
-    // Only voters at the same entry can be compared with each other. They soon are, between blocks.
-    let others = peers.iter().filter(|(_, peer)| *peer == reported);
-    let nodes: Vec<u64> = others.map(|(id, _)| *id).collect();
-    match is_majority(nodes.len()) {
-        true => StateCheck::Wrong { nodes, entry },
-        false => StateCheck::Unclear { node: *node, entry },
+
+    // Peers can be compared with each other only at the same entry, which they soon reach in the
+    // pause between two blocks.
+    let &(entry, _) = conflicting;
+    let nodes: Vec<u64> = reports
+        .iter()
+        .filter(|(_, report)| *report == conflicting)
+        .map(|(id, _)| *id)
+        .collect();
+    if is_majority(nodes.len()) {
+        StateCheck::Wrong { nodes, entry }
+    } else {
+        StateCheck::Unclear { node, entry }
     }
 }
 
@@ -59,18 +77,19 @@ mod tests {
 
     use super::*;
 
-    /// Returns a hash that differs with `byte`.
+    /// Returns a distinct hash for each `byte`.
     fn hash(byte: u8) -> StateHash {
         let frame = codec::encode(&(1_u8, [byte; 16])).unwrap();
         codec::decode(&frame).unwrap()
     }
 
-    /// Node 1 has state 1 from entry 5 to entry 9.
+    /// Runs the check on node 1, which has state 1 from entry 5 to entry 9. Each peer is given as
+    /// `(node, entry, state)`.
     fn compare(peers: &[(u64, u64, u8)], voters: usize) -> StateCheck {
         let own = |entry| (5..=9).contains(&entry).then(|| hash(1));
         let peers = peers
             .iter()
-            .map(|(id, at, state)| (*id, (*at, hash(*state))));
+            .map(|&(id, entry, state)| (id, (entry, hash(state))));
         check(own, &peers.collect(), voters)
     }
 
@@ -78,6 +97,7 @@ mod tests {
     fn only_the_minority_is_wrong_r37() {
         assert_eq!(compare(&[(2, 9, 1), (3, 7, 1)], 3), StateCheck::Same);
         assert_eq!(compare(&[(2, 9, 1), (3, 9, 2)], 3), StateCheck::Same);
+
         let wrong = StateCheck::Wrong {
             nodes: vec![2, 3],
             entry: 9,

@@ -1,4 +1,8 @@
-//! What a node can do, and whose device is tried next after a failure.
+//! Describes how well a node could serve as the leader: the keys that it can use, and its health.
+//!
+//! Nodes exchange their capabilities in hellos. Comparing them determines the order of candidates
+//! in an election, each key's fault tolerance, and whose hardware signer ("device") is tried next
+//! after a failure.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,26 +15,26 @@ use crate::keys::device::{Answer, Attempt};
 use crate::keys::share::Holdings;
 use crate::peers::peer_table::PeerState;
 
-/// What a node can do now.
+/// A node's usable keys and health.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Capabilities {
-    /// Whether it can sign with each enrolled key.
+    /// Whether the node can sign with each enabled key.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
-    /// The shares that it may use for these keys.
+    /// Its shares of threshold keys.
     pub shares: Holdings,
-    /// Its keys in devices. One that passes its checks, but has failed a consensus message, has that message.
+    /// The keys in its devices. If a device passes its health checks but failed to sign a consensus
+    /// message, the value is that attempt.
     pub device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
-    /// The failed device keys that it would try again as the leader. They count as unusable until they have signed.
+    /// The failed device keys that it would try again as the leader. They count as unusable until
+    /// they have signed.
     pub trial_keys: BTreeSet<PublicKeyHash>,
-    /// The automatic keys that it holds in a deterministic keystore.
+    /// The keys in `auto` signature mode that it holds in a deterministic keystore.
     pub deterministic_keys: BTreeSet<PublicKeyHash>,
     /// Whether it has no keystore.
     pub votes_only: bool,
     /// Whether it is shutting down.
     pub draining: bool,
-    /// The state of its disk.
     pub disk: DiskHealth,
-    /// Its power supply.
     pub power: Power,
     /// The voters that can reach it.
     pub reached_by: BTreeSet<u64>,
@@ -71,23 +75,30 @@ impl Capabilities {
         peer.trusted_hello().and_then(|_| Self::of(peer))
     }
 
-    /// Sets [`Self::device_keys`] and [`Self::trial_keys`]. A failure counts only for an enabled key.
+    /// Sets [`Self::device_keys`] and [`Self::trial_keys`]. A failure counts only for an enabled
+    /// key.
     pub(crate) fn add_devices(&mut self, keyring: &Keyring) {
-        let keys = keyring.device_keys().into_iter();
-        self.device_keys = keys
-            .map(|(key, failure)| (key, failure.filter(|_| self.can_sign.contains_key(&key))))
-            .collect();
+        self.device_keys = keyring.device_keys();
+        for (key, failure) in &mut self.device_keys {
+            if !self.can_sign.contains_key(key) {
+                *failure = None;
+            }
+        }
+
         self.trial_keys = keyring
             .trial_keys()
             .filter(|key| self.can_sign.contains_key(key))
             .collect();
     }
 
-    /// Returns whether the node can sign with a key alone.
+    /// Returns whether the node can sign with `key` on its own, without other nodes' shares.
     #[must_use]
     pub fn has_whole_key(&self, key: &PublicKeyHash) -> bool {
-        let is_whole = self.shares.get(key).is_none_or(|it| it.has_whole_key);
-        is_whole && self.can_sign.get(key) == Some(&true)
+        let has_full_key = self
+            .shares
+            .get(key)
+            .is_none_or(|holding| holding.has_whole_key);
+        has_full_key && self.can_sign.get(key) == Some(&true)
     }
 
     pub(super) fn usable_keys(&self) -> BTreeSet<PublicKeyHash> {
@@ -113,6 +124,7 @@ impl Capabilities {
             .copied()
             .map(Preference::ReachedBy)
             .collect();
+
         if !self.votes_only {
             preferences.insert(Preference::Keystore);
         }
@@ -128,8 +140,8 @@ impl Capabilities {
         preferences
     }
 
-    /// Returns a sort key that puts the most capable node first. It leaves out measurements, so that all nodes arrive
-    /// at the same order in an election.
+    /// Returns a sort key that puts the most capable node first. It leaves out measurements, so
+    /// that all nodes arrive at the same order in an election.
     pub(super) fn rank(&self, id: u64) -> impl Ord + use<> {
         (
             Reverse(self.usable_keys().len()),
@@ -140,22 +152,30 @@ impl Capabilities {
         )
     }
 
-    /// Returns whether this node is of use as a leader: it is not shutting down, and can sign with
-    /// some key, if any is enrolled.
+    /// Returns whether the node would be useful as the leader: it isn't shutting down, and it can
+    /// sign with at least one key, unless there are none.
     #[must_use]
     pub fn may_lead(&self) -> bool {
         let can_sign = self.can_sign.is_empty() || self.can_sign.values().any(|can_sign| *can_sign);
         !self.draining && can_sign
     }
 
-    /// Returns whether it could take over from a leader that lacks a key.
+    /// Returns whether the node could take over from a leader that lacks a key.
     pub(super) fn can_take_over(&self) -> bool {
         !self.draining && self.disk != DiskHealth::Full
     }
 
-    /// Returns whether it would ask its keystore for a key, if no other node could sign.
+    /// Returns whether the node would at least try to sign with `key` if no other node could.
     fn can_try(&self, key: &PublicKeyHash) -> bool {
         self.can_sign.get(key) == Some(&true) || matches!(self.device_keys.get(key), Some(Some(_)))
+    }
+
+    fn can_try_all_keys_of(&self, other: &Self) -> bool {
+        other
+            .can_sign
+            .keys()
+            .filter(|key| other.can_try(key))
+            .all(|key| self.can_try(key))
     }
 
     fn last_failure(&self) -> Option<Attempt> {
@@ -163,37 +183,74 @@ impl Capabilities {
     }
 }
 
-/// Returns whether a node gives up the keys that its device has failed, because a peer should try first.
-///
-/// That is a peer without a failure. If all have one, it is the node whose failure is the oldest, because its device may
-/// work again. Of several that have failed the same message, it is one that may yet sign it, or else the last. So each
-/// device gets a message once, and one node always keeps its keys.
-pub(super) fn leaves_failed_keys(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> bool {
-    let has_all = |peer: &Capabilities| {
-        own.can_sign
-            .keys()
-            .all(|key| peer.can_try(key) || !own.can_try(key))
-    };
-    let able = peers
+/// Returns how many of `nodes` can fail before the rest are unable to sign with `key`, or `None` if
+/// they already are.
+pub(super) fn key_fault_tolerance(
+    key: &PublicKeyHash,
+    nodes: &BTreeMap<u64, Capabilities>,
+) -> Option<usize> {
+    let full_copies = nodes
         .values()
-        .filter(|peer| peer.can_take_over() && has_all(peer));
-    // A device that hangs is worth waiting for only if it has the very message.
-    let message = own.last_failure().map(|it| it.message);
-    let counts = |failure: &Option<Attempt>| {
-        failure.is_none_or(|it| it.answer != Answer::Pending || Some(it.message) == message)
-    };
-    let failures = able
-        .chain([own])
-        .map(Capabilities::last_failure)
-        .filter(counts);
-    let oldest = failures.clone().min().flatten();
-    let next = oldest.and_then(|oldest| {
-        failures
-            .flatten()
-            .filter(|it| it.message == oldest.message)
-            .max_by_key(|it| (it.answer, it.entry))
-    });
-    next != own.last_failure()
+        .filter(|node| node.has_whole_key(key))
+        .count();
+    let mut tolerance = full_copies.checked_sub(1);
+
+    // Only shares from the same split can sign together, so the best split counts.
+    let shares = nodes
+        .values()
+        .filter_map(|node| node.shares.get(key))
+        .flat_map(|holding| &holding.shares);
+    for share in shares {
+        let spare_holders = share.spare(|id| {
+            nodes
+                .get(&id)
+                .and_then(|node| node.shares.get(key))
+                .is_some_and(|holding| holding.has(id, share.id))
+        });
+        tolerance = tolerance.max(spare_holders);
+    }
+    tolerance
+}
+
+/// Returns whether a node should stop advertising the keys that its device failed to sign with,
+/// because a peer's device should be tried next.
+///
+/// All nodes apply this rule to the same reports, so each device sees a message only once, and one
+/// node always keeps its keys.
+pub(super) fn leaves_failed_keys(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> bool {
+    let own_failure = own.last_failure();
+    let own_message = own_failure.map(|failure| failure.message);
+    let alternatives = peers
+        .values()
+        .filter(|peer| peer.can_take_over() && peer.can_try_all_keys_of(own));
+
+    let mut failures = Vec::new();
+    for node in alternatives.chain([own]) {
+        let Some(failure) = node.last_failure() else {
+            // A device that hasn't failed always goes first.
+            return own_failure.is_some();
+        };
+
+        // A hung device is worth waiting for only if it is working on the same message.
+        if failure.answer != Answer::Pending || Some(failure.message) == own_message {
+            failures.push(failure);
+        }
+    }
+
+    next_to_retry(&failures) != own_failure
+}
+
+/// Picks the device to try when all of them have failed.
+///
+/// The one with the oldest failure is the most likely to have recovered. If several failed on that
+/// same message, prefer one that may still deliver the signature, and otherwise the last one tried.
+fn next_to_retry(failures: &[Attempt]) -> Option<Attempt> {
+    let oldest = failures.iter().min()?;
+    failures
+        .iter()
+        .filter(|failure| failure.message == oldest.message)
+        .max_by_key(|failure| (failure.answer, failure.entry))
+        .copied()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Spaces out transfers that don't last.
 //!
-//! If a node leads again and wants to repeat a transfer, the previous one didn't help, so each repetition waits twice
-//! as long.
+//! If a node leads again and wants to repeat a transfer, the previous one didn't help, so each
+//! repetition waits twice as long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,11 +48,11 @@ impl Backoff {
 
     /// Returns the transfers that must not be repeated yet.
     pub(super) fn blocked(&self, now: Instant) -> BTreeSet<Decision> {
-        let waiting = self
-            .0
+        self.0
             .iter()
-            .filter(|(_, attempt)| now.duration_since(attempt.at) < attempt.wait);
-        waiting.map(|(decision, _)| *decision).collect()
+            .filter(|(_, attempt)| now.duration_since(attempt.at) < attempt.wait)
+            .map(|(decision, _)| *decision)
+            .collect()
     }
 }
 

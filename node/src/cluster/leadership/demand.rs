@@ -26,7 +26,8 @@ pub(super) struct Demand {
 struct KeyUse {
     first: Instant,
     last: Instant,
-    /// Octez requests a companion key only when it has DAL content, so the key stays in use with its consensus key.
+    /// Octez requests a companion key only when it has DAL content, so the key stays in use with
+    /// its consensus key.
     companions: BTreeMap<PublicKeyHash, Self>,
 }
 
@@ -45,7 +46,8 @@ impl Demand {
             .retain(|_, usage| now.duration_since(usage.last) < IN_USE);
 
         if role == KeyRole::Companion {
-            // A request doesn't name its delegate, so attach the companion to every key that it could belong to.
+            // A request doesn't name its delegate, so attach the companion to every key that it
+            // could belong to.
             for consensus in self.keys.values_mut() {
                 record_use(&mut consensus.companions, key, now);
             }
@@ -81,8 +83,8 @@ fn record_use(keys: &mut BTreeMap<PublicKeyHash, KeyUse>, key: PublicKeyHash, no
     });
     usage.last = now;
 
-    // At a key rotation, requests for the old key stop when those for the new key begin. Waiting for the old key
-    // to expire would cost several levels.
+    // At a key rotation, requests for the old key stop when those for the new key begin. Waiting
+    // for the old key to expire would cost several levels.
     let first = usage.first;
     keys.retain(|_, other| other.last >= first || now.duration_since(other.last) < SAME_LEVEL);
 }

@@ -1,4 +1,5 @@
-//! Transfers leadership. [`policy`] makes the decision; this module collects its inputs and carries it out.
+//! Transfers leadership. [`policy`] makes the decision; this module collects its inputs and carries
+//! it out.
 
 mod backoff;
 mod demand;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use self::backoff::Backoff;
 use self::demand::Demand;
 use self::policy::{Decision, Reason, Situation};
+use super::leader_watch::ElectionCause;
 use super::log_format::activate_pending_format;
 use super::member::RaftNode;
 use super::{Context, LeaderMonitor, View};
@@ -27,13 +29,10 @@ use crate::peers::peer_table::Liveness;
 /// Why leadership was not transferred.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TransferError {
-    /// This node is not the leader.
     #[error("this node is not the leader")]
     NotLeader,
-    /// No other voter can take over.
     #[error("no node can take over now; check the nodes with `quorate cluster status`")]
     Nobody,
-    /// The other node did not take over in time.
     #[error("node {0} did not take over in time")]
     OutOfTime(u64),
 }
@@ -44,7 +43,7 @@ pub enum TransferError {
 /// nor sends heartbeats. So [`run`] continues the transfer until then.
 #[derive(Clone, Copy, Debug)]
 struct Transfer {
-    /// The term that it ends.
+    /// The term in which this node was the leader.
     term: u64,
     to: u64,
     started: Instant,
@@ -67,26 +66,32 @@ struct State {
     backoff: Backoff,
 }
 
-/// Runs until it is aborted.
+/// Applies the leadership policy on every heartbeat. Runs until it is aborted.
 pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
     let monitor = &leadership.monitor;
     let context = &leadership.context;
     let mut tick = context.ticker.interval(context.times.heartbeat);
     loop {
         tick.tick().await;
+
+        // Openraft's fallback election timer must follow the same rules as our own campaigns.
+        let is_eligible = monitor.poll_eligibility(&raft_node);
         raft_node
             .raft
             .runtime_config()
-            .elect(monitor.poll_eligibility(&raft_node) && !monitor.awaits_election());
+            .elect(is_eligible && !monitor.awaits_election());
+
         if !context.view.borrow().is_leader {
             leadership.end_tenure();
             continue;
         }
-        if leadership.continue_transfer(&raft_node).await {
+
+        let is_transferring = leadership.continue_transfer(&raft_node).await;
+        if is_transferring {
             continue;
         }
 
-        match leadership.next_transfer() {
+        match leadership.poll_policy() {
             Some(Decision { to, reason }) => {
                 tracing::info!(to, "transferring leadership because {reason}");
                 leadership.start_transfer(&raft_node, to).await;
@@ -112,7 +117,8 @@ impl Leadership {
         }
     }
 
-    /// Records a consensus request that has passed the key's policy. Refused requests can't move leadership.
+    /// Records a consensus request that has passed the key's policy. Refused requests can't move
+    /// leadership.
     pub(super) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: u64) {
         self.state
             .lock()
@@ -126,7 +132,9 @@ impl Leadership {
         let mut situation = self.situation(&view);
         situation.own.can_sign.insert(*key, false);
         situation.own.trial_keys.remove(key);
-        // Include peers that were silent for a moment, because a wasted retry costs less than a premature error.
+
+        // Include peers that were silent for a moment, because a wasted retry costs less than a
+        // premature error.
         situation.successors = view.live_voters(Liveness::Overdue, &self.context.times);
         situation
             .successors
@@ -155,6 +163,7 @@ impl Leadership {
             .filter(|sample| sample.finished >= state.tenure_start);
         latencies.nodes.entry(leader).or_default().keystore = sample.map(|sample| sample.duration);
 
+        // By this long after a request, its level is finished and the next one hasn't begun.
         let pause = times.deadline..times.deadline.saturating_mul(2);
         Situation {
             times: times.clone(),
@@ -176,11 +185,13 @@ impl Leadership {
         }
     }
 
-    /// Returns the policy's decision once it has held for long enough to rule out a passing disturbance.
-    fn next_transfer(&self) -> Option<Decision> {
+    /// Consults the policy, and returns its decision once that has held for long enough to rule out
+    /// a passing disturbance. The returned transfer counts toward the backoff.
+    fn poll_policy(&self) -> Option<Decision> {
         let times = &self.context.times;
         let view = self.context.view.borrow().clone();
         let situation = self.situation(&view);
+
         let mut state = self.state.lock();
         let previous = state.pending.take();
         let decision = policy::decide(&situation)?;
@@ -205,9 +216,8 @@ impl Leadership {
             }
             // The advantage must show in the requests of several levels.
             Reason::Faster => {
-                let needed = times
-                    .transfer_interval
-                    .saturating_mul(if situation.is_between_levels { 1 } else { 2 });
+                let intervals = if situation.is_between_levels { 1 } else { 2 };
+                let needed = times.transfer_interval.saturating_mul(intervals);
                 state
                     .demand
                     .last_request()
@@ -229,37 +239,45 @@ impl Leadership {
         Some(decision)
     }
 
-    /// Steps down for the best successor, and waits until another node leads. Slow disks extend the deadline.
+    /// Steps down for the best successor, and waits until another node leads. Slow disks extend the
+    /// deadline.
     pub(super) async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
-        let mut view = self.context.view.subscribe();
+        let mut views = self.context.view.subscribe();
         let (raft_node, to) = loop {
-            let now = view.borrow_and_update().clone();
-            let Some(raft_node) = self.context.raft_node.get().filter(|_| now.is_leader) else {
-                return Err(TransferError::NotLeader);
+            let view = views.borrow_and_update().clone();
+            let raft_node = match self.context.raft_node.get() {
+                Some(raft_node) if view.is_leader => raft_node,
+                Some(_) | None => return Err(TransferError::NotLeader),
             };
-            if let Some(&to) = self.situation(&now).ranked_successors().first() {
+            if let Some(&to) = self.situation(&view).ranked_successors().first() {
                 break (raft_node, to);
             }
-            // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
-            // restarted is trusted within a second.
-            let alive = now.live_voters(Liveness::Fresh, &self.context.times);
-            if alive.values().all(|voter| voter.draining)
-                || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(())))
-            {
+
+            let live_voters = view.live_voters(Liveness::Fresh, &self.context.times);
+            if live_voters.values().all(|voter| voter.draining) {
                 return Err(TransferError::Nobody);
             }
+
+            // A successor may yet appear: a new leader learns from its first heartbeat which nodes
+            // follow it, and a node that has just restarted is trusted within a second.
+            let Ok(Ok(())) = timeout_at(deadline, views.changed()).await else {
+                return Err(TransferError::Nobody);
+            };
         };
+
         tracing::info!(
             to,
             "transferring leadership because of a shutdown or an operator's request"
         );
         self.start_transfer(raft_node, to).await;
-        let moved = |view: &View| view.leader.is_some() && !view.is_leader;
-        let allowance = view.borrow().election_allowance(to, &self.context.times);
+
+        let allowance = views.borrow().election_allowance(to, &self.context.times);
         let deadline = deadline.checked_add(allowance).unwrap_or(deadline);
-        let moved = timeout_at(deadline, view.wait_for(moved)).await;
-        let leader = moved.ok().and_then(Result::ok).and_then(|view| view.leader);
-        leader.ok_or(TransferError::OutOfTime(to))
+        let new_leader = views.wait_for(|view| view.leader.is_some() && !view.is_leader);
+        match timeout_at(deadline, new_leader).await {
+            Ok(Ok(view)) => view.leader.ok_or(TransferError::OutOfTime(to)),
+            Ok(Err(_)) | Err(_) => Err(TransferError::OutOfTime(to)),
+        }
     }
 
     /// Asks a voter to take over. [`run`] does the rest.
@@ -271,13 +289,11 @@ impl Leadership {
             started: Instant::now(),
         });
         self.monitor
-            .record_election(term.saturating_add(1), to, true);
+            .record_election(term.saturating_add(1), to, ElectionCause::Transfer);
         raft_node.raft.trigger().transfer_leader(to).await.ok();
     }
 
-    /// Continues a transfer that this leader started, and returns whether there is one. A voter
-    /// that does not take over in time may be dead, so the next live one is asked, whatever it can
-    /// sign: it can transfer leadership again.
+    /// Drives the transfer that is in progress, and returns whether there is one.
     async fn continue_transfer(&self, raft_node: &RaftNode) -> bool {
         let Some(Transfer { term, to, started }) = self.state.lock().transfer else {
             return false;
@@ -292,13 +308,20 @@ impl Leadership {
             .plus_round_trips(times.election_max, 3)
             .saturating_add(view.election_allowance(to, times));
         if started.elapsed() < limit {
-            // The successor ignores the request until it has our last log entry, so keep repeating it.
+            // The successor ignores the request until it has our last log entry, so keep repeating
+            // it.
             raft_node.raft.trigger().transfer_leader(to).await.ok();
             return true;
         }
-        let alive = view.live_voters(Liveness::Fresh, times);
-        let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
-        let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
+
+        // The successor may have failed, so try the live voters in turn. Their keys don't matter
+        // here, because the new leader can always transfer again.
+        let live_voters = view.live_voters(Liveness::Fresh, times);
+        let next = live_voters
+            .range((Bound::Excluded(to), Bound::Unbounded))
+            .chain(&live_voters)
+            .next()
+            .map_or(to, |(id, _)| *id);
         tracing::warn!(
             to,
             next,

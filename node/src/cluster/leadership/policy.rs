@@ -1,10 +1,12 @@
-//! Decides who should lead. This is a pure function of a [`Situation`], without locks, clocks or Raft.
+//! Decides who should lead. This is a pure function of a [`Situation`], without locks, clocks or
+//! Raft.
 //!
-//! Only the leader signs with a full key, so the best leader is the node that can deliver the requested signatures
-//! soonest. Every transfer interrupts signing, though, so a leader stays unless a successor is clearly better.
+//! Only the leader signs with a full key, so the best leader is the node that can deliver the
+//! requested signatures soonest. Every transfer interrupts signing, though, so a leader stays
+//! unless a successor is clearly better.
 //!
-//! **Invariant:** a transfer never gives up something that a more urgent [`Reason`] would win back. That is why
-//! leadership settles.
+//! **Invariant:** a transfer never gives up something that a more urgent [`Reason`] would win back.
+//! That is why leadership settles.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,11 +96,9 @@ impl fmt::Display for Reason {
 pub(super) fn decide(situation: &Situation) -> Option<Decision> {
     let mut decisions = Vec::new();
     for to in situation.ranked_successors() {
-        decisions.extend(
-            situation
-                .reason_to_prefer(to)
-                .map(|reason| Decision { to, reason }),
-        );
+        if let Some(reason) = situation.reason_to_prefer(to) {
+            decisions.push(Decision { to, reason });
+        }
     }
 
     // A hung leader signs nothing, so it would rather repeat a transfer than stay.
@@ -108,7 +108,8 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
         decisions.retain(|decision| !is_backed_off(decision));
     }
 
-    // Scheduled transfers go around in order of node ID, so that every device gets its turn. Other ties keep the ranking.
+    // Scheduled transfers go around in order of node ID, so that every device gets its turn. Other
+    // ties keep the ranking.
     decisions
         .into_iter()
         .min_by_key(|&Decision { to, reason }| {
@@ -129,11 +130,13 @@ impl Situation {
             .iter()
             .filter(|(_, node)| !node.draining)
             .collect();
+
         ranked.sort_by_cached_key(|&(&id, node)| {
             let requested = node
                 .usable_keys()
                 .intersection(&self.requested_keys)
                 .count();
+            // All latencies below the threshold compare as equal, so health decides among them.
             let latency_if_slow = self.signing_latency(id).max(self.times.slow_signature());
             (
                 Reverse(requested),
@@ -147,30 +150,37 @@ impl Situation {
 
     fn reason_to_prefer(&self, id: u64) -> Option<Reason> {
         let successor = self.successors.get(&id)?;
-        if !successor.can_take_over() {
-            return self.is_being_removed.then_some(Reason::Leaving);
+        if successor.can_take_over()
+            && let Some(reason) = self.urgent_reason(id, successor)
+        {
+            return Some(reason);
         }
 
-        self.urgent_reason(id, successor)
-            .or_else(|| self.is_being_removed.then_some(Reason::Leaving))
-            .or_else(|| self.routine_reason(id, successor))
+        // A leader that is being removed has to go, even if the successor is in poor shape.
+        if self.is_being_removed {
+            return Some(Reason::Leaving);
+        }
+        if !successor.can_take_over() {
+            return None;
+        }
+        self.routine_reason(id, successor)
     }
 
     /// Returns a reason for which the baker is losing signatures, or soon will be.
     fn urgent_reason(&self, id: u64, successor: &Capabilities) -> Option<Reason> {
         let own_keys = self.own.keys_as_leader();
-        let its_keys = self.enabled(successor.usable_keys());
+        let successor_keys = self.enabled(successor.usable_keys());
         let is_requested = |key| self.requested_keys.contains(key);
         // Until the first request arrives, any key could be in use.
         let loses_key = own_keys
-            .difference(&its_keys)
+            .difference(&successor_keys)
             .any(|key| is_requested(key) || self.requested_keys.is_empty());
-        let gains_key = its_keys
+        let gains_key = successor_keys
             .difference(&own_keys)
             .any(|key| is_requested(key) || own_keys.is_empty());
 
         if gains_key && !self.keystore_may_finish_before(id) {
-            if its_keys.is_superset(&own_keys) {
+            if successor_keys.is_superset(&own_keys) {
                 return Some(Reason::MissingKey);
             }
             if !loses_key && !mutant::active(Mutant::UnusedKeysCounted) {
@@ -181,7 +191,8 @@ impl Situation {
         let is_delivering = !self.is_leader_hung() && !mutant::active(Mutant::LeaderGivesUpKeys);
         let delay = self.latencies.disk(self.leader).max(self.apply_delay);
         let is_stalled = delay > self.times.stall() && !mutant::active(Mutant::StuckLeaderStays);
-        // Disks on shared storage slow down together, and a follower's report lags behind, so demand a wide margin.
+        // Disks on shared storage slow down together, and a follower's report lags behind, so
+        // demand a wide margin.
         let has_faster_disk = self.latencies.disk(id).saturating_mul(4) < delay;
         let loses_service =
             loses_key || !successor.may_lead() || self.is_much_slower(id, self.leader);
@@ -192,16 +203,21 @@ impl Situation {
 
         let is_slow =
             self.is_much_slower(self.leader, id) && !mutant::active(Mutant::SlowLeaderStays);
-        (is_slow && !loses_service).then_some(Reason::Slow)
+        if is_slow && !loses_service {
+            return Some(Reason::Slow);
+        }
+        None
     }
 
     /// Returns a reason for a leader that is delivering to step down anyway.
     fn routine_reason(&self, id: u64, successor: &Capabilities) -> Option<Reason> {
         let own_keys = self.own.keys_as_leader();
-        let its_keys = self.enabled(successor.usable_keys());
+        let successor_keys = self.enabled(successor.usable_keys());
         let own_preferences = self.preferences(&self.own);
-        let its_preferences = self.preferences(successor);
-        // Links and disks are measured continuously, so a trial would tell us nothing new about them.
+        let successor_preferences = self.preferences(successor);
+
+        // Links and disks are measured continuously, so a trial would tell us nothing new about
+        // them.
         let keystore = self.latencies.keystore(self.leader).unwrap_or_default();
         let with_same_keystore = self.cluster_latency(id).saturating_add(keystore);
         let has_slower_network =
@@ -213,15 +229,15 @@ impl Situation {
 
         // A successor that last failed or was slow gets only a trial, which backs off.
         let is_slow_to_elect = self.latencies.disk(id) >= self.times.election_max;
-        let is_proven = its_keys.is_superset(&own_keys)
+        let is_proven = successor_keys.is_superset(&own_keys)
             && !is_slow_to_elect
             && !self.is_much_slower(id, self.leader);
         let has_better_keystore =
-            its_keys != own_keys || (self.own.votes_only && !successor.votes_only);
+            successor_keys != own_keys || (self.own.votes_only && !successor.votes_only);
         if is_proven && has_better_keystore {
             return Some(Reason::Healthier);
         }
-        if !its_preferences.is_superset(&own_preferences) {
+        if !successor_preferences.is_superset(&own_preferences) {
             return None;
         }
 
@@ -232,30 +248,42 @@ impl Situation {
             let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
             let is_due = is_wanted && self.has_led_for(TRIAL_AFTER);
             let has_keys = successor.keys_as_leader().is_superset(&own_keys);
-            return (is_due && has_keys && !mutant::active(Mutant::NoTrial))
-                .then_some(Reason::Trial);
+            if is_due && has_keys && !mutant::active(Mutant::NoTrial) {
+                return Some(Reason::Trial);
+            }
+            return None;
         }
+
         if self.own.draining {
             return Some(Reason::Leaving);
         }
-        if its_preferences != own_preferences {
+        if successor_preferences != own_preferences {
             return Some(Reason::Healthier);
         }
+        if self.is_rotation_due() && successor.may_lead() {
+            return Some(Reason::Rotation);
+        }
         if self.rotation_interval().is_some() {
-            return (self.is_rotation_due() && successor.may_lead()).then_some(Reason::Rotation);
+            // Moving to the fastest node would undo every rotation.
+            return None;
         }
 
         let latency = self.signing_latency(self.leader);
         let saving = latency.saturating_sub(self.signing_latency(id));
-        (saving > SAVING_MIN && saving.saturating_mul(5) > latency).then_some(Reason::Faster)
+        if saving > SAVING_MIN && saving.saturating_mul(5) > latency {
+            return Some(Reason::Faster);
+        }
+        None
     }
 
-    /// A leader with a stalled disk still commits through its followers, but it signs only what it has applied.
+    /// A leader with a stalled disk still commits through its followers, but it signs only what it
+    /// has applied.
     fn is_leader_hung(&self) -> bool {
         self.apply_delay > self.times.stuck()
     }
 
-    /// Drops the keys that the leader doesn't know as enabled, because nodes learn of changes at different times.
+    /// Drops the keys that the leader doesn't know as enabled, because nodes learn of changes at
+    /// different times.
     fn enabled(&self, mut keys: BTreeSet<PublicKeyHash>) -> BTreeSet<PublicKeyHash> {
         keys.retain(|key| self.own.can_sign.contains_key(key));
         keys
@@ -263,23 +291,25 @@ impl Situation {
 
     fn preferences(&self, node: &Capabilities) -> BTreeSet<Preference> {
         let mut preferences = node.preferences();
-        // Rotation is the only test of a standby's device, which matters more than its slow SD card.
+        // Rotation is the only test of a standby's device, which matters more than its slow SD
+        // card.
         if self.rotation_interval().is_some() && !mutant::active(Mutant::RotationSkipsSlowDisk) {
             preferences.remove(&Preference::FastDisk);
         }
         preferences
     }
 
-    /// Returns the time for forwarding a request to `node`, and for committing its watermark and its signature. Not
-    /// every key needs the second commit, so this is the worst case.
+    /// Returns the time for forwarding a request to `node`, and for committing its watermark and
+    /// its signature. Not every key needs the second commit, so this is the worst case.
     fn cluster_latency(&self, node: u64) -> Duration {
         let forwarding = self
             .entry_nodes
             .iter()
             .map(|entry| self.latencies.rtt(*entry, node))
-            .max();
-        // Before the first request, assume that requests enter at the leader.
-        let forwarding = forwarding.unwrap_or_else(|| self.latencies.rtt(self.leader, node));
+            .max()
+            // Before the first request, assume that requests enter at the leader.
+            .unwrap_or_else(|| self.latencies.rtt(self.leader, node));
+
         self.latencies
             .commit(node)
             .saturating_mul(2)
@@ -301,34 +331,39 @@ impl Situation {
         self.is_much_longer(self.signing_latency(node), self.signing_latency(other))
     }
 
-    /// Returns whether `latency` endangers the baker's deadline, and `alternative` saves more than an election costs.
+    /// Returns whether `latency` endangers the baker's deadline, and `alternative` saves more than
+    /// an election costs.
     fn is_much_longer(&self, latency: Duration, alternative: Duration) -> bool {
         latency > self.times.slow_signature()
             && latency.saturating_sub(alternative) > self.times.election_max
     }
 
-    /// Returns whether the leader's keystore is late, but no later than the successor's would be. That happens when
-    /// they share a slow KMS, and a transfer would only start the wait over.
+    /// Returns whether the leader's keystore is late, but no later than the successor's would be.
+    /// That happens when they share a slow KMS, and a transfer would only start the wait over.
     fn keystore_may_finish_before(&self, successor: u64) -> bool {
-        let (Some(waited), Some(needed)) =
-            (self.keystore_overdue, self.latencies.keystore(successor))
-        else {
+        let Some(waited) = self.keystore_overdue else {
             return false;
         };
+        let Some(needed) = self.latencies.keystore(successor) else {
+            return false;
+        };
+
         let limit = needed.min(self.times.deadline).mul_f32(1.25);
         waited < limit && !mutant::active(Mutant::SlowDeviceIsBroken)
     }
 
+    /// Returns how long each node should lead. By default, only clusters with devices rotate.
     fn rotation_interval(&self) -> Option<Duration> {
+        if let Some(turn_ms) = self.times.turn_ms {
+            return Some(Duration::from_millis(turn_ms));
+        }
+
         let has_device = self
             .successors
             .values()
             .chain([&self.own])
             .any(|node| !node.device_keys.is_empty());
-        self.times
-            .turn_ms
-            .map(Duration::from_millis)
-            .or_else(|| has_device.then_some(Times::DEVICE_TURN))
+        has_device.then_some(Times::DEVICE_TURN)
     }
 
     fn is_rotation_due(&self) -> bool {
@@ -336,7 +371,8 @@ impl Situation {
             .is_some_and(|interval| self.has_led_for(interval))
     }
 
-    /// Returns whether `time` is up. The leader waits a little longer for a pause between two levels.
+    /// Returns whether `time` is up. The leader waits a little longer for a pause between two
+    /// levels.
     fn has_led_for(&self, time: Duration) -> bool {
         let extension = if self.is_between_levels {
             Duration::ZERO

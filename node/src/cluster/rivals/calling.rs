@@ -21,7 +21,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::{MEETING_TIME, Rivals};
-use crate::cluster::peer_server::not_handled;
+use crate::cluster::not_handled;
 use crate::cluster::{Cluster, after};
 use crate::hello::card::{Card, Claim, NODES_MAX};
 use crate::peers::tls_transport;

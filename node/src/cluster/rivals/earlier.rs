@@ -10,7 +10,7 @@ use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::Rivals;
 use super::rule::LocalCluster;
-use crate::cluster::peer_server::not_handled;
+use crate::cluster::not_handled;
 use crate::hello::card::{Card, Claim};
 use crate::peers::transport::{CallError, RequestKind};
 

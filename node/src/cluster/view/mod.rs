@@ -1,4 +1,5 @@
-//! What a node knows of its cluster, for forwarding, health, metrics and `quorate status`.
+//! A snapshot of what this node knows about its cluster, combining Raft's metrics with the peers'
+//! hellos. Forwarding, the leadership policy, health checks and status reports all read from it.
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -10,29 +11,32 @@ use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
 use status::Stuck;
+use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
+use super::StateCheck;
+use super::capabilities::{Capabilities, key_fault_tolerance};
 use super::latency::Latencies;
-use super::{Capabilities, StateCheck, shares};
 use crate::config::{RTT_MAX, Times, plus_round_trips};
 use crate::hello::Latency;
+use crate::keys::share::{Holding, ShareReport};
 use crate::peers::peer_table::{Liveness, PeerState};
 
-/// What this node knows of its cluster now. It may be old, so it never permits a signature.
+/// This node's view of the cluster. It can be stale, so it never authorizes a signature.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// The id of this node, once it is in a cluster.
+    /// This node's ID, once it belongs to a cluster.
     pub me: Option<u64>,
-    /// The id of the cluster, once this node is in one.
+    /// The cluster's ID, once this node belongs to one.
     pub cluster: Option<[u8; 16]>,
-    /// The last leader that Raft knows. It may be gone, or followed by no majority: see
+    /// The last leader known to Raft, which may since have failed or lost its quorum. See
     /// [`followed_leader`](Self::followed_leader).
     pub leader: Option<u64>,
     /// The term of this node's vote.
     pub term: u64,
     /// Whether this node leads, as far as it knows.
     pub is_leader: bool,
-    /// On a leader: when a majority last acknowledged it.
+    /// When a quorum last acknowledged this node as the leader.
     pub quorum_ack_at: Option<Instant>,
     /// The index of the last entry in this node's log.
     pub last_log: Option<u64>,
@@ -42,17 +46,19 @@ pub struct View {
     pub committed: Option<u64>,
     /// How long the last fsync of the log took.
     pub last_fsync: Duration,
-    /// How long the fastest quorum takes for an fsync. Zero if it is stuck, because waiting longer wouldn't help.
+    /// How long the fastest quorum takes for an fsync. Zero if it is stuck, because waiting longer
+    /// wouldn't help.
     pub quorum_fsync: Duration,
-    /// All members.
+    /// All members, including this node and those that don't vote.
     pub members: BTreeMap<u64, Member>,
-    /// The members that vote.
+    /// The voters in the latest membership, which may not be committed yet.
     pub voters: BTreeSet<u64>,
     /// The nodes that this one cannot reach.
     pub unreachable: BTreeSet<u64>,
-    /// The members that have sent no hello for so long that the others know it too.
+    /// The members that have sent no hello for so long that the other nodes have noticed too.
     pub silent: BTreeSet<u64>,
-    /// The members that answer, but do not store and apply entries in time. This node can be one of them.
+    /// The members that answer, but do not store and apply entries in time. This node can be one of
+    /// them.
     pub stuck: BTreeMap<u64, Stuck>,
     /// How long the oldest entry has waited to be stored or applied on this node.
     pub delay: Duration,
@@ -66,12 +72,12 @@ pub struct View {
     pub nodes: BTreeMap<u64, NodeRecord>,
     /// The other members.
     pub peers: BTreeMap<u64, PeerState>,
-    /// On a leader: when the last message was sent that each peer has acknowledged.
+    /// On the leader, the send time of the last message that each peer has acknowledged.
     pub acked_at: BTreeMap<u64, Instant>,
 }
 
 impl View {
-    /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
+    /// Extends a timeout by `trips` round trips to the member with the highest latency.
     pub(crate) fn plus_round_trips(&self, time: Duration, trips: u32) -> Duration {
         let rtt = self.peers.values().map(PeerState::rtt).max();
         plus_round_trips(time, trips, rtt.unwrap_or_default())
@@ -79,9 +85,9 @@ impl View {
 
     /// Returns how long a follower tolerates silence from its leader.
     ///
-    /// TCP needs a round trip to retransmit a lost packet. All followers use the farthest member for that, so that they
-    /// miss the leader together. A link slower than [`RTT_MAX`] is a fault rather than a distance, and earns no extra
-    /// time unless the cluster has no better links.
+    /// TCP needs a round trip to retransmit a lost packet. All followers use their slowest link for
+    /// that, so that they time out together. A link slower than [`RTT_MAX`] is considered faulty,
+    /// and earns no extra time unless there are no better links.
     pub(super) fn leader_timeout(&self, times: &Times) -> Duration {
         let healthy_rtt = self
             .peers
@@ -98,19 +104,20 @@ impl View {
 
     /// Returns this node's measurements of its disk and links.
     pub(super) fn own_latency(&self) -> Latency {
-        let measured = self
+        let rtts = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.last_trip().is_some());
+            .filter(|(_, peer)| peer.last_trip().is_some())
+            .map(|(id, peer)| (*id, peer.uncapped_rtt()))
+            .collect();
         Latency {
             disk: self.last_fsync.max(self.delay),
             keystore: None,
-            rtts: measured
-                .map(|(id, peer)| (*id, peer.uncapped_rtt()))
-                .collect(),
+            rtts,
         }
     }
 
+    /// Collects the measurements of all responding voters.
     pub(super) fn latencies(&self, times: &Times) -> Latencies {
         let latency = |id| match self.peers.get(&id) {
             // An older version reports nothing, so assume that its disk is like ours.
@@ -120,18 +127,19 @@ impl View {
             }),
             None => self.own_latency(),
         };
+
         let nodes = self
             .responding_voters(times)
             .map(|id| (id, latency(id)))
             .collect();
         Latencies {
             nodes,
-            quorum: self.quorum_size().unwrap_or_default(),
+            quorum: self.quorum_size(),
         }
     }
 
-    /// Returns the extra time that slow disks add to an election of `candidate`. Interrupting the election sooner
-    /// would only start the same writes over.
+    /// Returns the extra time that slow disks add to an election of `candidate`. Interrupting the
+    /// election sooner would only start the same writes over.
     pub(super) fn election_allowance(&self, candidate: u64, times: &Times) -> Duration {
         if !self.keeps_up(candidate) || mutant::active(Mutant::ElectionIgnoresDisks) {
             return Duration::ZERO;
@@ -143,13 +151,13 @@ impl View {
 
     /// Returns whether a node stores and applies entries in time.
     ///
-    /// **Invariant:** this one predicate decides whether a node is fast enough to count toward fault tolerance, to be
-    /// chosen as a successor, and to be waited for in an election. So a node that counts can also take over.
+    /// **Invariant:** this one predicate decides whether a node is fast enough to count toward
+    /// fault tolerance, to be chosen as a successor, and to be waited for in an election. So a node
+    /// that counts can also take over.
     pub(super) fn keeps_up(&self, node: u64) -> bool {
         !self.stuck.contains_key(&node)
     }
 
-    /// Returns whether this node is stuck.
     pub(crate) fn is_stuck(&self) -> bool {
         self.me.is_some_and(|me| self.stuck.contains_key(&me))
     }
@@ -161,161 +169,226 @@ impl View {
     /// Returns whether this node will be removed, or was removed.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        let own = self.me.and_then(|me| self.nodes.get(&me));
-        own.is_some_and(|own| own.status >= NodeStatus::Leaving)
+        self.me
+            .and_then(|me| self.nodes.get(&me))
+            .is_some_and(|node| node.status >= NodeStatus::Leaving)
     }
 
-    /// Returns the leader if a majority follows it, as far as this node knows. A node that is left
-    /// alone keeps the last leader, or itself, in [`leader`](Self::leader).
+    /// Returns the leader if a quorum appears to be following it. In contrast,
+    /// [`leader`](Self::leader) keeps its last value on an isolated node.
     #[must_use]
     pub fn followed_leader(&self, times: &Times) -> Option<u64> {
         let leader = self.leader?;
         let is_followed = if self.me == Some(leader) {
-            let limit = self.plus_round_trips(
-                times
-                    .election_max
-                    .saturating_add(self.quorum_fsync)
-                    .saturating_mul(2),
-                4,
-            );
-            // The only voter is a majority, and nobody acknowledges its heartbeats.
-            self.voters.len() == 1 || self.quorum_ack_at.is_some_and(|at| at.elapsed() < limit)
+            self.has_recent_quorum_ack(times)
         } else {
             let peer = self.peers.get(&leader)?;
-            let has_majority = Some(self.reached_by(leader).len()) >= self.quorum_size();
-            peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_majority
+            let has_quorum = self.reached_by(leader).len() >= self.quorum_size();
+            peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_quorum
         };
         is_followed.then_some(leader)
     }
 
-    /// Returns how many voters may fail while the others keep signing. There must be a leader. A majority must store entries, reach and trust
-    /// each other, and have each key, or enough shares of it. `own` is what this node can do. Returns `None` if no
-    /// majority responds.
-    #[must_use]
-    pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
-        let (mut working, majority) = (self.responding(own, times), self.quorum_size()?);
-        working.len().checked_sub(majority)?;
-        working.retain(|id, _| self.followed_leader(times).is_some() && self.keeps_up(*id));
-        let partners = |id: u64, among: &BTreeMap<u64, Capabilities>| {
-            let is_linked = |other: u64| {
-                (self.reaches(id, other) && self.reaches(other, id))
-                    || mutant::active(Mutant::ReachNotChecked)
-            };
-            let trusted = self.trusted_by(id).into_iter();
-            trusted
-                .filter(|other| among.contains_key(other) && is_linked(*other))
-                .count()
-        };
-        let all = working.clone();
-        working.retain(|id, _| partners(*id, &all) >= majority);
-        let fewest = working.keys().map(|id| partners(*id, &working)).min();
-        let spare = fewest.unwrap_or_default().saturating_sub(majority);
+    fn has_recent_quorum_ack(&self, times: &Times) -> bool {
+        // A sole voter is its own quorum, and has no one to acknowledge its heartbeats.
+        if self.voters.len() == 1 {
+            return true;
+        }
 
-        // A node that can't take over still votes, but it is no standby for a failed keystore.
-        working.retain(|id, node| self.leader == Some(*id) || node.can_take_over());
-        let keys = own.can_sign.keys();
-        let for_keys =
-            keys.map(|key| shares::key_fault_tolerance(key, &working).unwrap_or_default());
-        Some(for_keys.fold(spare, usize::min))
+        let ack_time = times.election_max.saturating_add(self.quorum_fsync);
+        let limit = self.plus_round_trips(ack_time.saturating_mul(2), 4);
+        self.quorum_ack_at
+            .is_some_and(|acked_at| acked_at.elapsed() < limit)
     }
 
-    /// Returns what each responding voter can do. `own` is that of this node.
+    /// Returns the fault tolerance: how many more voters can fail without interrupting signing.
+    ///
+    /// Signing needs a leader, a quorum of nodes that keep up with the log and that reach and trust
+    /// each other, and each key or enough of its shares. Returns `None` if fewer than a quorum are
+    /// responding.
+    #[must_use]
+    pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
+        let quorum = self.quorum_size();
+        let mut healthy = self.responding(own, times);
+        if healthy.len() < quorum {
+            return None;
+        }
+        if self.followed_leader(times).is_none() {
+            return Some(0);
+        }
+        healthy.retain(|id, _| self.keeps_up(*id));
+
+        // Ignore the nodes that can't form a quorum. Of the rest, the least connected one sets the
+        // limit.
+        let mut connected = healthy.clone();
+        connected.retain(|id, _| self.count_connected(*id, &healthy) >= quorum);
+        let mut tolerance = connected
+            .keys()
+            .map(|id| self.count_connected(*id, &connected))
+            .min()
+            .unwrap_or_default()
+            .saturating_sub(quorum);
+
+        // A node that can't take over still votes, but it is no standby for a failed keystore.
+        connected.retain(|id, node| self.leader == Some(*id) || node.can_take_over());
+        for key in own.can_sign.keys() {
+            tolerance = tolerance.min(key_fault_tolerance(key, &connected).unwrap_or_default());
+        }
+        Some(tolerance)
+    }
+
+    /// Counts the nodes in `among` that have mutual trust and a two-way link with `node`, including
+    /// `node` itself.
+    fn count_connected(&self, node: u64, among: &BTreeMap<u64, Capabilities>) -> usize {
+        self.trusted_by(node)
+            .into_iter()
+            .filter(|other| among.contains_key(other))
+            .filter(|&other| {
+                (self.reaches(node, other) && self.reaches(other, node))
+                    || mutant::active(Mutant::ReachNotChecked)
+            })
+            .count()
+    }
+
+    /// Returns the capabilities of each responding voter, using `own` for this node.
     pub(crate) fn responding(
         &self,
         own: &Capabilities,
         times: &Times,
     ) -> BTreeMap<u64, Capabilities> {
-        let node = |id| match self.me == Some(id) {
-            true => Some((id, own.clone())),
-            false => Some((id, Capabilities::of_trusted(self.peers.get(&id)?)?)),
-        };
-        self.responding_voters(times).filter_map(node).collect()
+        let mut responding = BTreeMap::new();
+        for id in self.responding_voters(times) {
+            if self.me == Some(id) {
+                responding.insert(id, own.clone());
+            } else if let Some(peer) = self.peers.get(&id).and_then(Capabilities::of_trusted) {
+                responding.insert(id, peer);
+            }
+        }
+        responding
     }
 
+    /// Returns the voters that are running, trusted and responsive, including this node.
     pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
-        let runs = |peer: &PeerState| {
-            peer.liveness(times).is_responsive() && peer.running_boot().is_some()
-        };
-        let voters = self.voters.iter().copied();
-        voters.filter(move |id| self.me == Some(*id) || self.peers.get(id).is_some_and(runs))
+        self.voters.iter().copied().filter(move |id| {
+            self.me == Some(*id)
+                || self.peers.get(id).is_some_and(|peer| {
+                    peer.liveness(times).is_responsive() && peer.running_boot().is_some()
+                })
+        })
     }
 
-    /// Returns the voters that trust the present boot of a node and are trusted by it, with the node itself.
+    /// Returns the voters that have mutual trust with `node`, including `node` itself.
     pub(crate) fn trusted_by(&self, node: u64) -> BTreeSet<u64> {
-        let boot = |id| self.peers.get(&id).and_then(PeerState::running_boot);
-        let trusts = |from: u64, to: u64| match self.peers.get(&from) {
-            None => boot(to).is_some(),
-            Some(peer) if self.me == Some(to) => peer.trusts_this_node(),
-            Some(peer) => boot(to).is_some_and(|boot| peer.trusts(to, boot)),
-        };
-        let voters = self
-            .voters
+        self.voters
             .iter()
             .copied()
-            .filter(|id| *id == node || (trusts(*id, node) && trusts(node, *id)));
-        voters.collect()
+            .filter(|&id| id == node || (self.trusts(id, node) && self.trusts(node, id)))
+            .collect()
     }
 
-    fn quorum_size(&self) -> Option<usize> {
-        self.voters.len().checked_div(2)?.checked_add(1)
+    /// Returns whether node `from` trusts the process that is currently running as node `to`.
+    fn trusts(&self, from: u64, to: u64) -> bool {
+        let boot = self.peers.get(&to).and_then(PeerState::running_boot);
+        match self.peers.get(&from) {
+            // `from` is this node, which records only the boots that it trusts.
+            None => boot.is_some(),
+            Some(peer) if self.me == Some(to) => peer.trusts_this_node(),
+            Some(peer) => boot.is_some_and(|boot| peer.trusts(to, boot)),
+        }
+    }
+
+    fn quorum_size(&self) -> usize {
+        (self.voters.len() / 2).saturating_add(1)
+    }
+
+    /// Returns whether enough nodes can contribute partial signatures to go with one of this node's
+    /// shares of a threshold key.
+    pub(crate) fn has_partners(&self, key: &PublicKeyHash, own: &Holding) -> bool {
+        let can_contribute = |id: u64, share: &ShareReport| {
+            if self.me == Some(id) {
+                return own.has(id, share.id);
+            }
+            let Some(peer) = self.peers.get(&id) else {
+                return false;
+            };
+            if peer.has_ended() || self.silent.contains(&id) {
+                return false;
+            }
+
+            let holding = peer.extensions.shares.get(key);
+            peer.hello.is_none() || holding.is_some_and(|holding| holding.has(id, share.id))
+        };
+
+        own.shares
+            .iter()
+            .filter(|share| self.me == Some(share.holder))
+            .any(|share| share.spare(|id| can_contribute(id, share)).is_some())
     }
 
     /// Returns whether this node is leaving, and its vote is no longer needed.
     ///
-    /// **Invariant:** a node leaves only when neither the committed membership nor a newer one in its
-    /// log contains it. The newer one may need its vote, or may never be committed.
+    /// **Invariant:** a node leaves only when neither the committed membership nor a newer one in
+    /// its log contains it. The newer one may need its vote, or may never be committed.
     pub(super) fn has_left(&self) -> bool {
-        let Some(me) = self.me.filter(|_| !self.committed_voters.is_empty()) else {
+        let Some(me) = self.me else {
             return false;
         };
-        let votes = self.committed_voters.contains(&me) || self.voters.contains(&me);
-        self.is_leaving() && !votes && !self.is_leader
+        if self.committed_voters.is_empty() {
+            return false;
+        }
+
+        let is_voter = self.committed_voters.contains(&me) || self.voters.contains(&me);
+        self.is_leaving() && !is_voter && !self.is_leader
     }
 
-    /// Returns the capabilities of the other voters that haven't exited and whose liveness is `worst` or better.
+    /// Returns the capabilities of the other voters that haven't exited and whose liveness is
+    /// `worst` or better.
     pub(super) fn live_voters(
         &self,
         worst: Liveness,
         times: &Times,
     ) -> BTreeMap<u64, Capabilities> {
-        let peers = self
-            .peers
-            .iter()
-            .filter(|(id, _)| self.voters.contains(id))
-            .filter(|(_, peer)| !peer.has_ended());
-        let alive = peers.filter(|(_, peer)| peer.liveness(times) <= worst);
-        let capabilities = alive.filter_map(|(id, peer)| {
-            let mut capabilities = Capabilities::of(peer)?;
-            capabilities.reached_by = self.reached_by(*id);
-            Some((*id, capabilities))
-        });
-        capabilities.collect()
+        let mut live = BTreeMap::new();
+        for (&id, peer) in &self.peers {
+            if !self.voters.contains(&id) || peer.has_ended() || peer.liveness(times) > worst {
+                continue;
+            }
+            if let Some(mut capabilities) = Capabilities::of(peer) {
+                capabilities.reached_by = self.reached_by(id);
+                live.insert(id, capabilities);
+            }
+        }
+        live
     }
 
-    /// Returns whether the hellos of one node get an answer from another, as far as this node knows.
+    /// Returns whether node `from` can reach node `to`. A link counts as up until reported down.
     pub(crate) fn reaches(&self, from: u64, to: u64) -> bool {
         match self.peers.get(&from) {
-            Some(peer) => {
-                let hello = peer.trusted_hello();
-                hello.is_none_or(|hello| !hello.unreachable.contains(&to))
-            }
+            Some(peer) => peer
+                .trusted_hello()
+                .is_none_or(|hello| !hello.unreachable.contains(&to)),
             None => !self.unreachable.contains(&to),
         }
     }
 
-    /// Returns the voters that can reach a node, as far as this node knows. A silent voter cannot
-    /// say that, so it counts if the node can reach the voter.
+    /// Returns the voters that can reach `node`, as far as this node knows.
     pub(crate) fn reached_by(&self, node: u64) -> BTreeSet<u64> {
-        let voters = self.voters.iter().copied();
-        let reached_by = voters.filter(|id| match self.silent.contains(id) {
-            true => self.reaches(node, *id),
-            false => self.reaches(*id, node),
-        });
-        reached_by.collect()
+        self.voters
+            .iter()
+            .copied()
+            .filter(|&voter| {
+                if self.silent.contains(&voter) {
+                    // We have no current report from this voter, so assume a symmetric link.
+                    self.reaches(node, voter)
+                } else {
+                    self.reaches(voter, node)
+                }
+            })
+            .collect()
     }
 
-    /// Returns the voters that can take over: they follow this leader, and a majority trusts them. A leader
-    /// that `is_stopping` does not count for that majority.
+    /// Returns the voters that could take over from this leader: they are following it, and a
+    /// quorum trusts them. A leader that `is_stopping` doesn't count toward that quorum.
     pub(super) fn successors(
         &self,
         times: &Times,
@@ -326,20 +399,23 @@ impl View {
             None => !is_stopping,
         };
         let staying = self.voters.iter().filter(stays).count();
-        // If no majority stays, waiting for one would only delay the stop.
-        let needed = self.quorum_size().unwrap_or_default().min(staying);
+        // If less than a quorum is staying, waiting for one would only delay the shutdown.
+        let needed = self.quorum_size().min(staying);
+
         let latencies = self.latencies(times);
         let mut successors = self.live_voters(Liveness::Fresh, times);
         successors.retain(|id, _| {
-            // A hello is not enough: the last one of the previous leader may be younger than this leadership.
+            // Require a recent Raft acknowledgment. A fresh hello isn't enough, because the
+            // previous leader's last hello can still be fresh after it has failed.
             let acked_at = self.acked_at.get(id);
-            let append = latencies
+            let append_time = latencies
                 .rtt(self.me.unwrap_or_default(), *id)
                 .saturating_add(latencies.disk(*id));
             let limit = self
                 .plus_round_trips(times.election_max, 3)
-                .max(append.saturating_mul(3));
-            let follows = acked_at.is_some_and(|at| at.elapsed() < limit) && self.keeps_up(*id);
+                .max(append_time.saturating_mul(3));
+            let follows = acked_at.is_some_and(|time| time.elapsed() < limit) && self.keeps_up(*id);
+
             follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });
         successors

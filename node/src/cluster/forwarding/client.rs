@@ -1,0 +1,93 @@
+//! Forwards requests to a peer and decodes its responses.
+
+use std::time::Duration;
+
+use raft_store::codec;
+use serde::de::DeserializeOwned;
+use tezos::{PublicKeyHash, printed};
+
+use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
+use crate::cluster::{Cluster, not_handled};
+use crate::keys::KeyStatus;
+use crate::keys::delivery::{Delivery, Receipt};
+use crate::peers::transport::{CallError, RequestKind};
+use crate::request::reply::Reply;
+use crate::request::{PartRequest, Parts, SignerRequest};
+
+impl Cluster {
+    /// Forwards a signing request to node `to`.
+    pub async fn forward(
+        &self,
+        to: u64,
+        request: &SignerRequest,
+        remaining: Duration,
+    ) -> Result<Reply, CallError> {
+        self.call(to, ForwardedAction::Sign(request.clone()), remaining)
+            .await
+    }
+
+    /// Requests partial signatures from node `to`.
+    pub async fn parts(
+        &self,
+        to: u64,
+        request: PartRequest,
+        remaining: Duration,
+    ) -> Result<Parts, String> {
+        self.call(to, ForwardedAction::Parts(request), remaining)
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(|reason: String| printed::line(&reason))
+    }
+
+    /// Asks node `to` whether it can sign with these keys.
+    pub async fn key_status(
+        &self,
+        to: u64,
+        keys: &[PublicKeyHash],
+        remaining: Duration,
+    ) -> Result<Vec<KeyStatus>, CallError> {
+        self.call(to, ForwardedAction::KeyStatus(keys.to_vec()), remaining)
+            .await
+    }
+
+    /// Sends one step of a key transfer. The inner error is the receiver's reason for rejecting it.
+    pub(crate) async fn deliver(
+        &self,
+        to: u64,
+        key: PublicKeyHash,
+        step: Delivery,
+    ) -> Result<Result<Receipt, String>, CallError> {
+        // The receiver's HSM can be slow, so allow as much time as possible.
+        let receipt: Result<_, String> = self
+            .call(to, ForwardedAction::Receive(key, step), TIMEOUT_MAX)
+            .await?;
+        Ok(receipt.map_err(|reason| printed::line(&reason)))
+    }
+
+    /// Sends a request to node `to`. `T` must be the response type documented for `action`.
+    pub(in crate::cluster) async fn call<T: DeserializeOwned>(
+        &self,
+        to: u64,
+        action: ForwardedAction,
+        remaining: Duration,
+    ) -> Result<T, CallError> {
+        let context = &self.0.context;
+        let raft_node = context.joined()?;
+        if to == raft_node.binding.me {
+            return Err(not_handled("a node does not forward to itself"));
+        }
+        let members = raft_node.members();
+        let Some(member) = members.get(&to) else {
+            return Err(not_handled("no such member"));
+        };
+
+        let body = codec::encode(&ForwardedRequest { remaining, action }).map_err(not_handled)?;
+        let response = context
+            .clients
+            .call_trusted(to, member, RequestKind::Forward, body, remaining)
+            .await?;
+
+        // The peer has acted on the request, so an unreadable response leaves the outcome unknown.
+        codec::decode(&response).map_err(|error| CallError::Unknown(error.to_string()))
+    }
+}

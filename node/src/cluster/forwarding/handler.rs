@@ -1,0 +1,83 @@
+//! Serves the requests that trusted peers forward to this node.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::Mutex;
+use raft_store::codec;
+use raft_store::replica::Replica;
+
+use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
+use crate::cluster::key_holder::{Forwarded, KeyHolder, KeyReceiver};
+use crate::cluster::log_format::activate_format_for_forwarded;
+use crate::cluster::{Context, after, not_handled};
+use crate::peers::transport::CallError;
+
+/// Dispatches forwarded requests to the parts of the node that register here as they start.
+#[derive(Default)]
+pub(in crate::cluster) struct ForwardHandler {
+    pub(in crate::cluster) key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
+    pub(in crate::cluster) key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
+}
+
+impl ForwardHandler {
+    /// Handles a request from node `from`, and returns the encoded response.
+    pub(in crate::cluster) async fn handle(
+        &self,
+        context: &Context,
+        replica: &Replica,
+        request: ForwardedRequest,
+        from: u64,
+    ) -> Result<Vec<u8>, CallError> {
+        let remaining = request.remaining.min(TIMEOUT_MAX);
+        let deadline = after(remaining);
+
+        let response = match request.action {
+            ForwardedAction::Sign(request) => {
+                let forwarded = Some(Forwarded { from, remaining });
+                codec::encode(&self.key_holder()?.sign(request, forwarded).await)
+            }
+            ForwardedAction::KeyStatus(keys) => {
+                codec::encode(&self.key_holder()?.key_status(&keys))
+            }
+            ForwardedAction::Parts(request) => {
+                codec::encode(&self.key_holder()?.parts(from, request, deadline).await)
+            }
+            ForwardedAction::Shares { delete_old } => {
+                codec::encode(&self.key_holder()?.shares(delete_old).await)
+            }
+            ForwardedAction::Propose(command) => {
+                let commit = async {
+                    activate_format_for_forwarded(context, replica, &command, deadline).await?;
+                    replica.propose(command, deadline).await
+                };
+                codec::encode(&commit.await)
+            }
+            ForwardedAction::Receive(key, step) => {
+                codec::encode(&self.key_receiver()?.receive(from, key, step).await)
+            }
+            ForwardedAction::Confirm => {
+                let applied = replica
+                    .confirm(deadline)
+                    .await
+                    .map(|()| replica.state().applied().map(|id| id.index));
+                codec::encode(&applied)
+            }
+        };
+
+        // The action has already run, so the sender must not conclude that it wasn't handled.
+        response.map_err(|error| CallError::Unknown(error.to_string()))
+    }
+
+    fn key_holder(&self) -> Result<Arc<dyn KeyHolder>, CallError> {
+        self.key_holder.lock().clone().ok_or_else(|| {
+            not_handled("this node does not sign now: it is starting or shutting down")
+        })
+    }
+
+    fn key_receiver(&self) -> Result<Arc<dyn KeyReceiver>, CallError> {
+        self.key_receiver
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or_else(|| not_handled("this node is starting"))
+    }
+}

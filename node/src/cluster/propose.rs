@@ -1,0 +1,185 @@
+//! Gives any node consistent access to the replicated state, by going through the leader: proposals
+//! for writing, and read barriers for reading.
+
+use raft_store::replica::{CommitError, Committed};
+use rules::command::{OperatorCommand, Refusal};
+use rules::log_format::needed_by_command;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Cluster;
+use super::deadline::{after, time_left};
+use super::forwarding::ForwardedAction;
+use super::log_format::{FormatUnavailable, is_active, log_activation, predict_refusal};
+use super::member::RaftNode;
+use crate::peers::transport::CallError;
+
+/// Why an operator's command is not known to be committed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposeError {
+    /// The command wasn't proposed, because the log format that it needs can't be activated.
+    #[error("this change needs log format {format} on every node, but {reason}")]
+    Format {
+        format: u16,
+        reason: FormatUnavailable,
+    },
+    /// The command wasn't proposed, because it needs a new log format and the rules would refuse it
+    /// anyway.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// The commit failed, or its outcome is unknown.
+    #[error(transparent)]
+    Commit(#[from] CommitError),
+}
+
+impl Cluster {
+    /// Commits an operator's command, after activating the log format that it needs.
+    ///
+    /// This also waits, up to `deadline`, for this node to apply the command, so that the
+    /// operator's next request sees the result.
+    ///
+    /// # Errors
+    /// After an error, the command may or may not be committed. Retrying is safe, because the
+    /// command names the generation that it applies to.
+    pub async fn propose(
+        &self,
+        command: OperatorCommand,
+        deadline: Instant,
+    ) -> Result<Committed, ProposeError> {
+        self.activate_format_for(&command, deadline).await?;
+        Ok(self.commit(command, deadline).await?)
+    }
+
+    /// Activates the log format that `command` needs.
+    ///
+    /// **Invariant:** this version authorizes a second baker without format 3 only if a node is
+    /// known to be too old for it. The format must come first, because that command records what
+    /// the first baker has already received.
+    async fn activate_format_for(
+        &self,
+        command: &OperatorCommand,
+        deadline: Instant,
+    ) -> Result<(), ProposeError> {
+        // Until there is a leader, this node may not know the members.
+        let (raft_node, _) = self.raft_node_and_leader(deadline).await?;
+        let replica = &raft_node.replica;
+        let format = needed_by_command(&replica.state(), command);
+        if is_active(replica, format) {
+            return Ok(());
+        }
+
+        match self
+            .wait_for_format_support(replica, format, deadline)
+            .await
+        {
+            Ok(()) => {}
+            // The older node can read the command, and the leader activates the format after the
+            // upgrade.
+            Err(FormatUnavailable::Outdated(_)) if is_active(replica, command.format()) => {
+                return Ok(());
+            }
+            Err(reason) => return Err(ProposeError::Format { format, reason }),
+        }
+
+        // Activation rules out a downgrade, so don't do it for a command that would be refused.
+        self.catch_up(deadline).await?;
+        if let Some(refusal) = predict_refusal(&self.0.context, replica, command) {
+            return Err(ProposeError::Refused(refusal));
+        }
+
+        let result = self
+            .commit(OperatorCommand::Format { format }, deadline)
+            .await;
+        log_activation(format, &result);
+        result?;
+        Ok(())
+    }
+
+    /// Commits a command through the current leader, following leader changes until `deadline`.
+    async fn commit(
+        &self,
+        command: OperatorCommand,
+        deadline: Instant,
+    ) -> Result<Committed, CommitError> {
+        let mut view = self.view();
+        loop {
+            let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
+            let result = if leader == raft_node.binding.me {
+                raft_node.replica.propose(command.clone(), deadline).await
+            } else {
+                let proposal = ForwardedAction::Propose(command.clone());
+                match self.call(leader, proposal, time_left(deadline)).await {
+                    Ok(result) => result,
+                    Err(CallError::NotHandled(_)) => Err(CommitError::NotLeader { leader: None }),
+                    Err(CallError::Unknown(_)) => Err(CommitError::TimedOut),
+                }
+            };
+
+            match result {
+                Ok(committed) => {
+                    let index = committed.entry.index;
+                    raft_node.replica.applied(index, deadline).await;
+                    return Ok(committed);
+                }
+                // Nothing was proposed, so it's safe to try again.
+                Err(CommitError::NotLeader { .. }) if Instant::now() < deadline => {
+                    let retry_at = after(self.0.context.times.heartbeat).min(deadline);
+                    let new_leader =
+                        view.wait_for(|view| view.leader.is_some_and(|id| id != leader));
+                    timeout_at(retry_at, new_leader).await.ok();
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Waits until this node has applied every entry that was committed before the call.
+    ///
+    /// A node can't tell on its own whether its state is stale. It gets the index to wait for from
+    /// the leader, which first confirms with a quorum that it still leads.
+    ///
+    /// # Errors
+    /// Fails if there is no confirmed leader or `deadline` passes. The state may then be stale.
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), CommitError> {
+        let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
+        if leader == raft_node.binding.me {
+            return raft_node.replica.confirm(deadline).await;
+        }
+
+        let response: Result<Option<u64>, CommitError> = self
+            .call(leader, ForwardedAction::Confirm, time_left(deadline))
+            .await
+            .unwrap_or(Err(CommitError::NotLeader { leader: None }));
+        let Some(index) = response? else {
+            return Ok(());
+        };
+
+        let is_applied = raft_node.replica.applied(index, deadline).await;
+        if !is_applied {
+            return Err(CommitError::TimedOut);
+        }
+        Ok(())
+    }
+
+    /// Retries [`Self::read_barrier`] until `deadline`, so that a change of leader doesn't make it
+    /// fail.
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), CommitError> {
+        loop {
+            let result = self.read_barrier(deadline).await;
+            if result.is_ok() || Instant::now() >= deadline {
+                return result;
+            }
+            sleep(self.0.context.times.heartbeat).await;
+        }
+    }
+
+    async fn raft_node_and_leader(
+        &self,
+        deadline: Instant,
+    ) -> Result<(&RaftNode, u64), CommitError> {
+        let leader = self.wait_for_leader(deadline).await;
+        match (self.0.context.joined(), leader) {
+            (Ok(raft_node), Some(leader)) => Ok((raft_node, leader)),
+            _ => Err(CommitError::NotLeader { leader: None }),
+        }
+    }
+}
