@@ -10,22 +10,26 @@ use crate::peers::candidate_filter::tests::hello;
 use crate::peers::peer_table::{NumberedHello, PeerTable};
 use crate::peers::transport::Peer;
 
-fn key(n: u8) -> PublicKeyHash {
-    let mut bytes = [n; 21];
+fn key(number: u8) -> PublicKeyHash {
+    let mut bytes = [number; 21];
     bytes[0] = 0;
     PublicKeyHash::from_bytes(&bytes).unwrap()
 }
 
 fn can_sign(keys: &[(u8, bool)]) -> Capabilities {
-    let can_sign = keys.iter().map(|(n, able)| (key(*n), *able)).collect();
+    let can_sign = keys
+        .iter()
+        .map(|(number, usable)| (key(*number), *usable))
+        .collect();
     Capabilities {
         can_sign,
         ..Capabilities::default()
     }
 }
 
-fn peers(all: &[(u64, &Capabilities)]) -> BTreeMap<u64, Capabilities> {
-    all.iter()
+fn peers(nodes: &[(u64, &Capabilities)]) -> BTreeMap<u64, Capabilities> {
+    nodes
+        .iter()
         .map(|(id, peer)| (*id, (*peer).clone()))
         .collect()
 }
@@ -52,9 +56,11 @@ fn view(unreachable: &[u64]) -> View {
 
 #[test]
 fn links_to_a_silent_voter_are_assumed_to_be_symmetric() {
-    let (cut, dead) = (view(&[]), view(&[2]));
-    assert_eq!(cut.reached_by(1), [1, 3].into());
-    assert_eq!(cut.reached_by(3), [1, 2, 3].into());
+    let partitioned = view(&[]);
+    assert_eq!(partitioned.reached_by(1), [1, 3].into());
+    assert_eq!(partitioned.reached_by(3), [1, 2, 3].into());
+
+    let dead = view(&[2]);
     assert_eq!(dead.reached_by(1), dead.reached_by(3));
 }
 
@@ -72,29 +78,35 @@ fn a_node_without_a_usable_key_may_not_lead() {
     );
 }
 
-/// Tries every sequence of five messages, each with every set of three devices that refuse it.
+/// Returns the first node that keeps advertising its keys, and would therefore lead.
+fn next_leader(nodes: &BTreeMap<u64, Capabilities>) -> u64 {
+    for (id, node) in nodes {
+        let mut peers = nodes.clone();
+        peers.remove(id);
+        if !leaves_failed_keys(node, &peers) {
+            return *id;
+        }
+    }
+    panic!("every node has given up its keys");
+}
+
+/// Tries every sequence of five messages, each refused by any subset of three devices.
 #[test]
 fn each_device_gets_a_message_once_until_one_signs() {
-    for story in 0..8_u32.pow(5) {
+    // Each octal digit is a bit mask of the devices that refuse one message.
+    for scenario in 0..8_u32.pow(5) {
         let mut nodes = BTreeMap::from([0, 1, 2].map(|id| (id, can_sign(&[(1, true)]))));
         let mut entries = 1..;
         for step in 0..5_u8 {
-            let (refusing, mut asked) = (story >> (3 * step) & 7, BTreeSet::new());
+            let refusing = scenario >> (3 * step) & 7;
+            let mut asked = BTreeSet::new();
+
             let is_signed = loop {
-                let others = |id: &u64| {
-                    nodes
-                        .clone()
-                        .into_iter()
-                        .filter(|(other, _)| other != id)
-                        .collect()
-                };
-                let leader = *nodes
-                    .keys()
-                    .find(|id| !leaves_failed_keys(&nodes[id], &others(id)))
-                    .unwrap();
+                let leader = next_leader(&nodes);
                 if !asked.insert(leader) {
                     break false;
                 }
+
                 let attempt = Attempt {
                     entry: entries.next().unwrap(),
                     message: tezos::Digest::of(&[step]),
@@ -110,7 +122,7 @@ fn each_device_gets_a_message_once_until_one_signs() {
                     break true;
                 }
             };
-            assert_eq!(is_signed, refusing != 7, "{story:o}");
+            assert_eq!(is_signed, refusing != 7, "{scenario:o}");
         }
     }
 }
@@ -118,6 +130,7 @@ fn each_device_gets_a_message_once_until_one_signs() {
 #[test]
 fn a_late_answer_counts_only_for_its_message() {
     use Answer::{Failed, Kept, Pending};
+
     let node = |(entry, message, answer)| {
         let attempt = Attempt {
             entry,
@@ -130,7 +143,14 @@ fn a_late_answer_counts_only_for_its_message() {
         }
     };
     let leaves = |own, peer| leaves_failed_keys(&node(own), &peers(&[(2, &node(peer))]));
-    assert!(leaves((2, 1, Failed), (1, 1, Pending)) && leaves((2, 1, Failed), (1, 1, Kept)));
-    assert!(!leaves((1, 1, Kept), (2, 1, Pending)) && !leaves((1, 1, Kept), (2, 1, Failed)));
-    assert!(!leaves((2, 2, Failed), (1, 1, Pending)) && !leaves((1, 1, Failed), (2, 2, Pending)));
+
+    // Both devices received message 1, so the one closer to a signature keeps its keys.
+    assert!(leaves((2, 1, Failed), (1, 1, Pending)));
+    assert!(leaves((2, 1, Failed), (1, 1, Kept)));
+    assert!(!leaves((1, 1, Kept), (2, 1, Pending)));
+    assert!(!leaves((1, 1, Kept), (2, 1, Failed)));
+
+    // A device that hangs on a different message isn't worth waiting for.
+    assert!(!leaves((2, 2, Failed), (1, 1, Pending)));
+    assert!(!leaves((1, 1, Failed), (2, 2, Pending)));
 }

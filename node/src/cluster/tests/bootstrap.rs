@@ -1,6 +1,4 @@
-//! Creating a cluster with the same members on every node.
-
-use raft_store::replica::GrantDecision;
+//! Bootstrapping a cluster by giving every node the same list of members.
 
 use super::world::{World, deadline};
 use crate::exit::Exit;
@@ -8,23 +6,23 @@ use crate::exit::Exit;
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_is_repeatable_and_ignores_the_order() {
     let world = World::without_cluster().await;
-    let mut formed = Vec::new();
+    let mut results = Vec::new();
     for (shift, node) in world.nodes.values().enumerate() {
         let mut members = world.members.clone();
         members.rotate_left(shift);
-        formed.push(node.bootstrap(&members).await.unwrap());
+        results.push(node.bootstrap(&members).await.unwrap());
     }
-    let wrote: Vec<_> = formed.iter().map(|formed| formed.initialized).collect();
+
+    let initialized: Vec<_> = results.iter().map(|result| result.initialized).collect();
     assert_eq!(
-        wrote,
+        initialized,
         [true, false, false],
         "only the node with the lowest id writes the first membership"
     );
-    assert!(
-        formed
-            .iter()
-            .all(|one| one.binding.cluster_id == formed[0].binding.cluster_id)
-    );
+    for result in &results {
+        assert_eq!(result.binding.cluster_id, results[0].binding.cluster_id);
+    }
+
     world.leader().await;
     for node in world.nodes.values() {
         assert!(
@@ -42,37 +40,30 @@ async fn bootstrap_is_repeatable_and_ignores_the_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_completes_after_a_crash() {
     let mut world = World::without_cluster().await;
+
     // Node 1 is bound and killed before it writes the first membership.
     let own = world.nodes[&1].data_dir().identity().fingerprint();
     let binding = crate::cluster::bootstrap::binding(&world.members, own).unwrap();
     world.nodes[&1].data_dir().bind(binding).unwrap();
     world.stop(1).await;
+
     world.start(1).await;
     for id in [2, 3] {
         world.nodes[&id].bootstrap(&world.members).await.unwrap();
     }
-    assert!(
-        world.nodes[&1]
-            .bootstrap(&world.members)
-            .await
-            .unwrap()
-            .initialized
-    );
+    let result = world.nodes[&1].bootstrap(&world.members).await.unwrap();
+    assert!(result.initialized);
     world.leader().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_applies_a_granted_watermark() {
     let world = World::enrolled().await;
-    assert!(matches!(
-        world.request_grant(100, 1).await,
-        GrantDecision::Grant(_)
-    ));
+    world.assert_granted(100, 1).await;
     world.wait_for_watermark(100).await;
-    assert!(
-        matches!(world.request_grant(100, 2).await, GrantDecision::Refused(_)),
-        "another digest"
-    );
+
+    // A different message at the same level conflicts with the watermark.
+    world.assert_refused(100, 2).await;
 
     // All grants have been dropped.
     let leader = world.leader().await;

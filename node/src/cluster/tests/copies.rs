@@ -10,9 +10,9 @@ use super::world::{TIMEOUT, World, increment_boot_counter};
 use crate::cluster::{Cluster, View};
 use crate::exit::{Exit, ExitError};
 
-const ANY: &str = "127.0.0.1:0";
+const ANY_PORT: &str = "127.0.0.1:0";
 
-async fn stopped(node: &Cluster) -> ExitError {
+async fn exit_error(node: &Cluster) -> ExitError {
     timeout(TIMEOUT, node.must_stop())
         .await
         .expect("the node must stop")
@@ -24,19 +24,18 @@ async fn stopped(node: &Cluster) -> ExitError {
 async fn a_wiped_node_neither_votes_nor_wins_r10() {
     let mut world = World::enrolled().await;
     world.stop(3).await;
-    assert!(matches!(
-        world.request_grant(100, 1).await,
-        GrantDecision::Grant(_)
-    ));
+    world.assert_granted(100, 1).await;
+
     world.stop(1).await;
     world.stop(2).await;
     world.wipe(2);
     let new_key = DataDir::create(&world.directory(2)).unwrap();
     world.start(2).await;
     world.start(3).await;
-    // The operator even adds the new data directory to the cluster.
-    let line = format!("{}#{new_key}", world.address(2)).parse().unwrap();
-    let members = [world.members[0].clone(), line, world.members[2].clone()];
+
+    // The operator even bootstraps the wiped node with its new key.
+    let wiped = format!("{}#{new_key}", world.address(2)).parse().unwrap();
+    let members = [world.members[0].clone(), wiped, world.members[2].clone()];
     world.nodes[&2].bootstrap(&members).await.unwrap();
 
     let view = world.wait_for_view(3, "the error of node 2", |view| {
@@ -48,11 +47,14 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
     let error = view.await.peers[&2].call_error.clone().unwrap();
     assert!(
         error.contains(&new_key.to_string()),
-        "it names the new key: {error}"
+        "the error must name the new key: {error}"
     );
-    // Several election timeouts: if its vote counted, node 3 would lead by now.
+
+    // Wait for several election timeouts. If the wiped node's vote counted, there would be a leader
+    // by then.
     let elected = timeout(Duration::from_secs(4), async {
-        let (mut two, mut three) = (world.nodes[&2].view(), world.nodes[&3].view());
+        let mut two = world.nodes[&2].view();
+        let mut three = world.nodes[&3].view();
         tokio::select! {
             _ = two.wait_for(|view| view.is_leader) => {}
             _ = three.wait_for(|view| view.is_leader) => {}
@@ -63,19 +65,19 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
 
     world.stop(2).await;
     world.start(1).await;
-    assert!(
-        matches!(world.request_grant(100, 2).await, GrantDecision::Refused(_)),
-        "node 1 knows the watermark"
-    );
+
+    // Node 1 knows the watermark.
+    world.assert_refused(100, 2).await;
 }
 
 /// A copy of a data directory is started while the original runs (R11).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_of_a_running_node_is_not_trusted_r11() {
     let mut world = World::enrolled().await;
+
     // A copy without the last entries would be refused for that reason.
-    let has_all = |_: &View| !world.nodes[&3].replica().unwrap().state().keys.is_empty();
-    world.wait_for_view(3, "all entries", has_all).await;
+    let has_enrollment = |_: &View| !world.nodes[&3].replica().unwrap().state().keys.is_empty();
+    world.wait_for_view(3, "all entries", has_enrollment).await;
     world.stop(3).await;
     let copy = world.copy(3, "copy");
     let second_copy = world.copy(3, "second copy");
@@ -83,45 +85,45 @@ async fn a_clone_of_a_running_node_is_not_trusted_r11() {
     world.leader().await;
     world.wait_until_trusted(3, 2).await;
 
-    // Its boot has the same counter as that of the original, but another nonce.
-    let clone = world.start_copy(&copy, ANY.parse().unwrap()).await;
-    let stop = stopped(&clone).await;
-    assert_eq!(stop.exit, Exit::Damaged);
+    // The first clone has the same boot counter as the original, but a different nonce.
+    let clone = world.start_copy(&copy, ANY_PORT.parse().unwrap()).await;
+    let error = exit_error(&clone).await;
+    assert_eq!(error.exit, Exit::Damaged);
     // On a busy machine, the idle leader has added an empty entry by now, which the copy lacks.
     let reasons = [
         "two processes have boot counter",
         "its data directory was restored",
     ];
     assert!(
-        reasons.iter().any(|reason| stop.what.contains(reason)),
-        "{stop}"
+        reasons.iter().any(|reason| error.what.contains(reason)),
+        "{error}"
     );
     drop(clone);
     world.stop_copies().await;
 
-    // The copy stays refused, also when no peer is there to reject it.
+    // The rejection is permanent, so it holds even with no peer around to repeat it.
     let refused = DataDir::open(&copy, None).unwrap_err();
     assert!(matches!(refused, DataDirError::Outdated(_)), "{refused}");
 
-    // This boot has a higher counter than that of the original.
+    // The second clone has a higher boot counter than the original.
     increment_boot_counter(&second_copy).unwrap();
-    let clone = world.start_copy(&second_copy, ANY.parse().unwrap()).await;
+    let clone = world
+        .start_copy(&second_copy, ANY_PORT.parse().unwrap())
+        .await;
     world
         .wait_for_view(1, "a second process", |view| {
             let reason = view.peers[&3].untrusted_because.as_deref();
             reason.is_some_and(|text| text.contains("a copy of its data directory may be running"))
         })
         .await;
-    let stop = stopped(&clone).await;
-    assert_eq!(stop.exit, Exit::Identity, "{stop}");
+    let error = exit_error(&clone).await;
+    assert_eq!(error.exit, Exit::Identity, "{error}");
     drop(clone);
     world.stop_copies().await;
 
-    assert!(matches!(
-        world.request_grant(5, 1).await,
-        GrantDecision::Grant(_)
-    ));
-    world.wait_for_watermark(5).await; // on the original too
+    world.assert_granted(5, 1).await;
+    // This includes the original node 3, which is still a working member.
+    world.wait_for_watermark(5).await;
 }
 
 /// An older copy of a data directory is started in place of the original (R11).
@@ -132,35 +134,39 @@ async fn a_restored_older_copy_is_not_trusted_r11() {
     let copy = world.copy(3, "copy");
     world.start(3).await;
     world.wait_until_trusted(3, 2).await;
+
     let GrantDecision::Grant(grant) = world.request_grant(5, 1).await else {
         panic!("level 5 is free")
     };
+
     // The leader knows what node 3 acknowledged, even without a later hello.
-    let (leader, granted) = (world.leader().await, Some(grant.entry().index));
+    let leader = world.leader().await;
+    let granted = Some(grant.entry().index);
     let acknowledged = |view: &View| view.peers[&3].acked.map(|(_, last)| last.index) >= granted;
     world
         .wait_for_view(leader, "an acknowledgement", acknowledged)
         .await;
     world.stop(3).await;
 
-    // The boot counter of the copy gets higher than that of the original, but its log is shorter.
+    // Raise the copy's boot counter above the original's, so that only its shorter log gives it
+    // away.
     for _ in 0..5 {
         increment_boot_counter(&copy).unwrap();
     }
     let restored = world.start_copy(&copy, world.address(3)).await;
-    let stop = stopped(&restored).await;
-    assert_eq!(stop.exit, Exit::Damaged);
+    let error = exit_error(&restored).await;
+    assert_eq!(error.exit, Exit::Damaged);
     // The leader and the follower have different reasons, and either may come first.
-    assert!(stop.what.contains("log ends at"), "{stop}");
-    assert!(stop.what.contains("was restored"), "{stop}");
+    assert!(error.what.contains("log ends at"), "{error}");
+    assert!(error.what.contains("was restored"), "{error}");
+
     let untrusted = |view: &View| view.peers[&3].untrusted_because.is_some();
     world
         .wait_for_view(leader, "an untrusted peer", untrusted)
         .await;
     drop(restored);
     world.stop_copies().await;
-    assert!(
-        matches!(world.request_grant(6, 1).await, GrantDecision::Grant(_)),
-        "two of three keep signing"
-    );
+
+    // The other two nodes keep signing.
+    world.assert_granted(6, 1).await;
 }

@@ -1,6 +1,5 @@
 //! A panic inside openraft.
 
-use raft_store::replica::GrantDecision;
 use tokio::time::timeout;
 
 use super::world::{TIMEOUT, World};
@@ -9,10 +8,7 @@ use crate::exit::Exit;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
     let mut world = World::enrolled().await;
-    assert!(matches!(
-        world.request_grant(5, 1).await,
-        GrantDecision::Grant(_)
-    ));
+    world.assert_granted(5, 1).await;
 
     let leader = world.leader().await;
     let node = &world.nodes[&leader];
@@ -30,13 +26,7 @@ async fn a_node_can_restart_after_a_raft_panic_and_keeps_its_watermarks() {
     world.start(leader).await;
     world.wait_until_trusted(leader, 2).await;
     world.wait_for_watermark(5).await;
-    assert!(matches!(
-        world.request_grant(5, 2).await,
-        GrantDecision::Refused(_)
-    ));
-    assert!(matches!(
-        world.request_grant(6, 1).await,
-        GrantDecision::Grant(_)
-    ));
+    world.assert_refused(5, 2).await;
+    world.assert_granted(6, 1).await;
     world.wait_for_watermark(6).await;
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::simulated::bootstrapped;
 use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
-use crate::cluster::peer_server::HelloReply;
+use crate::cluster::hello_channel::HelloReply;
 use crate::hello::{Tag, WitnessReport};
 use crate::peers::transport::{
     CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
@@ -124,7 +124,8 @@ async fn tapped_cluster() -> (BTreeMap<u64, Node>, Tap) {
     (nodes, tap)
 }
 
-/// Publishes a report on nodes 1 and 2, and checks that each receives the other's with the next hello.
+/// Publishes a report on nodes 1 and 2, and checks that each receives the other's with the next
+/// hello.
 async fn assert_news_arrives(nodes: &BTreeMap<u64, Node>, text: &str) {
     for id in [1, 2] {
         let report = WitnessReport {
@@ -146,13 +147,13 @@ async fn assert_news_arrives(nodes: &BTreeMap<u64, Node>, text: &str) {
     }
 }
 
-async fn assert_stays(node: &Node, what: &str, holds: impl Fn(&View) -> bool) {
+async fn assert_stays(node: &Node, description: &str, holds: impl Fn(&View) -> bool) {
     let mut view = node.cluster.view();
     assert!(
         timeout(4 * SECOND, view.wait_for(|view| !holds(view)))
             .await
             .is_err(),
-        "the link didn't stay {what}"
+        "the link didn't stay {description}"
     );
 }
 

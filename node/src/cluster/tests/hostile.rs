@@ -1,7 +1,9 @@
-//! Sends line breaks, quotes, `$(x)` and terminal codes through every field of every message between machines.
+//! Sends line breaks, quotes, `$(x)` and terminal codes through every field of every message
+//! between machines.
 
 use std::fmt::Debug;
 
+use raft_store::codec;
 use raft_store::codec::forms::Form;
 use raft_store::identity::ClusterBinding;
 use raft_store::replica::{CommitError, Committed};
@@ -12,7 +14,7 @@ use serde::de::DeserializeOwned;
 use test_kit::hostile::{Inventor, MARK, TEXT};
 use tezos::{ChainId, Curve, Digest, SecretKey};
 
-use crate::cluster::peer_server::HelloReply;
+use crate::cluster::hello_channel::HelloReply;
 use crate::cluster::{Card, NodeShares};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::Receipt;
@@ -25,9 +27,12 @@ const SEEDS: u64 = 300;
 /// These are parsed as a signature or as numbers, and never printed.
 const SPARED: &[&str] = &["authentication", "id", "modulus", "exponent"];
 
+/// Returns a message generator that uses hostile text wherever a field accepts it.
 fn inventor(is_json: bool) -> Inventor {
     let key = SecretKey::generate(Curve::Ed25519).unwrap();
-    let (public, signature) = (key.public_key(), key.sign(b""));
+    let public = key.public_key();
+    let signature = key.sign(b"");
+
     let hostile = [
         TEXT.to_owned(),
         format!("{TEXT}:7101"),
@@ -42,16 +47,16 @@ fn inventor(is_json: bool) -> Inventor {
         &"00".repeat(32),
     ]
     .map(str::to_owned);
-    let bytes =
-        |value: &dyn Fn() -> Vec<u8>| raft_store::codec::decode::<Vec<u8>>(&value()).unwrap();
-    use raft_store::codec::encode;
+
+    let payload = |frame: Vec<u8>| codec::decode::<Vec<u8>>(&frame).unwrap();
     let bytes = vec![
-        bytes(&|| encode(&public.hash()).unwrap()),
-        bytes(&|| encode(public).unwrap()),
-        bytes(&|| encode(&signature).unwrap()),
+        payload(codec::encode(&public.hash()).unwrap()),
+        payload(codec::encode(public).unwrap()),
+        payload(codec::encode(&signature).unwrap()),
         Digest::of(b"").0.to_vec(),
         ChainId::MAINNET.0.to_vec(),
     ];
+
     Inventor {
         texts: hostile.into_iter().chain(valid).collect(),
         bytes,
@@ -60,12 +65,13 @@ fn inventor(is_json: bool) -> Inventor {
     }
 }
 
-/// Returns how many messages had the text in any form.
+/// Checks that no control character survives decoding a `T`. Returns how many of the generated
+/// messages still contain the hostile text in escaped form.
 fn assert_sanitized<T: Debug + DeserializeOwned>() -> usize {
     let inventor = inventor(false);
     let messages: Vec<_> = (0..SEEDS)
         .filter_map(|seed| inventor.invent::<T>(seed))
-        .map(|it| format!("{it:?}"))
+        .map(|message| format!("{message:?}"))
         .collect();
     assert!(
         u64::try_from(messages.len()).unwrap() > SEEDS / 2,
@@ -73,13 +79,15 @@ fn assert_sanitized<T: Debug + DeserializeOwned>() -> usize {
         std::any::type_name::<T>(),
         messages.len()
     );
+
     for message in &messages {
-        // `Debug` shows a hidden character with one backslash, and its code with two.
+        // `Debug` prints a raw control character with one backslash, and an escaped one with two.
         assert!(
             !message.replace(r"\\", "").contains(r"\u{") && !message.contains(r"\nMARK"),
             "{message}"
         );
     }
+
     messages
         .iter()
         .filter(|message| message.contains(MARK))
@@ -118,9 +126,12 @@ fn an_invitation_cannot_inject_text_into_a_file() {
     let inventor = inventor(true);
     for seed in 0..SEEDS {
         assert!(!format!("{:?}", inventor.invent::<Visit>(seed).unwrap()).contains(MARK));
+
         let mut welcome: Welcome = inventor.invent(seed).unwrap();
-        // Only the names that this node knows count.
-        (welcome.times, welcome.settings, welcome.heartbeat_url) = Default::default();
+        // The joining node takes only the settings whose names it knows.
+        welcome.times = Default::default();
+        welcome.settings = Default::default();
+        welcome.heartbeat_url = Default::default();
         assert!(
             !serde_json::to_string(&welcome)
                 .unwrap()
@@ -145,7 +156,7 @@ fn untrusted_json_has_its_control_characters_escaped() {
 
 #[test]
 fn addresses_names_and_versions_contain_only_safe_characters() {
-    for c in (0..0x300)
+    for character in (0..0x300)
         .chain([0x200b, 0x202e])
         .filter_map(char::from_u32)
     {
@@ -159,21 +170,20 @@ fn addresses_names_and_versions_contain_only_safe_characters() {
             "[::1%?]:1",
             "u?@a:1",
         ]
-        .map(|it| it.replace('?', &c.to_string()));
+        .map(|template| template.replace('?', &character.to_string()));
+
         for text in texts {
-            let read = [
-                text.parse::<Address>().map(|it| it.to_string()),
-                Address::typed(&text, 1).map(|it| it.to_string()),
-                text.parse::<NodeName>().map(|it| it.to_string()),
-                text.parse::<Version>().map(|it| it.to_string()),
+            let parsed = [
+                text.parse::<Address>().map(|address| address.to_string()),
+                Address::typed(&text, 1).map(|address| address.to_string()),
+                text.parse::<NodeName>().map(|name| name.to_string()),
+                text.parse::<Version>().map(|version| version.to_string()),
             ];
-            for value in read.into_iter().flatten() {
-                assert!(
-                    value
-                        .chars()
-                        .all(|c| c.is_ascii_alphanumeric() || "._-:[]%+".contains(c)),
-                    "{value:?}"
-                );
+            for value in parsed.into_iter().flatten() {
+                let is_safe = value
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "._-:[]%+".contains(c));
+                assert!(is_safe, "{value:?}");
             }
         }
     }
@@ -181,10 +191,11 @@ fn addresses_names_and_versions_contain_only_safe_characters() {
 
 #[test]
 fn common_spellings_of_an_address_are_accepted() {
-    for (right, forms) in [
+    for (expected, spellings) in [
         (
             "10.0.0.1:7",
-            "10.0.0.1 10.0.0.1/ 10.0.0.1/24 http://10.0.0.1 root@10.0.0.1 '10.0.0.1' 10.0.0.1, 10.0.0.1:7",
+            "10.0.0.1 10.0.0.1/ 10.0.0.1/24 http://10.0.0.1 root@10.0.0.1 '10.0.0.1' 10.0.0.1, \
+             10.0.0.1:7",
         ),
         (
             "[fd00::1]:7",
@@ -192,15 +203,13 @@ fn common_spellings_of_an_address_are_accepted() {
         ),
         ("n1.example:80", "n1.example:80 tcp://n1.example:80/"),
     ] {
-        forms
-            .split(' ')
-            .for_each(|text| assert_eq!(Address::typed(text, 7).as_deref(), Ok(right), "{text}"));
+        for text in spellings.split(' ') {
+            assert_eq!(Address::typed(text, 7).as_deref(), Ok(expected), "{text}");
+        }
     }
-    assert!(
-        Address::typed("10.0.0.1/status", 7)
-            .unwrap_err()
-            .contains("path")
-    );
+
+    let error = Address::typed("10.0.0.1/status", 7).unwrap_err();
+    assert!(error.contains("path"));
 }
 
 #[test]
@@ -210,14 +219,16 @@ fn a_shell_reads_a_quoted_word_unchanged() {
     ]);
     let words: Vec<_> = pieces
         .clone()
-        .flat_map(|one| pieces.clone().map(move |other| [one, other].concat()))
+        .flat_map(|first| pieces.clone().map(move |second| [first, second].concat()))
         .collect();
+
     let quoted: Vec<_> = words.iter().map(tezos::printed::shell).collect();
     assert!(
         quoted
             .iter()
             .all(|word| !word.contains('`') && tezos::printed::line(word) == *word)
     );
+
     let script = format!(r"printf '%s\0' {}", quoted.join(" "));
     let read = test_kit::command("bash")
         .args(["-c", &script])

@@ -8,8 +8,9 @@ use raft_store::hello::Boot;
 use raft_store::types::{Types, Vote};
 
 use super::world::World;
-use crate::cluster::peer_server::HelloReply;
+use crate::cluster::hello_channel::HelloReply;
 use crate::peers::addresses::Addresses;
+use crate::peers::peer_table::NumberedHello;
 use crate::peers::tls::OwnKey;
 use crate::peers::tls_transport::PeerClient;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
@@ -23,13 +24,13 @@ struct Impostor {
 
 impl Impostor {
     fn new(world: &World) -> Self {
-        let (one, three) = (&world.nodes[&1], &world.nodes[&3]);
-        let key = OwnKey::new(three.data_dir().identity().key()).unwrap();
-        let member = one.view().borrow().members[&1].clone();
+        let data_dir = world.nodes[&3].data_dir();
+        let key = OwnKey::new(data_dir.identity().key()).unwrap();
+        let member = world.nodes[&1].view().borrow().members[&1].clone();
         let client = PeerClient::new(&key, 1, &member, &Addresses::default()).unwrap();
         Self {
             client,
-            boot: three.data_dir().boot(),
+            boot: data_dir.boot(),
         }
     }
 
@@ -44,13 +45,30 @@ impl Impostor {
         self.client.call(request, Duration::from_secs(2)).await
     }
 
-    /// Returns why the request is rejected.
+    /// Sends a hello, and returns whether node 1 trusts it.
+    async fn send_hello(&self, hello: &NumberedHello) -> PeerTrust {
+        let body = codec::encode(hello).unwrap();
+        let response = self
+            .call(RequestKind::Hello, self.boot, body)
+            .await
+            .unwrap();
+        let reply: HelloReply = codec::decode(&response.body).unwrap();
+        reply.trust
+    }
+
     async fn rejection_reason(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> String {
         match self.call(kind, boot, body).await {
             Err(CallError::NotHandled(reason)) => reason,
             other => panic!("not rejected: {other:?}"),
         }
     }
+}
+
+/// Returns the hello that the real node 3 would send next.
+fn genuine_hello(world: &World) -> NumberedHello {
+    let node = &world.nodes[&3].0;
+    node.gossip
+        .next_hello(node.context.raft_node.get().unwrap())
 }
 
 fn pre_vote_request(candidate: u64) -> Vec<u8> {
@@ -72,10 +90,12 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
         })
         .await;
     let impostor = Impostor::new(&world);
-    // Its identity is accepted, but its empty log cannot win.
+
+    // Under its own ID, the sender gets as far as the check of its empty log.
     let valid = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     let reason = valid.await;
     assert!(reason.contains("that of another node at"), "{reason}");
+
     let wrong = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(2));
     assert_eq!(wrong.await, "message of node 2 on a connection of node 3");
 }
@@ -89,6 +109,7 @@ async fn a_boot_without_a_hello_is_refused_r22() {
         ..impostor.boot
     };
     let large = MAX_FRAME + 1;
+
     for (kind, body) in [
         (RequestKind::Raft, pre_vote_request(3)),
         (RequestKind::Snapshot, pre_vote_request(3)),
@@ -109,53 +130,25 @@ async fn a_boot_without_a_hello_is_refused_r22() {
 async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     let world = World::bootstrapped().await;
     let impostor = Impostor::new(&world);
-    let (inner, own) = (
-        &world.nodes[&3].0,
-        world.nodes[&3].0.context.raft_node.get().unwrap(),
-    );
-    let mut hello_message = inner.gossip.next_hello(own);
-    hello_message.hello.boot = Boot {
-        nonce: [7; 16],
-        ..impostor.boot
-    };
-    hello_message.hello.cluster = [0xcc; 16];
-    let answer = impostor
-        .call(
-            RequestKind::Hello,
-            impostor.boot,
-            codec::encode(&hello_message).unwrap(),
-        )
-        .await
-        .unwrap();
-    let reply: HelloReply = codec::decode(&answer.body).unwrap();
-    let PeerTrust::Foreign(reason) = reply.trust else {
-        panic!("{:?}", reply.trust)
+
+    let mut wrong_cluster = genuine_hello(&world);
+    wrong_cluster.hello.boot.nonce = [7; 16];
+    wrong_cluster.hello.cluster = [0xcc; 16];
+    let trust = impostor.send_hello(&wrong_cluster).await;
+    let PeerTrust::Foreign(reason) = trust else {
+        panic!("{trust:?}")
     };
     assert!(
         reason.starts_with(&format!("it belongs to cluster {}", "cc".repeat(16))),
         "{reason}"
     );
 
-    let mut hello_message = inner.gossip.next_hello(own);
-    hello_message.hello.boot = Boot {
-        nonce: [7; 16],
-        ..impostor.boot
-    };
-    hello_message.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
-    let answer = impostor
-        .call(
-            RequestKind::Hello,
-            impostor.boot,
-            codec::encode(&hello_message).unwrap(),
-        )
-        .await
-        .unwrap();
-    let reply: HelloReply = codec::decode(&answer.body).unwrap();
-    assert!(
-        matches!(reply.trust, PeerTrust::Foreign(_)),
-        "{:?}",
-        reply.trust
-    );
+    let mut wrong_key = genuine_hello(&world);
+    wrong_key.hello.boot.nonce = [7; 16];
+    wrong_key.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
+    let trust = impostor.send_hello(&wrong_key).await;
+    assert!(matches!(trust, PeerTrust::Foreign(_)), "{trust:?}");
+
     // The trusted boot stays trusted.
     let valid = impostor.call(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     if let Err(error) = valid.await {
@@ -163,27 +156,20 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     }
 }
 
-/// A message of a leader could replace the old vote on a restored disk before any peer noticed it.
+/// Otherwise, a leader's message could overwrite the old vote on a restored disk before any peer
+/// had noticed it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     let mut world = World::bootstrapped().await;
     let impostor = Impostor::new(&world);
     world.stop(1).await;
-    let hello = {
-        let three = &world.nodes[&3].0;
-        codec::encode(
-            &three
-                .gossip
-                .next_hello(three.context.raft_node.get().unwrap()),
-        )
-        .unwrap()
-    };
+    let hello = genuine_hello(&world);
     world.stop(2).await;
     world.stop(3).await;
+
     world.start(1).await;
-    let reply = impostor.call(RequestKind::Hello, impostor.boot, hello);
-    let reply: HelloReply = codec::decode(&reply.await.unwrap().body).unwrap();
-    assert_eq!(reply.trust, PeerTrust::Trusted);
+    assert_eq!(impostor.send_hello(&hello).await, PeerTrust::Trusted);
+
     // Node 3 is stopped, so it has not said yet that it trusts node 1.
     let early = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     assert_eq!(

@@ -1,4 +1,7 @@
-//! Three complete nodes in one process, with real sockets, TLS and RocksDB directories.
+//! Tests that run three complete nodes in one process.
+//!
+//! There are two harnesses: `world` uses real sockets, TLS and RocksDB, while `simulation` uses an
+//! in-memory network and disks in virtual time.
 
 mod bootstrap;
 mod copies;

@@ -18,21 +18,22 @@ fn is_fault_tolerant(view: &View) -> bool {
     view.leader.is_some() && view.may_fail(&Capabilities::default(), &Times::default()) == Some(1)
 }
 
-/// Returns three nodes that have been running for a while: the leader first.
-async fn running(world: &Arc<World>) -> (BTreeMap<u64, Node>, [u64; 3]) {
+/// Returns three nodes that have been running for a while, and their IDs with the leader first.
+async fn settled_cluster(world: &Arc<World>) -> (BTreeMap<u64, Node>, [u64; 3]) {
     let nodes = bootstrapped(world).await;
     let leader = nodes[&1].sees(is_fault_tolerant).await.leader.unwrap();
     sleep(Duration::from_secs(2)).await;
     (nodes, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 
-/// Ends a process and starts the next one. `closes` says whether the port refuses connections in between.
-async fn restart(nodes: &mut BTreeMap<u64, Node>, id: u64, world: &Arc<World>, closes: bool) {
+/// Kills a node and starts it again. With `closes_port`, it refuses connections in between.
+async fn restart(nodes: &mut BTreeMap<u64, Node>, id: u64, world: &Arc<World>, closes_port: bool) {
     nodes[&id].disk.crash();
     nodes[&id].process.end();
-    if closes {
+    if closes_port {
         lock(&world.ports).remove(&address(id));
     }
+
     sleep(DOWNTIME).await;
     let node = Node::start(id, nodes[&id].disk.clone(), world).await;
     nodes.insert(id, node);
@@ -40,10 +41,12 @@ async fn restart(nodes: &mut BTreeMap<u64, Node>, id: u64, world: &Arc<World>, c
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_node_follows_again_within_a_heartbeat() {
-    for place in 0..3 {
+    for position in 0..3 {
         let world = Arc::new(World::default());
-        let (mut nodes, ids) = running(&world).await;
-        let (id, killed) = (ids[place], Instant::now());
+        let (mut nodes, ids) = settled_cluster(&world).await;
+        let id = ids[position];
+
+        let killed = Instant::now();
         restart(&mut nodes, id, &world, true).await;
         nodes[&id].sees(is_fault_tolerant).await;
         for node in nodes.values() {
@@ -56,7 +59,8 @@ async fn a_killed_node_follows_again_within_a_heartbeat() {
 #[tokio::test(start_paused = true)]
 async fn trust_after_a_restart_is_delayed_unless_the_port_was_seen_closed_r11() {
     let world = Arc::new(World::default());
-    let (mut nodes, [_, id, _]) = running(&world).await;
+    let (mut nodes, [_, id, _]) = settled_cluster(&world).await;
+
     let killed = Instant::now();
     restart(&mut nodes, id, &world, false).await;
     nodes[&id].sees(is_fault_tolerant).await;
@@ -66,12 +70,14 @@ async fn trust_after_a_restart_is_delayed_unless_the_port_was_seen_closed_r11() 
 #[tokio::test(start_paused = true)]
 async fn a_stopping_leader_waits_until_its_followers_trust_each_other_r33() {
     let world = Arc::new(World::default());
-    let (mut nodes, [leader, id, third]) = running(&world).await;
-    // The third node misses the end: it cannot reach the port.
+    let (mut nodes, [leader, id, third]) = settled_cluster(&world).await;
+
+    // Cut off the third node, so that it doesn't see the old process exit.
     lock(&world.cut).insert(third);
     restart(&mut nodes, id, &world, true).await;
     sleep(DOWNTIME).await;
     lock(&world.cut).clear();
+
     let stopping = &nodes[&leader].cluster;
     stopping.set_capabilities(Capabilities {
         draining: true,
@@ -81,6 +87,7 @@ async fn a_stopping_leader_waits_until_its_followers_trust_each_other_r33() {
     let trusts = || nodes[&third].cluster.view().borrow().peers[&id].running_boot() == Some(boot);
     assert!(!trusts());
     assert!(!is_fault_tolerant(&stopping.view().borrow()));
+
     stopping.transfer(Instant::now() + TIMEOUT).await.ok();
     assert!(!stopping.view().borrow().is_leader && trusts());
 }
@@ -88,7 +95,8 @@ async fn a_stopping_leader_waits_until_its_followers_trust_each_other_r33() {
 #[tokio::test(start_paused = true)]
 async fn split_votes_are_followed_by_another_election() {
     let world = Arc::new(World::default());
-    let (nodes, [leader, others @ ..]) = running(&world).await;
+    let (nodes, [leader, others @ ..]) = settled_cluster(&world).await;
+
     nodes[&leader].process.end();
     lock(&world.ports).remove(&address(leader));
     let killed = Instant::now();
@@ -97,12 +105,15 @@ async fn split_votes_are_followed_by_another_election() {
             .sees(|view| view.peers[&leader].has_ended())
             .await;
     }
+
+    // Make both survivors stand at once, without a pre-vote.
     let term = nodes[&others[0]].cluster.view().borrow().term;
     for id in others {
         let raft = &nodes[&id].cluster.0.context.raft_node.get().unwrap().raft;
         raft.trigger().elect(false).await.unwrap();
     }
-    let has_leader = |view: &View| view.leader.is_some_and(|now| now != leader);
+
+    let has_leader = |view: &View| view.leader.is_some_and(|id| id != leader);
     assert_eq!(nodes[&others[0]].sees(has_leader).await.term, term + 2);
     assert!(killed.elapsed() < Times::default().heartbeat);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raft_store::identity::ClusterState;
 use raft_store::memory::MemoryDisk;
 use raft_store::runtime;
-use rules::command::{ApplyOutcome as Applied, Enrollment, OperatorCommand};
+use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature};
 use tokio::time::{Instant, timeout};
@@ -17,7 +17,7 @@ use super::simulation::{
 use super::world::attestation;
 use crate::cluster::{Capabilities, View};
 use crate::config::{Limits, Times};
-use crate::exit::{Exit, ExitError};
+use crate::exit::Exit;
 use crate::keys::Keyring;
 use crate::request::reply::Reply;
 use crate::request::{SignRequest, SignerRequest};
@@ -28,28 +28,34 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
     let nodes = bootstrapped(&world).await;
     let mut paths = BTreeMap::new();
     for (id, node) in &nodes {
-        let (limits, metrics) = (Limits::default(), Arc::default());
+        let limits = Limits::default();
+        let metrics = Arc::default();
         let path = node.sign_path(Keyring::of([signer.shared()]), &limits, &metrics);
         paths.insert(*id, path.await);
     }
     enroll(&nodes[&2], signer.key()).await;
-    let ask = async |id: u64, level: u32| {
-        let (node, path) = (&nodes[&id], Arc::clone(&paths[&id]));
-        let ask = attest(signer.key().hash(), level);
-        let asked = node.process.spawn(async move { path.request(ask).await });
-        let reply = asked.await.unwrap();
+
+    let sign = async |id: u64, level: u32| {
+        let path = Arc::clone(&paths[&id]);
+        let request = attest(signer.key().hash(), level);
+        let reply = nodes[&id]
+            .process
+            .spawn(async move { path.request(request).await })
+            .await
+            .unwrap();
         let Reply::Signed { signature, .. } = reply else {
             panic!("node {id} says {reply:?}");
         };
         signature
     };
+
     let leader = nodes[&1]
         .sees(|view| view.leader.is_some())
         .await
         .leader
         .unwrap();
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-    let first = ask(others[0], 10).await;
+    let first = sign(others[0], 10).await;
 
     world.record(format!("{leader} is killed"));
     let killed = Instant::now();
@@ -57,21 +63,21 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
     nodes[&leader].process.end();
     lock(&world.ports).remove(&address(leader));
     nodes[&others[0]]
-        .sees(|view| view.leader.is_some_and(|now| now != leader))
+        .sees(|view| view.leader.is_some_and(|id| id != leader))
         .await;
-    // Sooner than any timeout of Raft ends.
+    // The followers notice the exit without waiting for any timeout.
     assert!(killed.elapsed() < Times::default().heartbeat);
-    let second = ask(others[1], 11).await;
+    let second = sign(others[1], 11).await;
     world.record("signed".to_owned());
 
     // The killed node has let go of its disk, so it can start again as a follower.
     let node = Node::start(leader, nodes[&leader].disk.clone(), &world).await;
-    node.sees(|view| view.leader.is_some_and(|now| now != leader) && view.applied >= Some(4))
+    node.sees(|view| view.leader.is_some_and(|id| id != leader) && view.applied >= Some(4))
         .await;
     [first, second]
 }
 
-/// Bootstraps three nodes whose syncs take time.
+/// Bootstraps three nodes whose fsyncs take virtual time.
 pub(super) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<u64, Node> {
     let prepare = |node, disk: &MemoryDisk| {
         disk.set_driver(Arc::new(FsyncDriver {
@@ -100,9 +106,10 @@ async fn enroll(node: &Node, public_key: PublicKey) {
         },
         imports: vec![],
     }));
+
     let proposed = node.cluster.propose(enrollment, Instant::now() + TIMEOUT);
     let committed = node.process.run(proposed).await.unwrap();
-    assert_eq!(committed.outcome, Applied::Applied { generation: 1 });
+    assert_eq!(committed.outcome, ApplyOutcome::Applied { generation: 1 });
 }
 
 fn attest(key: PublicKeyHash, level: u32) -> SignerRequest {
@@ -115,7 +122,7 @@ fn attest(key: PublicKeyHash, level: u32) -> SignerRequest {
     })
 }
 
-/// Runs [`story`] with a seed. Returns the signatures and the log of the network.
+/// Runs [`failover_scenario`] with a seed, and returns the signatures and the event log.
 fn run(seed: u64, signer: &TestSigner) -> ([Signature; 2], Vec<String>) {
     let _seeded = runtime::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -124,6 +131,7 @@ fn run(seed: u64, signer: &TestSigner) -> ([Signature; 2], Vec<String>) {
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
         .unwrap();
+
     let world = Arc::new(World::default());
     let signed = runtime.block_on(failover_scenario(Arc::clone(&world), signer.clone()));
     let events = std::mem::take(&mut *lock(&world.events));
@@ -135,83 +143,70 @@ fn simulated_nodes_survive_a_dead_leader_deterministically() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let (signed, events) = run(1, &signer);
     assert_ne!(signed[0], signed[1]);
+
     for _ in 0..3 {
         let (again, repeated) = run(1, &signer);
         assert_eq!(again, signed);
-        let differ = events
-            .iter()
-            .zip(&repeated)
-            .position(|(one, other)| one != other)
-            .map(|at| (at, &events[at], &repeated[at]));
-        assert_eq!(differ, None);
+        for (index, (expected, actual)) in events.iter().zip(&repeated).enumerate() {
+            assert_eq!(expected, actual, "event {index}");
+        }
         assert_eq!(events.len(), repeated.len());
     }
-    // This story leaves little to chance, so two seeds can coincide.
+
+    // The scenario leaves little to chance, so two seeds can produce the same run.
     assert!(
         (2..10).any(|seed| run(seed, &signer).1 != events),
         "the seed has no effect on the run"
     );
 }
 
-/// R30. A leader whose token hangs needs to know which other nodes can sign.
-#[test]
-fn capability_changes_reach_peers_immediately() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let world = Arc::new(World::default());
-        let nodes = bootstrapped(&world).await;
-        let heartbeat = Times::default().heartbeat;
-        let key = TestSigner::deterministic(Curve::Ed25519).key().hash();
-        for able in [true, false, true, false, true] {
-            let before = Instant::now();
-            nodes[&3].cluster.set_capabilities(Capabilities {
-                can_sign: BTreeMap::from([(key, able)]),
-                ..Capabilities::default()
-            });
-            for id in [1, 2] {
-                let knows = |view: &View| {
-                    let hello = view.peers.get(&3).and_then(|peer| peer.hello.as_ref());
-                    hello.is_some_and(|hello| hello.can_sign.get(&key) == Some(&able))
-                };
-                nodes[&id].sees(knows).await;
-            }
-            assert!(before.elapsed() < heartbeat, "{:?}", before.elapsed());
+/// A leader whose HSM hangs needs to know right away which other nodes can sign (R30).
+#[tokio::test(start_paused = true)]
+async fn capability_changes_reach_peers_immediately() {
+    let world = Arc::new(World::default());
+    let nodes = bootstrapped(&world).await;
+    let heartbeat = Times::default().heartbeat;
+    let key = TestSigner::deterministic(Curve::Ed25519).key().hash();
+
+    for able in [true, false, true, false, true] {
+        let before = Instant::now();
+        nodes[&3].cluster.set_capabilities(Capabilities {
+            can_sign: BTreeMap::from([(key, able)]),
+            ..Capabilities::default()
+        });
+
+        for id in [1, 2] {
+            let knows = |view: &View| {
+                let hello = view.peers.get(&3).and_then(|peer| peer.hello.as_ref());
+                hello.is_some_and(|hello| hello.can_sign.get(&key) == Some(&able))
+            };
+            nodes[&id].sees(knows).await;
         }
-    });
+        assert!(before.elapsed() < heartbeat, "{:?}", before.elapsed());
+    }
 }
 
-#[test]
-fn a_full_disk_stops_the_node_with_the_io_exit_code() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_stops_the_node_with_the_io_exit_code() {
+    let world = Arc::new(World::default());
+    let disk = MemoryDisk::new();
+    disk.create_node(node_key(1), ClusterState::None).unwrap();
+    let node = Node::start(1, disk, &world).await;
+    let members = [format!("{}#{}", address(1), key(1)).parse().unwrap()];
+    node.process
+        .run(node.cluster.bootstrap(&members))
+        .await
         .unwrap();
-    let stop = runtime.block_on(async {
-        let world = Arc::new(World::default());
-        let disk = MemoryDisk::new();
-        disk.create_node(node_key(1), ClusterState::None).unwrap();
-        let node = Node::start(1, disk, &world).await;
-        let members = [format!("{}#{}", address(1), key(1)).parse().unwrap()];
-        node.process
-            .run(node.cluster.bootstrap(&members))
-            .await
-            .unwrap();
-        node.sees(|view| view.is_leader).await;
-        node.disk.set_full(true);
-        let command = OperatorCommand::Format { format: 1 };
-        let deadline = Instant::now() + TIMEOUT;
-        drop(
-            node.process
-                .run(node.cluster.propose(command, deadline))
-                .await,
-        );
-        timeout(TIMEOUT, node.cluster.must_stop()).await.unwrap()
-    });
-    let ExitError { exit, what } = stop;
-    assert_eq!(exit, Exit::Io, "{what}");
+    node.sees(|view| view.is_leader).await;
+
+    node.disk.set_full(true);
+    let command = OperatorCommand::Format { format: 1 };
+    let deadline = Instant::now() + TIMEOUT;
+    node.process
+        .run(node.cluster.propose(command, deadline))
+        .await
+        .ok();
+
+    let error = timeout(TIMEOUT, node.cluster.must_stop()).await.unwrap();
+    assert_eq!(error.exit, Exit::Io, "{error}");
 }

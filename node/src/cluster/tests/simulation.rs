@@ -1,4 +1,5 @@
-//! Nodes in one thread, over a network that can be cut. Messages and fsyncs take a fixed time.
+//! A test harness that runs nodes in one thread, over a simulated network that can be partitioned.
+//! Messages and fsyncs take a fixed amount of virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -10,7 +11,7 @@ use futures_util::future::BoxFuture;
 use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::{Driver, MemoryDisk, Synced};
 use raft_store::runtime::Process;
-use rules::member::{Fingerprint, Member as Address};
+use rules::member::{Fingerprint, Member};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Setup, View};
@@ -26,7 +27,7 @@ use crate::sign::chain_head::ChainHead;
 
 /// The time that each message and each fsync takes.
 pub(crate) const DELAY: Duration = Duration::from_millis(2);
-/// Longer than anything takes, in virtual time. A test that waits longer has failed.
+/// A test fails if it waits longer than this, in virtual time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The network, and a log of what happened.
@@ -35,11 +36,11 @@ pub(crate) struct World {
     pub(crate) ports: Mutex<BTreeMap<String, Port>>,
     pub(crate) events: Mutex<Vec<String>>,
     started_at: Mutex<Option<Instant>>,
-    /// The nodes that reach no other node.
+    /// The nodes that are cut off from all others.
     pub(crate) cut: Mutex<BTreeSet<u64>>,
     /// What happens to requests that one node forwards to another.
     pub(crate) hops: Mutex<Hops>,
-    /// The number of these requests.
+    /// The number of forwarded requests so far.
     pub(crate) forwarded: AtomicUsize,
 }
 
@@ -55,6 +56,7 @@ pub(crate) enum Hops {
     Silent,
 }
 
+/// A listening peer port.
 #[derive(Clone, Debug)]
 pub(crate) struct Port {
     node: u64,
@@ -106,8 +108,8 @@ pub(crate) fn address(node: u64) -> String {
 impl World {
     pub(crate) fn record(&self, event: String) {
         let started_at = *lock(&self.started_at).get_or_insert_with(Instant::now);
-        let at = started_at.elapsed().as_micros();
-        lock(&self.events).push(format!("{at} {event}"));
+        let micros = started_at.elapsed().as_micros();
+        lock(&self.events).push(format!("{micros} {event}"));
     }
 
     pub(crate) fn connected(&self, from: u64, to: u64) -> bool {
@@ -120,7 +122,7 @@ impl World {
         &self,
         from: u64,
         key: Fingerprint,
-        to: Address,
+        to: Member,
         request: PeerRequest,
     ) -> Option<Result<PeerMessage, CallError>> {
         let mut hops = Hops::Whole;
@@ -131,13 +133,15 @@ impl World {
         if hops == Hops::Silent {
             pending::<()>().await;
         }
+
         sleep(DELAY).await;
         let port = lock(&self.ports).get(&*to.address).cloned()?;
         let kind = request.kind;
-        let id = port
-            .pins
-            .node(&key)
-            .filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
+        let id = port.pins.node(&key)?;
+        if port.key != to.fingerprint || !self.connected(from, port.node) {
+            return None;
+        }
+
         let handling = port.service.handle(Peer { id, key }, request);
         let response = tokio::select! {
             biased;
@@ -150,6 +154,7 @@ impl World {
             "rejected"
         };
         self.record(format!("{from} -> {} {kind:?} {outcome}", port.node));
+
         sleep(DELAY).await;
         let arrives = hops != Hops::ReplyLost && self.connected(from, port.node);
         arrives.then_some(response)
@@ -182,23 +187,26 @@ impl Transport for Endpoint {
     fn call<'a>(
         &'a self,
         _to: u64,
-        member: &'a Address,
+        member: &'a Member,
         request: PeerRequest,
         time: Duration,
     ) -> BoxFuture<'a, Result<PeerMessage, CallError>> {
-        let (world, member) = (Arc::clone(&self.world), member.clone());
-        let (from, key) = (self.node, self.key);
-        // A message arrives even if its sender has ended.
-        let carried = tokio::spawn(async move { world.deliver(from, key, member, request).await });
+        let world = Arc::clone(&self.world);
+        let member = member.clone();
+        let from = self.node;
+        let key = self.key;
+
+        // Deliver in a separate task, so that the message arrives even if its sender exits.
+        let delivery = tokio::spawn(async move { world.deliver(from, key, member, request).await });
         Box::pin(async move {
-            match timeout(time, carried).await {
+            match timeout(time, delivery).await {
                 Ok(Ok(Some(answer))) => answer,
                 Ok(_) | Err(_) => Err(CallError::Unknown("no answer".to_owned())),
             }
         })
     }
 
-    /// These tests have one cluster.
+    /// These tests have only one cluster, so probes for other clusters go unanswered.
     fn call_stranger<'a>(
         &'a self,
         _address: &'a str,
@@ -208,7 +216,7 @@ impl Transport for Endpoint {
         Box::pin(async { None })
     }
 
-    fn is_refused<'a>(&'a self, member: &'a Address) -> BoxFuture<'a, bool> {
+    fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
         let is_known = lock(&self.world.ports).contains_key(&*member.address);
         let is_cut = lock(&self.world.cut).contains(&self.node);
         Box::pin(async move { !is_known && !is_cut })
@@ -245,8 +253,10 @@ impl Node {
             process: process.clone(),
             world: Arc::clone(world),
         });
-        let nonce = lock(&world.events).len().to_le_bytes();
-        let nonce = std::array::from_fn(|at| nonce[at % nonce.len()]);
+
+        // The event count makes each boot's nonce distinct but reproducible.
+        let seed = lock(&world.events).len().to_le_bytes();
+        let nonce = std::array::from_fn(|index| seed[index % seed.len()]);
         let data_dir = disk.open_node(nonce).unwrap();
         let clock = AtomicU64::new(1_700_000_000);
         let setup = Setup {
@@ -258,6 +268,7 @@ impl Node {
             audit: None,
             address: address(node).parse().unwrap(),
         };
+
         let cluster = process.run(Cluster::start(setup)).await.unwrap();
         Self {
             process,
@@ -288,10 +299,13 @@ impl Node {
         self.process.run(creating).await
     }
 
-    pub(crate) async fn sees(&self, fits: impl Fn(&View) -> bool) -> View {
+    /// Waits until this node's view meets a condition, and returns that view.
+    pub(crate) async fn sees(&self, condition: impl Fn(&View) -> bool) -> View {
         let mut view = self.cluster.view();
-        let seen = timeout(TIMEOUT, view.wait_for(|view| fits(view))).await;
-        seen.expect("nothing changes any more").unwrap().clone()
+        let seen = timeout(TIMEOUT, view.wait_for(|view| condition(view))).await;
+        seen.expect("the view never met the condition")
+            .unwrap()
+            .clone()
     }
 }
 
@@ -308,6 +322,7 @@ pub(crate) async fn bootstrap(
         prepare(id, &disk);
         nodes.insert(id, Node::start(id, disk, world).await);
     }
+
     let members: Vec<_> = (1..=count)
         .map(|id| format!("{}#{}", address(id), key(id)).parse().unwrap())
         .collect();

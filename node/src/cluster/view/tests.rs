@@ -1,4 +1,4 @@
-//! What a view says about leaders and spare nodes.
+//! How the leader, its successors and the fault tolerance are derived from a view.
 
 use raft_store::codec;
 use raft_store::data_dir::PeerRecords;
@@ -21,11 +21,12 @@ pub(in crate::cluster) fn peer(unreachable: &[u64]) -> PeerState {
     peer_with(unreachable, BTreeMap::new())
 }
 
-fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
+fn peer_with(unreachable: &[u64], extensions: BTreeMap<u8, Vec<u8>>) -> PeerState {
     let mut hello = hello(2, id(1, 1), id(1, 1));
-    hello.more = more;
+    hello.more = extensions;
     hello.unreachable = unreachable.iter().copied().collect();
     hello.can_sign = [(key(), true)].into();
+
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
@@ -41,9 +42,13 @@ fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
 
 #[test]
 fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
-    let now = peer(&[]).running_boot().unwrap();
-    let before = Boot { counter: 0, ..now };
-    for (trusted, may_fail, after_stop) in [(before, 0, 0), (now, 1, 2)] {
+    let current = peer(&[]).running_boot().unwrap();
+    let previous = Boot {
+        counter: 0,
+        ..current
+    };
+
+    for (trusted, may_fail, after_stop) in [(previous, 0, 0), (current, 1, 2)] {
         let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
         let third = peer_with(&[], [(Tag::TrustedBoots.into(), boots)].into());
         let view = View {
@@ -59,6 +64,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
             election_max: Duration::from_secs(600),
             ..Times::default()
         };
+
         assert_eq!(
             view.may_fail(&Capabilities::default(), &times),
             Some(may_fail)
@@ -80,9 +86,11 @@ fn a_leader_without_a_quorum_is_not_reported() {
     };
     let times = Times::default();
     assert_eq!(view.followed_leader(&times), Some(2));
+
     view.peers = [(2, peer(&[3, 4, 5]))].into();
     assert_eq!(view.followed_leader(&times), None);
-    // This node is left alone, and still has the last leader: itself.
+
+    // An isolated leader still names itself, so it needs a recent acknowledgment.
     view.leader = Some(1);
     assert_eq!(view.followed_leader(&times), None);
     view.quorum_ack_at = Some(Instant::now());
@@ -105,12 +113,15 @@ fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
         };
         view.may_fail(&own, &times)
     };
+
     assert_eq!(may_fail(&view, true), Some(0), "there is no leader");
     view.leader = Some(2);
     assert_eq!(may_fail(&view, false), Some(1));
+
     let long_ago = Instant::now().checked_sub(Duration::from_secs(10));
     view.peers.get_mut(&3).unwrap().hello_at = long_ago;
     assert_eq!(may_fail(&view, true), Some(0));
+
     view.peers.clear();
     assert_eq!(may_fail(&view, true), None);
 }
@@ -149,8 +160,10 @@ fn a_leaving_node_stays_while_its_vote_may_be_needed() {
         ..View::default()
     };
     assert!(!view.has_left(), "the next membership needs it");
+
     view.voters = [1].into();
     assert!(view.has_left());
+
     view.committed_voters = [4].into();
     assert!(
         !view.has_left(),

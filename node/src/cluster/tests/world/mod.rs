@@ -1,4 +1,4 @@
-//! Three nodes with real data directories, for tests.
+//! A test harness of three nodes with real sockets and data directories.
 
 mod resources;
 
@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::data_dir::DataDir;
 use raft_store::replica::{CommitError, GrantDecision};
 use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::policy::{self, PolicyDecision, Request};
@@ -19,7 +18,7 @@ use tempfile::TempDir;
 use test_kit::wait_for;
 use tezos::message::SignableMessage;
 use tezos::{Curve, Kind, Level, PublicKeyHash, SecretKey};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, timeout};
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::Targets;
@@ -28,16 +27,10 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 pub(super) use self::resources::increment_boot_counter;
 use self::resources::{listen, reserve_port, start_node, wait_until_unlocked};
-use crate::cluster::{Cluster, MemberSpec, Setup, View};
-use crate::config::{Snapshots, Times};
-use crate::exit::ExitError;
-use crate::peers::tls_transport::TlsTransport;
+use crate::cluster::{Cluster, MemberSpec, View};
 
-/// The time after which a test fails.
+/// A test fails if it waits longer than this.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The clock advances a second with each entry, so that levels may grow quickly.
-static CLOCK: AtomicU64 = AtomicU64::new(1_700_000_000);
 
 pub(super) fn deadline() -> Instant {
     Instant::now() + TIMEOUT
@@ -46,25 +39,27 @@ pub(super) fn deadline() -> Instant {
 /// Three nodes and their data directories.
 pub(super) struct World {
     pub(super) nodes: BTreeMap<u64, Cluster>,
+    /// Additional nodes that run from a copied data directory.
     copies: Mutex<Vec<(Cluster, PathBuf)>>,
-    at: BTreeMap<u64, SocketAddr>,
+    addresses: BTreeMap<u64, SocketAddr>,
     _reserved: Vec<TcpSocket>,
     pub(super) members: Vec<MemberSpec>,
     key: SecretKey,
     root: TempDir,
 }
 
-/// Ends every node before its data directory is removed. A node that cannot write its rollback
-/// guard would end the process.
+/// Stops every node before its data directory is removed, because a node that can't write its
+/// rollback guard would terminate the test process.
 impl Drop for World {
     fn drop(&mut self) {
         let copies = std::mem::take(&mut *self.copies.lock().unwrap());
         let nodes = std::mem::take(&mut self.nodes)
             .into_iter()
             .map(|(id, node)| (node, self.directory(id)));
-        let all: Vec<_> = nodes.chain(copies).collect();
+        let running: Vec<_> = nodes.chain(copies).collect();
+
         let end = async {
-            for (node, directory) in all {
+            for (node, directory) in running {
                 node.end().await;
                 drop(node);
                 wait_until_unlocked(&directory).await;
@@ -84,23 +79,27 @@ impl World {
             .with(log.with_filter(filter))
             .try_init()
             .ok();
-        // Not in /tmp, which may be in memory.
-        let beside = std::env::current_exe().unwrap();
-        let root = tempfile::tempdir_in(beside.parent().unwrap()).unwrap();
+
+        // Avoid /tmp, which may be in memory.
+        let executable = std::env::current_exe().unwrap();
+        let root = tempfile::tempdir_in(executable.parent().unwrap()).unwrap();
+
         // These sockets never listen, but they reserve the ports while nodes are stopped.
         let reserved: Vec<_> = (0..3).map(|_| reserve_port()).collect();
-        let mut addresses: Vec<_> = reserved.iter().map(|it| it.local_addr().unwrap()).collect();
-        // Node ids are in the order of addresses.
+        let mut addresses: Vec<_> = reserved
+            .iter()
+            .map(|socket| socket.local_addr().unwrap())
+            .collect();
+        // A bootstrap assigns node IDs in the order of the addresses.
         addresses.sort_by_key(SocketAddr::port);
-        let key = SecretKey::generate(Curve::Ed25519).unwrap();
-        let (nodes, at, members) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+
         let mut world = Self {
-            nodes,
+            nodes: BTreeMap::new(),
             copies: Mutex::default(),
-            at,
+            addresses: BTreeMap::new(),
             _reserved: reserved,
-            members,
-            key,
+            members: Vec::new(),
+            key: SecretKey::generate(Curve::Ed25519).unwrap(),
             root,
         };
         for (id, address) in (1..).zip(addresses) {
@@ -108,10 +107,8 @@ impl World {
             world
                 .members
                 .push(format!("{address}#{fingerprint}").parse().unwrap());
-            world.at.insert(id, address);
-            let directory = DataDir::open(&world.directory(id), None).unwrap();
-            let node = start_node(directory, listen(address).await).await.unwrap();
-            world.nodes.insert(id, node);
+            world.addresses.insert(id, address);
+            world.start(id).await;
         }
         world
     }
@@ -185,8 +182,30 @@ impl World {
             .unwrap()
     }
 
-    /// Requests a grant for an attestation at `level` from the leader. Tries again if the leader
-    /// changes.
+    /// Returns the two nodes other than `id`, both of which must be running.
+    pub(super) fn peers_of(&self, id: u64) -> [u64; 2] {
+        let mut peers = self.nodes.keys().copied().filter(|peer| *peer != id);
+        [peers.next().unwrap(), peers.next().unwrap()]
+    }
+
+    pub(super) async fn assert_granted(&self, level: u32, salt: u8) {
+        let decision = self.request_grant(level, salt).await;
+        assert!(
+            matches!(decision, GrantDecision::Grant(_)),
+            "expected a grant for level {level}, salt {salt}: {decision:?}"
+        );
+    }
+
+    pub(super) async fn assert_refused(&self, level: u32, salt: u8) {
+        let decision = self.request_grant(level, salt).await;
+        assert!(
+            matches!(decision, GrantDecision::Refused(_)),
+            "expected a refusal for level {level}, salt {salt}: {decision:?}"
+        );
+    }
+
+    /// Requests a grant for an attestation at `level`, retrying if the leader changes. Different
+    /// salts produce conflicting attestations.
     pub(super) async fn request_grant(&self, level: u32, salt: u8) -> GrantDecision {
         let request = || async {
             let leader = self.leader().await;
@@ -213,9 +232,11 @@ impl World {
             version: None,
             authorized_only: false,
         };
+
         let decision = policy::allow(&replica.state(), &request);
         let PolicyDecision::Consensus(allowed) = decision else {
-            return Err(CommitError::NotLeader { leader: None }); // the enrollment is on its way
+            // This node hasn't applied the enrollment yet, so make the caller retry.
+            return Err(CommitError::NotLeader { leader: None });
         };
         replica
             .advance(allowed, Instant::now() + Duration::from_secs(2))
@@ -242,6 +263,7 @@ impl World {
             }
             Ok(())
         };
+
         wait_for(
             &format!("a watermark at level {level}"),
             TIMEOUT,
@@ -251,7 +273,7 @@ impl World {
         .unwrap();
     }
 
-    /// Ends a node without a transfer of leadership.
+    /// Stops a node without transferring leadership first.
     pub(super) async fn stop(&mut self, id: u64) {
         let node = self.nodes.remove(&id).unwrap();
         node.end().await;
@@ -259,36 +281,37 @@ impl World {
         self.wait_until_free(id).await;
     }
 
-    /// Ends two nodes together, without waiting for their data directories.
+    /// Stops two nodes at the same time, without waiting for them to unlock their data directories.
     pub(super) async fn stop_both(&mut self, ids: [u64; 2]) {
-        let [one, other] = ids.map(|id| self.nodes.remove(&id).unwrap());
-        tokio::join!(one.end(), other.end());
+        let [first, second] = ids.map(|id| self.nodes.remove(&id).unwrap());
+        tokio::join!(first.end(), second.end());
     }
 
-    /// Waits until a node that was ended no longer uses its data directory.
+    /// Waits until a stopped node has unlocked its data directory.
     pub(super) async fn wait_until_free(&self, id: u64) {
         wait_until_unlocked(&self.directory(id)).await;
     }
 
-    /// Starts a node again at its address.
+    /// Starts a node at its reserved address.
     pub(super) async fn start(&mut self, id: u64) {
         let directory = DataDir::open(&self.directory(id), None).unwrap();
-        let listener = listen(self.at[&id]).await;
+        let listener = listen(self.addresses[&id]).await;
         self.nodes
             .insert(id, start_node(directory, listener).await.unwrap());
     }
 
-    /// Starts a node with another data directory.
-    pub(super) async fn start_copy(&self, path: &Path, at: SocketAddr) -> Cluster {
+    /// Starts an additional node from a copied data directory.
+    pub(super) async fn start_copy(&self, path: &Path, address: SocketAddr) -> Cluster {
         let directory = DataDir::open(path, None).unwrap();
-        let listener = listen(at).await;
+        let listener = listen(address).await;
         let node = start_node(directory, listener).await.unwrap();
-        let other = (node.clone(), path.to_owned());
-        self.copies.lock().unwrap().push(other);
+        self.copies
+            .lock()
+            .unwrap()
+            .push((node.clone(), path.to_owned()));
         node
     }
 
-    /// Ends the nodes with other data directories.
     pub(super) async fn stop_copies(&self) {
         let copies = std::mem::take(&mut *self.copies.lock().unwrap());
         for (node, path) in copies {
@@ -299,7 +322,7 @@ impl World {
     }
 
     pub(super) fn address(&self, id: u64) -> SocketAddr {
-        self.at[&id]
+        self.addresses[&id]
     }
 
     /// Copies the data directory of a node that is not running.
@@ -317,14 +340,11 @@ impl World {
     /// Waits until all other nodes trust this boot of a node.
     pub(super) async fn wait_until_trusted(&self, id: u64, boot: u64) {
         for other in self.nodes.keys().filter(|other| **other != id) {
-            let of = |view: &View| {
-                view.peers[&id]
-                    .hello
-                    .as_ref()
-                    .map(|hello| hello.boot.counter)
-            };
-            self.wait_for_view(*other, "that boot", |view| of(view) == Some(boot))
-                .await;
+            self.wait_for_view(*other, "the new boot", |view| {
+                let hello = view.peers[&id].hello.as_ref();
+                hello.is_some_and(|hello| hello.boot.counter == boot)
+            })
+            .await;
         }
     }
 
@@ -332,12 +352,12 @@ impl World {
     pub(super) async fn wait_for_view(
         &self,
         id: u64,
-        what: &str,
-        fits: impl Fn(&View) -> bool,
+        description: &str,
+        condition: impl Fn(&View) -> bool,
     ) -> View {
         let mut view = self.nodes[&id].view();
-        let seen = timeout(TIMEOUT, view.wait_for(|view| fits(view))).await;
-        seen.unwrap_or_else(|_| panic!("node {id} does not see {what}"))
+        let seen = timeout(TIMEOUT, view.wait_for(|view| condition(view))).await;
+        seen.unwrap_or_else(|_| panic!("node {id} does not see {description}"))
             .unwrap()
             .clone()
     }

@@ -1,8 +1,25 @@
 //! The ports and data directories of the nodes.
 
-use super::*;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-/// Reserves a free port.
+use raft_store::data_dir::{DataDir, DataDirError};
+use test_kit::wait_for;
+use tokio::net::{TcpListener, TcpSocket};
+
+use super::TIMEOUT;
+use crate::cluster::{Cluster, Setup};
+use crate::config::{Snapshots, Times};
+use crate::exit::ExitError;
+use crate::peers::tls_transport::TlsTransport;
+
+/// The wall clock advances by a second whenever it is read, so that tests can raise levels quickly.
+static CLOCK: AtomicU64 = AtomicU64::new(1_700_000_000);
+
 pub(super) fn reserve_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -11,13 +28,13 @@ pub(super) fn reserve_port() -> TcpSocket {
 }
 
 /// Listens as soon as the port is free, which may be a moment after the last node has ended.
-pub(super) async fn listen(at: SocketAddr) -> TcpListener {
+pub(super) async fn listen(address: SocketAddr) -> TcpListener {
     let bind = || async {
-        TcpListener::bind(at)
+        TcpListener::bind(address)
             .await
             .map_err(|error| error.to_string())
     };
-    wait_for(&format!("{at} to be free"), TIMEOUT, bind)
+    wait_for(&format!("{address} to be free"), TIMEOUT, bind)
         .await
         .unwrap()
 }
