@@ -12,7 +12,7 @@ use rules::names::Address;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Capabilities, Ticker, View, not_handled};
 use crate::config::Times;
 use crate::exit::{Exit, ExitError};

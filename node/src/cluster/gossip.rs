@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::hello_channel::{HelloChannel, HelloReply};
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Exit, ExitError};
@@ -175,7 +175,7 @@ impl Gossip {
         extensions.votes_only = capabilities.votes_only;
         extensions.stuck =
             self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk);
-        self.rivals.add_rivals(&mut extensions);
+        self.rivals.add_to_hello(&mut extensions);
 
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,

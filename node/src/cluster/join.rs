@@ -13,7 +13,7 @@ use rules::member::Member;
 use rules::state::NodeStatus;
 use tokio::time::sleep;
 
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Cluster, Context, not_handled};
 use crate::exit::ExitError;
 use crate::peers::transport::{CallError, Peer, RequestKind};

@@ -18,8 +18,8 @@ use rules::mutant::{self, Mutant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use super::member::RaftNode;
-use super::rivals::MEETING_TIME;
+use super::raft_node::RaftNode;
+use super::rivals::DISCOVERY_TIME;
 use super::{Context, View, not_handled};
 use crate::config::plus_round_trips;
 use crate::peers::candidate_filter::CandidateFilter;
@@ -255,7 +255,7 @@ impl LeaderMonitor {
             return;
         };
 
-        let mut period = MEETING_TIME;
+        let mut period = DISCOVERY_TIME;
         if self.context.capabilities.borrow().votes_only {
             // Let the nodes that can sign stand first.
             period = period.saturating_add(self.context.times.election_max.saturating_mul(2));

@@ -18,7 +18,7 @@ use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::{Instant, timeout};
 
 use super::capabilities::key_fault_tolerance;
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Capabilities, Context, View};
 
 type Change = ChangeMembers<u64, Member>;

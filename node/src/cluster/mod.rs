@@ -18,7 +18,6 @@ mod latency;
 mod leader_watch;
 mod leadership;
 mod log_format;
-mod member;
 mod membership;
 mod outstanding;
 mod peer_server;
@@ -27,6 +26,7 @@ mod progress;
 mod propose;
 mod raft_config;
 mod raft_error;
+mod raft_node;
 mod rivals;
 mod shares;
 mod start;
@@ -78,7 +78,7 @@ pub use self::view::View;
 use crate::config::Snapshots;
 use crate::exit::ExitError;
 use crate::hello::Extensions;
-pub use crate::hello::card::{Card, Claim, LastSigned};
+pub use crate::hello::announcement::{Card, Claim, LastSigned};
 pub(crate) use crate::hello::rotating_batch;
 use crate::keys::KeystoreTiming;
 use crate::peers::peer_table::Liveness;
@@ -275,7 +275,7 @@ impl Cluster {
 
         // The key holder owns a clone of this handle, so break the reference cycle.
         self.0.forward_handler.key_holder.lock().take();
-        self.0.rivals.store_last_signed();
+        self.0.rivals.save_history();
         self.0.context.data_dir.close();
     }
 

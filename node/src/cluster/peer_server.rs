@@ -16,7 +16,7 @@ use rules::member::Fingerprint;
 
 use super::forwarding::ForwardedRequest;
 use super::leader_watch::ElectionCause;
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Inner, join, not_handled};
 use crate::peers::link::split_snapshot;
 use crate::peers::transport::{
@@ -59,7 +59,7 @@ impl PeerService for Weak<Inner> {
         let node = running(self);
         Box::pin(async move {
             let node = node?;
-            let body = node.rivals.answer_stranger(stranger, request).await?;
+            let body = node.rivals.answer_probe(stranger, request).await?;
             let boot = node.context.data_dir.boot();
             Ok(PeerMessage { boot, body })
         })
@@ -75,7 +75,7 @@ impl Inner {
         boot: Boot,
     ) -> Result<&RaftNode, CallError> {
         let raft_node = self.context.joined()?;
-        if self.rivals.is_stopping() {
+        if self.rivals.is_fenced() {
             return Err(not_handled("this node has an order to stop"));
         }
 

@@ -17,7 +17,7 @@ use rules::mutant::{self, Mutant};
 use status::Stuck;
 use tokio::time::{Instant, timeout};
 
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Context, View};
 use crate::config::Times;
 

@@ -10,7 +10,7 @@ use super::Cluster;
 use super::deadline::{after, time_left};
 use super::forwarding::ForwardedAction;
 use super::log_format::{FormatUnavailable, is_active, log_activation, predict_refusal};
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use crate::peers::transport::CallError;
 
 /// Why an operator's command is not known to be committed.

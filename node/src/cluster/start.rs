@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::bootstrap::{MemberSpec, binding};
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor,
     Leadership, Rivals, Ticker, View, gossip, join, leader_watch, leadership, membership,
@@ -297,7 +297,7 @@ impl Cluster {
         ));
         context.spawn(peer_watch::run(Arc::clone(context)));
         context.spawn(rivals::run(self.clone()));
-        context.spawn(rivals::keep(Arc::clone(&inner.rivals)));
+        context.spawn(rivals::save_history_periodically(Arc::clone(&inner.rivals)));
         context.spawn(membership::run(Arc::clone(context), raft_node));
     }
 

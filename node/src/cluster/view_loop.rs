@@ -11,8 +11,8 @@ use openraft::errors::Fatal;
 use raft_store::data_dir::CREATE_AGAIN;
 use tokio::time::{Instant, sleep};
 
-use super::member::RaftNode;
 use super::progress::ProgressTracker;
+use super::raft_node::RaftNode;
 use super::{Context, StateCheck, View, raft_error, state_check};
 use crate::exit::{Exit, ExitError};
 use crate::peers::peer_table::Liveness;

@@ -7,8 +7,8 @@
 //! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional
 //! fields, but binary payloads can't change at all.
 
+pub(crate) mod announcement;
 pub(crate) mod baseline;
-pub(crate) mod card;
 mod delta;
 mod payloads;
 pub(crate) mod tally;
@@ -215,7 +215,7 @@ fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, 
     let announcements: Vec<VerifiedAnnouncement> = codec::decode(bytes)?;
     Ok(announcements
         .into_iter()
-        .filter(|announcement| announcement.card.is_valid())
+        .filter(|announcement| announcement.content.is_valid())
         .map(Arc::new)
         .collect())
 }

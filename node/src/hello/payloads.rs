@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use status::Finding;
 use tezos::PublicKeyHash;
 
-use super::card::{Card, LastSigned};
+use super::announcement::{Card, LastSigned};
 use super::tally::Tally;
 
 /// A node's measurements of its own disk, keystore and network links.
@@ -65,7 +65,7 @@ impl Records {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct VerifiedAnnouncement {
     pub(crate) sender: Fingerprint,
-    pub(crate) card: Card,
+    pub(crate) content: Card,
 }
 
 /// The contents of `last-signed.json`. Each hello carries a batch of its records.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use rules::member::{Fingerprint, Member};
 use tezos::{Curve, Digest, Level, Signature};
 
+use super::announcement::{Card, Claim, LastSigned};
 use super::baseline::{Baseline, ExpandError};
-use super::card::{Card, Claim, LastSigned};
 use super::*;
 use crate::keys::device::Answer;
 use crate::keys::share::{Holding, ShareReport};
@@ -137,7 +137,7 @@ fn golden_values() -> Extensions {
         stuck: true,
         announcements: vec![Arc::new(VerifiedAnnouncement {
             sender: member.fingerprint,
-            card,
+            content: card,
         })],
         signing_history: Some(SigningHistory {
             signed: vec![SignatureRecord { last, era: 4 }],

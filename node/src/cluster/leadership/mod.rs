@@ -22,7 +22,7 @@ use self::demand::Demand;
 use self::policy::{Decision, Reason, Situation};
 use super::leader_watch::ElectionCause;
 use super::log_format::activate_pending_format;
-use super::member::RaftNode;
+use super::raft_node::RaftNode;
 use super::{Context, LeaderMonitor, View};
 use crate::peers::peer_table::Liveness;
 

@@ -6,13 +6,13 @@
 //! This file keeps the cards that a node has got. Each node also puts them into its hellos, so that the leader
 //! decides with its own state before its next grant.
 
-mod calling;
-mod earlier;
-mod memory;
+mod fencing;
+mod history;
+mod legacy;
+mod probing;
 mod removal;
 mod report;
 mod rule;
-mod stopping;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,45 +33,45 @@ use tezos::{ChainId, Level, PublicKeyHash};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-pub use self::calling::card_at;
-pub(super) use self::calling::run;
-use self::memory::Memory;
-pub(super) use self::memory::keep;
+use self::history::History;
+pub(super) use self::history::save_history_periodically;
+pub use self::probing::card_at;
+pub(super) use self::probing::run;
 use self::rule::LocalCluster;
 pub(crate) use self::rule::proven;
 use super::{Cluster, Context, LeaderMonitor, after};
 use crate::config::{RTT_MAX, plus_round_trips};
-use crate::hello::card::{CLAIMS_MAX, Card, Claim, LastSigned};
+use crate::hello::announcement::{CLAIMS_MAX, Card, Claim, LastSigned};
 use crate::hello::{Extensions, VerifiedAnnouncement};
 use crate::peers::peer_table::PeerState;
 use crate::request::reply::{Failed, Refused};
 
 /// The time in which a node gets a card from each node that calls it. A call needs three round trips, and nobody has
 /// measured the distance between two clusters.
-pub(super) const MEETING_TIME: Duration = plus_round_trips(Duration::from_secs(2), 3, RTT_MAX);
+pub(super) const DISCOVERY_TIME: Duration = plus_round_trips(Duration::from_secs(2), 3, RTT_MAX);
 
 /// The maximum number of cards that a node keeps. Those that weigh least go first.
-const KEPT_MAX: usize = 16;
+const CACHE_CAPACITY: usize = 16;
 
 /// The number of claims on a card that a hello has, beyond those that hold a key.
-const PASSED_MAX: usize = 8;
+const ADVISORY_CLAIMS_MAX: usize = 8;
 
 /// The number of levels that a new key leaves to another cluster.
-const GIVE_WAY_LEVELS: usize = 3;
+const DEFERRED_LEVELS: usize = 3;
 
 /// What a node knows of other clusters.
 pub(super) struct Rivals {
     context: Arc<Context>,
     leader_monitor: Arc<LeaderMonitor>,
     /// The last card of each node.
-    cards: Mutex<BTreeMap<Fingerprint, CachedAnnouncement>>,
+    cache: Mutex<BTreeMap<Fingerprint, CachedAnnouncement>>,
     /// By key, chain and first level.
     gave_way: Mutex<BTreeMap<(PublicKeyHash, ChainId, Level), LeftOut>>,
-    memory: Mutex<Memory>,
+    history: Mutex<History>,
     /// The order that stops this node.
-    order: OnceLock<Orders>,
+    fencing_order: OnceLock<Orders>,
     /// Its card, once it has stopped.
-    last_card: watch::Sender<Option<Card>>,
+    final_announcement: watch::Sender<Option<Card>>,
     /// Wakes the hellos.
     pub(super) news: Notify,
 }
@@ -81,15 +81,18 @@ type LeftOut = (BTreeSet<Level>, Instant);
 
 #[derive(Debug)]
 struct CachedAnnouncement {
-    met: Arc<VerifiedAnnouncement>,
+    verified: Arc<VerifiedAnnouncement>,
     /// When it came, and its verdict then.
     at: Instant,
     weight: Option<Verdict>,
 }
 
 impl VerifiedAnnouncement {
-    fn weight(&self, local: &LocalCluster<'_>) -> Option<Verdict> {
-        let Self { sender, card } = self;
+    fn worst_verdict(&self, local: &LocalCluster<'_>) -> Option<Verdict> {
+        let Self {
+            sender,
+            content: card,
+        } = self;
         let claims = card.claims.iter();
         let verdicts = claims.filter_map(|claim| local.worst_verdict(*sender, card, claim));
         let handover = local.handover(*sender, card).map(|_| Verdict::Close);
@@ -100,11 +103,11 @@ impl VerifiedAnnouncement {
 impl Rivals {
     pub(super) fn new(context: Arc<Context>, leader_monitor: Arc<LeaderMonitor>) -> Self {
         Self {
-            cards: Mutex::default(),
+            cache: Mutex::default(),
             gave_way: Mutex::default(),
-            memory: Mutex::new(Memory::load(&context.data_dir)),
-            order: OnceLock::new(),
-            last_card: watch::Sender::new(None),
+            history: Mutex::new(History::load(&context.data_dir)),
+            fencing_order: OnceLock::new(),
+            final_announcement: watch::Sender::new(None),
             news: Notify::new(),
             context,
             leader_monitor,
@@ -120,10 +123,10 @@ impl Rivals {
         let mut all = self.gave_way.lock();
         let entry = all.entry((ours.key, chain, ours.first));
         let (levels, since) = entry.or_insert_with(|| (BTreeSet::new(), Instant::now()));
-        if levels.len() < GIVE_WAY_LEVELS || mutant::active(Mutant::GivesWayForEver) {
+        if levels.len() < DEFERRED_LEVELS || mutant::active(Mutant::GivesWayForEver) {
             levels.insert(level);
         }
-        levels.contains(&level) || since.elapsed() < MEETING_TIME
+        levels.contains(&level) || since.elapsed() < DISCOVERY_TIME
     }
 
     /// Calls `read` with this side of a meeting. After a start, its state includes the entries that are not applied yet.
@@ -179,11 +182,13 @@ impl Rivals {
 
     /// Takes the card of the node with this key.
     async fn on_announcement(self: &Arc<Self>, sender: Fingerprint, mut card: Card) {
-        if let Some(order) = self.verify_for_stranger(|local| local.order(&card).cloned()) {
-            self.begin_to_stop(order);
+        if let Some(fencing_order) =
+            self.verify_for_stranger(|local| local.fencing_order(&card).cloned())
+        {
+            self.begin_fencing(fencing_order);
         }
-        if self.order.get().is_some() {
-            return self.on_announcement_when_stopped(sender, &card).await;
+        if self.fencing_order.get().is_some() {
+            return self.on_announcement_when_fenced(sender, &card).await;
         }
         if card.cluster.is_none() {
             return;
@@ -191,36 +196,50 @@ impl Rivals {
 
         self.verify_for_stranger(|local| local.verify(sender, &mut card));
         self.with_local_cluster(|local| {
-            let (met, mut cards) = (
-                Arc::new(VerifiedAnnouncement { sender, card }),
-                self.cards.lock(),
+            let (verified, mut cards) = (
+                Arc::new(VerifiedAnnouncement {
+                    sender,
+                    content: card,
+                }),
+                self.cache.lock(),
             );
-            let (at, weight) = (Instant::now(), met.weight(local));
-            let before = cards.insert(sender, CachedAnnouncement { met, at, weight });
+            let (at, weight) = (Instant::now(), verified.worst_verdict(local));
+            let before = cards.insert(
+                sender,
+                CachedAnnouncement {
+                    verified,
+                    at,
+                    weight,
+                },
+            );
             if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.weight) {
                 self.news.notify_one();
             }
-            if cards.len() > KEPT_MAX {
+            if cards.len() > CACHE_CAPACITY {
                 let least = cards
                     .values()
                     .min_by_key(|kept| (kept.weight, kept.at))
-                    .map(|kept| kept.met.sender);
+                    .map(|kept| kept.verified.sender);
                 cards.retain(|sender, _| Some(*sender) != least);
             }
         });
     }
 
     /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
-    fn own_cards(&self, local: &LocalCluster<'_>) -> Vec<Arc<VerifiedAnnouncement>> {
-        let mut cards = self.cards.lock();
+    fn refresh_cache(&self, local: &LocalCluster<'_>) -> Vec<Arc<VerifiedAnnouncement>> {
+        let mut cards = self.cache.lock();
         cards.retain(|_, kept| {
-            kept.at.elapsed() < MEETING_TIME || kept.met.weight(local) >= Some(Verdict::Disable)
+            kept.at.elapsed() < DISCOVERY_TIME
+                || kept.verified.worst_verdict(local) >= Some(Verdict::Disable)
         });
-        cards.values().map(|kept| Arc::clone(&kept.met)).collect()
+        cards
+            .values()
+            .map(|kept| Arc::clone(&kept.verified))
+            .collect()
     }
 
     /// Calls `read` with the cards of this node and of its peers. Returns the default if there are none.
-    fn with_cards<T: Default>(
+    fn with_announcements<T: Default>(
         &self,
         read: impl FnOnce(&LocalCluster<'_>, &[Arc<VerifiedAnnouncement>]) -> T,
     ) -> T {
@@ -236,29 +255,32 @@ impl Rivals {
                 .cloned()
                 .collect()
         };
-        if cards.is_empty() && self.cards.lock().is_empty() {
+        if cards.is_empty() && self.cache.lock().is_empty() {
             return T::default();
         }
         self.with_local_cluster(|local| {
-            cards.extend(self.own_cards(local));
+            cards.extend(self.refresh_cache(local));
             read(local, &cards)
         })
     }
 
     /// Adds the last signatures to a hello, and the claims that weigh most.
-    pub(super) fn add_rivals(&self, extensions: &mut Extensions) {
+    pub(super) fn add_to_hello(&self, extensions: &mut Extensions) {
         extensions.signing_history = Some(self.history_batch());
         extensions.announcements = self.with_local_cluster(|local| {
-            let (mut cards, mut room) = (self.own_cards(local), 0..CLAIMS_MAX);
-            cards.sort_by_cached_key(|met| Reverse(met.weight(local)));
-            let passed = cards.iter().filter_map(|met| {
-                let (mut passed, mut light) = (VerifiedAnnouncement::clone(met), 0..PASSED_MAX);
-                passed.card.claims.retain(|claim| {
-                    let verdict = local.worst_verdict(met.sender, &met.card, claim);
+            let (mut cards, mut room) = (self.refresh_cache(local), 0..CLAIMS_MAX);
+            cards.sort_by_cached_key(|verified| Reverse(verified.worst_verdict(local)));
+            let passed = cards.iter().filter_map(|verified| {
+                let (mut passed, mut light) = (
+                    VerifiedAnnouncement::clone(verified),
+                    0..ADVISORY_CLAIMS_MAX,
+                );
+                passed.content.claims.retain(|claim| {
+                    let verdict = local.worst_verdict(verified.sender, &verified.content, claim);
                     verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some())
                         && room.next().is_some()
                 });
-                (!passed.card.claims.is_empty()).then(|| Arc::new(passed))
+                (!passed.content.claims.is_empty()).then(|| Arc::new(passed))
             });
             passed.collect()
         });
@@ -266,12 +288,16 @@ impl Rivals {
 
     /// Returns the rival that weighs most for a key on a chain.
     fn rival(&self, key: PublicKeyHash, chain: ChainId) -> Option<Rival> {
-        self.with_cards(|local, cards| {
-            let rivals = cards.iter().filter_map(|met| {
-                let claim = met.card.claim(key, Some(chain))?;
+        self.with_announcements(|local, cards| {
+            let rivals = cards.iter().filter_map(|verified| {
+                let claim = verified.content.claim(key, Some(chain))?;
                 Some(Rival {
-                    verdict: local.verdict((met.sender, &met.card), claim, Some(chain))?,
-                    address: met.card.address.clone(),
+                    verdict: local.verdict(
+                        (verified.sender, &verified.content),
+                        claim,
+                        Some(chain),
+                    )?,
+                    address: verified.content.address.clone(),
                     key,
                 })
             });
@@ -335,9 +361,12 @@ impl Cluster {
 
     /// Returns the signatures on cards that may prove another signer, with the address of each sender.
     pub(crate) fn proofs(&self) -> Vec<(Address, LastSigned)> {
-        self.0.rivals.with_cards(|local, cards| {
-            let proofs = cards.iter().flat_map(|met| {
-                let VerifiedAnnouncement { sender, card } = &**met;
+        self.0.rivals.with_announcements(|local, cards| {
+            let proofs = cards.iter().flat_map(|verified| {
+                let VerifiedAnnouncement {
+                    sender,
+                    content: card,
+                } = &**verified;
                 let is_proof = |claim: &&Claim| {
                     local.worst_verdict(*sender, card, claim) == Some(Verdict::Disable)
                 };

@@ -15,7 +15,7 @@ use status::{RemovalReport, Verdict};
 use super::Rivals;
 use super::rule::LocalCluster;
 use crate::cluster::Cluster;
-use crate::hello::card::Card;
+use crate::hello::announcement::Card;
 
 impl Rivals {
     /// Returns the current address of a known peer that has announced a membership without this node. A hello sent there
@@ -24,8 +24,8 @@ impl Rivals {
         &self,
         peer: Fingerprint,
     ) -> Option<Address> {
-        let announcement = Arc::clone(&self.cards.lock().get(&peer)?.met);
-        let card = &announcement.card;
+        let announcement = Arc::clone(&self.cache.lock().get(&peer)?.verified);
+        let card = &announcement.content;
         if !self.with_local_cluster(|local| omits_this_node(local, card)) {
             return None;
         }
@@ -42,13 +42,14 @@ impl Rivals {
 impl Cluster {
     /// Returns the best supported claim that this node was removed, unless this node has a quorum.
     pub(crate) fn removal_report(&self) -> Option<RemovalReport> {
-        let report = self.0.rivals.with_cards(|local, announcements| {
+        let report = self.0.rivals.with_announcements(|local, announcements| {
             announcements
                 .iter()
-                .filter(|announcement| claims_removal(local, &announcement.card))
+                .filter(|announcement| claims_removal(local, &announcement.content))
                 .map(|announcement| RemovalReport {
-                    address: announcement.card.address.clone(),
-                    has_newer_signature: announcement.weight(local) == Some(Verdict::Disable),
+                    address: announcement.content.address.clone(),
+                    has_newer_signature: announcement.worst_verdict(local)
+                        == Some(Verdict::Disable),
                 })
                 .max_by_key(|report| report.has_newer_signature)
         })?;

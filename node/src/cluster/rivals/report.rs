@@ -27,27 +27,37 @@ impl Cluster {
     /// Returns the rival that weighs most for each key, the heaviest first.
     pub fn rivals(&self) -> Vec<Rival> {
         let is_reported_removed = self.removal_report().is_some();
-        let all: BTreeSet<Rival> = self.0.rivals.with_cards(|local, cards| {
+        let all: BTreeSet<Rival> = self.0.rivals.with_announcements(|local, cards| {
             // The cluster that has removed this node is reported separately. Advice to switch it off would be wrong.
-            let cards = cards
-                .iter()
-                .filter(|met| !(is_reported_removed && claims_removal(local, &met.card)));
-            let claims =
-                cards.flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
-            let rivals = claims.filter_map(|(met, claim)| {
+            let cards = cards.iter().filter(|verified| {
+                !(is_reported_removed && claims_removal(local, &verified.content))
+            });
+            let claims = cards.flat_map(|verified| {
+                verified
+                    .content
+                    .claims
+                    .iter()
+                    .map(move |claim| (verified, claim))
+            });
+            let rivals = claims.filter_map(|(verified, claim)| {
                 // A key for all chains is new on each unused one, which is no news.
-                let mut others = met.card.claims.iter().filter(|it| it.chain.is_some());
+                let mut others = verified
+                    .content
+                    .claims
+                    .iter()
+                    .filter(|it| it.chain.is_some());
                 let is_used = claim.chain.is_none() && others.any(|it| it.key == claim.key);
                 let chains = local
-                    .chains_of(&met.card, claim)
+                    .chains_of(&verified.content, claim)
                     .filter(|chain| chain.is_some() || !is_used);
-                let verdicts =
-                    chains.filter_map(|chain| local.verdict((met.sender, &met.card), claim, chain));
+                let verdicts = chains.filter_map(|chain| {
+                    local.verdict((verified.sender, &verified.content), claim, chain)
+                });
                 let verdict = verdicts.max()?;
                 // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
                 let passes = verdict == Verdict::Close
-                    || verdict == Verdict::Disable && met.card.cluster == local.cluster;
-                let (key, address) = (claim.key, met.card.address.clone());
+                    || verdict == Verdict::Disable && verified.content.cluster == local.cluster;
+                let (key, address) = (claim.key, verified.content.address.clone());
                 (!passes).then_some(Rival {
                     verdict,
                     key,
@@ -64,9 +74,11 @@ impl Cluster {
 
     /// Returns the nodes of lost clusters that may still sign.
     pub fn old_nodes(&self) -> Vec<OldNode> {
-        let running: BTreeSet<_> = self.0.rivals.with_cards(|_, cards| {
-            let running = cards.iter().filter(|met| met.card.stopped.is_empty());
-            running.map(|met| met.sender).collect()
+        let running: BTreeSet<_> = self.0.rivals.with_announcements(|_, cards| {
+            let running = cards
+                .iter()
+                .filter(|verified| verified.content.stopped.is_empty());
+            running.map(|verified| verified.sender).collect()
         });
         let replica = self.replica();
         replica.map_or_else(Vec::new, |replica| {

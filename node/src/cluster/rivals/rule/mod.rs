@@ -26,7 +26,7 @@ use status::Verdict;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use crate::hello::card::{Card, Claim, LastSigned, chains};
+use crate::hello::announcement::{Card, Claim, LastSigned, chains};
 
 /// After this number of forged signatures on a card, the others are not verified.
 const FORGED_MAX: usize = 4;
@@ -51,7 +51,7 @@ pub(super) struct LocalCluster<'a> {
 
 impl LocalCluster<'_> {
     /// Row 1: returns the order on a card, if a key of this cluster has signed it.
-    pub(super) fn order<'c>(&self, card: &'c Card) -> Option<&'c Orders> {
+    pub(super) fn fencing_order<'c>(&self, card: &'c Card) -> Option<&'c Orders> {
         let orders = card.orders.get(&self.cluster?)?;
         let is_signed = StopOrder::new(self.cluster?).is_signed(self.state, orders);
         is_signed.then_some(orders)
@@ -59,7 +59,9 @@ impl LocalCluster<'_> {
 
     /// Row 2: returns the command that records what a stopped node hands over, unless all of it is known.
     pub(super) fn handover(&self, sender: Fingerprint, card: &Card) -> Option<OperatorCommand> {
-        let (id, lost) = self.lost(sender).filter(|_| !card.stopped.is_empty())?;
+        let (id, lost) = self
+            .lost_cluster_of(sender)
+            .filter(|_| !card.stopped.is_empty())?;
         let mut all = lost.nodes.clone();
         for (wanted, member) in &card.members {
             let is_known = all.values().any(|node| node.member == *member);
@@ -112,7 +114,7 @@ impl LocalCluster<'_> {
         }
         let key = self.state.keys.get(&hash);
         let ours = key.and_then(|key| Claim::of(hash, key, chain));
-        let (lost, has_stopped) = (self.lost(sender), !card.stopped.is_empty());
+        let (lost, has_stopped) = (self.lost_cluster_of(sender), !card.stopped.is_empty());
         let mut orders = lost.iter().flat_map(|(_, lost)| lost.orders.keys());
         let will_stop = orders.any(|key| card.claims.iter().any(|claim| claim.key == *key));
         let has_majority = !card.majority.is_empty() && card.majority.is_disjoint(&self.trusted);
@@ -177,7 +179,7 @@ impl LocalCluster<'_> {
     /// Removes from a card the signatures that prove nothing, and what would only cost time.
     pub(super) fn verify(&self, sender: Fingerprint, card: &mut Card) {
         let signs = self.state.keys.values().any(|key| key.enabled);
-        let is_whole = !signs || self.lost(sender).is_some();
+        let is_whole = !signs || self.lost_cluster_of(sender).is_some();
         let (mut unknown, mut forged) = (0..UNKNOWN_MAX, 0..FORGED_MAX);
         let mut seen = BTreeSet::new();
         card.orders.clear();
@@ -202,12 +204,13 @@ impl LocalCluster<'_> {
 
     fn is_proof(&self, claim: &Claim) -> bool {
         let last = claim.last.as_ref().filter(|last| last.key == claim.key);
-        let message = last.and_then(|last| newer(self.state.keys.get(&claim.key)?, last));
+        let message =
+            last.and_then(|last| newer_foreign_message(self.state.keys.get(&claim.key)?, last));
         message.is_some_and(|message| Some(message.chain()) == claim.chain)
     }
 
     /// Returns the lost cluster to which a node has belonged.
-    pub(super) fn lost(&self, node: Fingerprint) -> Option<([u8; 16], &LostCluster)> {
+    pub(super) fn lost_cluster_of(&self, node: Fingerprint) -> Option<([u8; 16], &LostCluster)> {
         let has = |lost: &LostCluster| lost.nodes.values().any(|it| it.member.fingerprint == node);
         self.lost_clusters().find(|(_, lost)| has(lost))
     }
@@ -242,12 +245,12 @@ impl LocalCluster<'_> {
 
 /// Row 3: returns the message if only another signer can have signed it, provided that `key` is from a confirmed state.
 pub(crate) fn proven(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
-    newer(key, last).filter(|_| is_signed(key, last))
+    newer_foreign_message(key, last).filter(|_| is_signed(key, last))
 }
 
 /// Returns the message if this cluster has not made it, and it is not from before the key's time here. So the
 /// side that has signed last continues: it knows the highest level.
-fn newer(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
+fn newer_foreign_message(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
     let message = last.message().filter(|_| key.enabled)?;
     let (chain, level) = (message.chain(), message.level_round().level);
     let highest = key.highest(chain).map(|highest| highest.level);

@@ -29,14 +29,14 @@ fn attestation(at: u32, content: u8) -> Vec<u8> {
 
 /// A cluster of one node. Its id, the key of that node and the content of its messages are `number`.
 #[derive(Clone)]
-struct One<'a> {
+struct TestCluster<'a> {
     number: u8,
     secret: &'a SecretKey,
     state: State,
     last: Option<LastSigned>,
 }
 
-impl<'a> One<'a> {
+impl<'a> TestCluster<'a> {
     fn new(number: u8, secret: &'a SecretKey, first: u32) -> Self {
         let policy = Edit::default().of_new_key(Chains::Listed([(CHAIN, level(first))].into()));
         let mut key = EnrolledKey::new(secret.public_key().clone(), policy, 0);
@@ -83,8 +83,8 @@ impl<'a> One<'a> {
             member: member(THEIRS),
             stopped: false,
         };
-        let order = self.secret.sign(StopOrder::new([THEIRS; 16]).bytes());
-        let orders = has_order.then(|| (self.secret.public_key().hash(), order));
+        let fencing_order = self.secret.sign(StopOrder::new([THEIRS; 16]).bytes());
+        let orders = has_order.then(|| (self.secret.public_key().hash(), fencing_order));
         let lost = LostCluster {
             nodes: [(1, node)].into(),
             orders: Orders::from_iter(orders),
@@ -119,12 +119,12 @@ impl<'a> One<'a> {
         }
     }
 
-    fn hears(&self, card: Card) -> Option<Verdict> {
-        hears(&self.local(), card)
+    fn verdict_on(&self, card: Card) -> Option<Verdict> {
+        verdict_on(&self.local(), card)
     }
 }
 
-fn hears(local: &LocalCluster<'_>, mut card: Card) -> Option<Verdict> {
+fn verdict_on(local: &LocalCluster<'_>, mut card: Card) -> Option<Verdict> {
     local.verify(card.members[&1].fingerprint, &mut card);
     local.worst_verdict(card.members[&1].fingerprint, &card, &card.claims[0])
 }
@@ -134,20 +134,25 @@ fn secret() -> SecretKey {
 }
 
 #[test]
-fn only_an_enrolled_key_orders_a_stop_r12() {
+fn a_fencing_order_must_be_signed_by_an_enrolled_key_r12() {
     let (key, other) = (secret(), secret());
-    let lost = One::new(THEIRS, &key, 10);
-    let card = |key| One::new(OURS, key, 10).recovered(true).card();
-    assert!(lost.local().order(&card(&key)).is_some());
-    assert!(lost.local().order(&card(&other)).is_none());
-    assert!(One::new(7, &key, 10).local().order(&card(&key)).is_none());
+    let lost = TestCluster::new(THEIRS, &key, 10);
+    let card = |key| TestCluster::new(OURS, key, 10).recovered(true).card();
+    assert!(lost.local().fencing_order(&card(&key)).is_some());
+    assert!(lost.local().fencing_order(&card(&other)).is_none());
+    assert!(
+        TestCluster::new(7, &key, 10)
+            .local()
+            .fencing_order(&card(&key))
+            .is_none()
+    );
 }
 
 #[test]
-fn a_handover_holds_the_key_until_it_is_recorded_r12() {
+fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
     let key = secret();
-    let mut ours = One::new(OURS, &key, 10).recovered(true);
-    let mut card = One::new(THEIRS, &key, 1).signed(20).card();
+    let mut ours = TestCluster::new(OURS, &key, 10).recovered(true);
+    let mut card = TestCluster::new(THEIRS, &key, 1).signed(20).card();
     let sender = member(THEIRS).fingerprint;
     assert_eq!(ours.local().handover(sender, &card), None, "it still runs");
     card.stopped.insert(sender);
@@ -157,7 +162,7 @@ fn a_handover_holds_the_key_until_it_is_recorded_r12() {
         None,
         "a stranger"
     );
-    assert_eq!(ours.hears(card.clone()), Some(Verdict::Close));
+    assert_eq!(ours.verdict_on(card.clone()), Some(Verdict::Close));
 
     let action = rules::command::Action::Command(ours.local().handover(sender, &card).unwrap());
     ours.state.format = 2;
@@ -169,36 +174,36 @@ fn a_handover_holds_the_key_until_it_is_recorded_r12() {
     let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
     assert_eq!(missing, [(2, &member(7))]);
     assert_eq!(ours.local().handover(sender, &card), None);
-    assert_eq!(ours.hears(card), None);
+    assert_eq!(ours.verdict_on(card), None);
 }
 
 #[test]
 fn only_a_newer_valid_signature_disables_a_key_r12() {
     let (key, other) = (secret(), secret());
-    let ours = One::new(OURS, &key, 10).signed(20);
-    let signed = |at| One::new(THEIRS, &key, 1).signed(at).card();
+    let ours = TestCluster::new(OURS, &key, 10).signed(20);
+    let signed = |at| TestCluster::new(THEIRS, &key, 1).signed(at).card();
     for at in [20, 21] {
-        assert_eq!(ours.hears(signed(at)), Some(Verdict::Disable));
+        assert_eq!(ours.verdict_on(signed(at)), Some(Verdict::Disable));
     }
-    assert_eq!(ours.hears(signed(19)), Some(Verdict::Page));
+    assert_eq!(ours.verdict_on(signed(19)), Some(Verdict::Page));
     assert_eq!(
-        One::new(OURS, &key, 10).hears(signed(9)),
+        TestCluster::new(OURS, &key, 10).verdict_on(signed(9)),
         Some(Verdict::GiveWay)
     );
 
     let (mut replayed, mut forged) = (signed(21), signed(21));
     replayed.claims[0].last.clone_from(&ours.last);
     forged.claims[0].last.as_mut().unwrap().signature = other.sign(&attestation(21, THEIRS));
-    assert_eq!(ours.hears(replayed), Some(Verdict::Page));
-    assert_eq!(ours.hears(forged), Some(Verdict::Page));
+    assert_eq!(ours.verdict_on(replayed), Some(Verdict::Page));
+    assert_eq!(ours.verdict_on(forged), Some(Verdict::Page));
 
     assert_eq!(
-        ours.clone().recovered(true).hears(signed(21)),
+        ours.clone().recovered(true).verdict_on(signed(21)),
         Some(Verdict::Wait),
         "it will stop"
     );
     assert_eq!(
-        ours.recovered(false).hears(signed(21)),
+        ours.recovered(false).verdict_on(signed(21)),
         Some(Verdict::Disable)
     );
 }
@@ -206,27 +211,29 @@ fn only_a_newer_valid_signature_disables_a_key_r12() {
 #[test]
 fn an_old_signature_of_an_unused_chain_disables_nothing() {
     let key = secret();
-    let mut ours = One::new(OURS, &key, 10).signed(20);
+    let mut ours = TestCluster::new(OURS, &key, 10).signed(20);
     let (_, watermark) = ours.key().watermarks.pop_first().unwrap();
     ours.key().policy.chains = Chains::Any {
         first_level: Level::ZERO,
     };
-    let card = One::new(THEIRS, &key, 1).signed(5).card();
-    assert_eq!(ours.hears(card.clone()), Some(Verdict::Disable));
+    let card = TestCluster::new(THEIRS, &key, 1).signed(5).card();
+    assert_eq!(ours.verdict_on(card.clone()), Some(Verdict::Disable));
     ours.key()
         .watermarks
         .insert((ChainId([1; 4]), Kind::Attestation), watermark);
-    assert_eq!(ours.hears(card), Some(Verdict::GiveWay));
+    assert_eq!(ours.verdict_on(card), Some(Verdict::GiveWay));
 }
 
 #[test]
-fn a_card_keeps_all_proofs_and_few_foreign_claims() {
+fn verification_keeps_every_proof_and_limits_unrelated_claims() {
     let keys = [(); 10].map(|()| secret());
-    let (mut ours, mut card) = (One::new(OURS, &keys[0], 10), Card::default());
+    let (mut ours, mut card) = (TestCluster::new(OURS, &keys[0], 10), Card::default());
     for key in &keys {
-        ours.state.keys.extend(One::new(OURS, key, 10).state.keys);
+        ours.state
+            .keys
+            .extend(TestCluster::new(OURS, key, 10).state.keys);
         card.claims
-            .extend(One::new(THEIRS, key, 1).signed(20).card().claims);
+            .extend(TestCluster::new(THEIRS, key, 1).signed(20).card().claims);
     }
     let foreign = (0..1000_u32).map(|number| Claim {
         chain: Some(ChainId(number.to_be_bytes())),
@@ -242,21 +249,24 @@ fn a_card_keeps_all_proofs_and_few_foreign_claims() {
 }
 
 #[test]
-fn an_order_of_an_unknown_key_excuses_no_signature_r12() {
+fn a_lost_node_that_cannot_be_fenced_can_disable_the_key_r12() {
     let (key, later) = (secret(), secret());
-    let mut ours = One::new(OURS, &key, 10);
-    ours.state.lost_clusters = One::new(OURS, &later, 10)
+    let mut ours = TestCluster::new(OURS, &key, 10);
+    ours.state.lost_clusters = TestCluster::new(OURS, &later, 10)
         .recovered(true)
         .state
         .lost_clusters;
-    let card = One::new(THEIRS, &key, 1).signed(21).card();
-    assert_eq!(ours.hears(card), Some(Verdict::Disable));
+    let card = TestCluster::new(THEIRS, &key, 1).signed(21).card();
+    assert_eq!(ours.verdict_on(card), Some(Verdict::Disable));
 }
 
 #[test]
-fn a_claim_needs_an_enabled_key_and_a_majority() {
+fn a_claim_needs_an_enabled_key_and_a_quorum() {
     let key = secret();
-    let (mut ours, mut theirs) = (One::new(OURS, &key, 10), One::new(THEIRS, &key, 1));
+    let (mut ours, mut theirs) = (
+        TestCluster::new(OURS, &key, 10),
+        TestCluster::new(THEIRS, &key, 1),
+    );
     let alone = Card {
         majority: BTreeSet::new(),
         ..theirs.card()
@@ -265,42 +275,45 @@ fn a_claim_needs_an_enabled_key_and_a_majority() {
         majority: [OURS, THEIRS].map(|it| member(it).fingerprint).into(),
         ..theirs.card()
     };
-    assert_eq!(ours.hears(alone.clone()), Some(Verdict::Warn));
-    assert_eq!(ours.hears(with_us), Some(Verdict::Warn));
+    assert_eq!(ours.verdict_on(alone.clone()), Some(Verdict::Warn));
+    assert_eq!(ours.verdict_on(with_us), Some(Verdict::Warn));
     ours.key().enabled = false;
-    assert_eq!(ours.hears(theirs.card()), Some(Verdict::Elsewhere));
-    assert_eq!(ours.hears(alone), Some(Verdict::Stranded));
+    assert_eq!(ours.verdict_on(theirs.card()), Some(Verdict::Elsewhere));
+    assert_eq!(ours.verdict_on(alone), Some(Verdict::Stranded));
     theirs.key().enabled = false;
-    assert_eq!(One::new(OURS, &key, 10).hears(theirs.card()), None);
+    assert_eq!(
+        TestCluster::new(OURS, &key, 10).verdict_on(theirs.card()),
+        None
+    );
 }
 
 #[test]
 fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
     let key = secret();
-    let ours = One::new(OURS, &key, 10).signed(20);
+    let ours = TestCluster::new(OURS, &key, 10).signed(20);
     let (mut local, sender) = (ours.local(), member(THEIRS).fingerprint);
     local.members.insert(sender);
     let mut card = Card {
         cluster: local.cluster,
-        ..One::new(THEIRS, &key, 10).card()
+        ..TestCluster::new(THEIRS, &key, 10).card()
     };
-    assert_eq!(hears(&local, card.clone()), Some(Verdict::Wait));
+    assert_eq!(verdict_on(&local, card.clone()), Some(Verdict::Wait));
     local.trusted.insert(sender);
-    assert_eq!(hears(&local, card.clone()), None);
+    assert_eq!(verdict_on(&local, card.clone()), None);
     local.trusted.remove(&sender);
     card.members.insert(2, member(OURS));
-    assert_eq!(hears(&local, card), None);
+    assert_eq!(verdict_on(&local, card), None);
 }
 
 /// Two clusters that have not signed the same level.
 #[test]
-fn of_two_clusters_at_most_one_goes_on_signing_r12() {
+fn at_most_one_of_two_clusters_keeps_signing_r12() {
     let key = secret();
     let all = |number| {
         let pasts = [1, 3, 5]
             .into_iter()
             .flat_map(|first| (0..5).map(move |at| (first, at)));
-        let ones = pasts.map(|(first, at)| match One::new(number, &key, first) {
+        let ones = pasts.map(|(first, at)| match TestCluster::new(number, &key, first) {
             one if at >= first => one.signed(at),
             one => one,
         });
@@ -310,7 +323,7 @@ fn of_two_clusters_at_most_one_goes_on_signing_r12() {
         .iter()
         .flat_map(|one| all(THEIRS).into_iter().map(move |other| (one, other)))
     {
-        let verdicts = [one.hears(other.card()), other.hears(one.card())];
+        let verdicts = [one.verdict_on(other.card()), other.verdict_on(one.card())];
         let signs = verdicts
             .iter()
             .filter(|it| **it <= Some(Verdict::Page))
@@ -326,9 +339,9 @@ fn of_two_clusters_at_most_one_goes_on_signing_r12() {
 }
 
 #[test]
-fn a_card_with_foreign_text_is_not_valid() {
+fn an_announcement_with_a_malformed_address_is_invalid() {
     let key = secret();
-    let card = One::new(OURS, &key, 10).card();
+    let card = TestCluster::new(OURS, &key, 10).card();
     assert!(card.is_valid());
     for address in ["", "a\nb:1", "$(x):1", "\u{1b}[2J:1", "`x`:1"] {
         let stored: Member =

@@ -11,11 +11,11 @@ use tezos::{ChainId, Level, PublicKeyHash};
 use super::Rivals;
 use super::rule::LocalCluster;
 use crate::cluster::not_handled;
-use crate::hello::card::{Card, Claim};
+use crate::hello::announcement::{Card, Claim};
 use crate::peers::transport::{CallError, RequestKind};
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Message {
+struct LegacyMessage {
     /// The id of the lost cluster.
     cluster: [u8; 16],
     /// The signed orders that the sender knows.
@@ -24,7 +24,7 @@ struct Message {
     stopped: Option<Vec<(PublicKeyHash, ChainId, Level)>>,
 }
 
-impl Message {
+impl LegacyMessage {
     /// Returns what a card says about one cluster.
     fn about(cluster: [u8; 16], card: &Card) -> Self {
         let levels = card
@@ -42,43 +42,49 @@ impl Message {
 
 impl Rivals {
     /// Sends the message to a node that has refused a card, and returns what its card would say.
-    pub(super) async fn call_earlier(&self, address: &str, key: Fingerprint) -> Option<Card> {
-        let lost = self.with_local_cluster(|local| local.lost(key).map(|(id, _)| id));
-        let own = self.card().await;
-        let body = codec::encode(&Message::about(lost.or(own.cluster)?, &own)).ok()?;
+    pub(super) async fn probe_legacy(&self, address: &str, key: Fingerprint) -> Option<Card> {
+        let lost = self.with_local_cluster(|local| local.lost_cluster_of(key).map(|(id, _)| id));
+        let own = self.own_announcement().await;
+        let body = codec::encode(&LegacyMessage::about(lost.or(own.cluster)?, &own)).ok()?;
         let (again, answer) = self.call_stranger(address, RequestKind::Stop, body).await?;
         // The first builds do not answer even this.
         let message = answer
             .ok()
             .and_then(|answer| codec::decode(&answer.body).ok());
-        (again == key).then(|| self.with_local_cluster(|local| self.as_card(local, key, message)))
+        (again == key)
+            .then(|| self.with_local_cluster(|local| self.translate_legacy(local, key, message)))
     }
 
-    pub(super) async fn answer_earlier(
+    pub(super) async fn answer_legacy(
         self: &Arc<Self>,
         key: Fingerprint,
         body: &[u8],
     ) -> Result<Vec<u8>, CallError> {
-        let message: Message = codec::decode(body).map_err(not_handled)?;
+        let message: LegacyMessage = codec::decode(body).map_err(not_handled)?;
         let cluster = message.cluster;
-        let card = self.with_local_cluster(|local| self.as_card(local, key, Some(message)));
+        let card =
+            self.with_local_cluster(|local| self.translate_legacy(local, key, Some(message)));
         self.on_announcement(key, card).await;
-        codec::encode(&Message::about(cluster, &self.card().await)).map_err(not_handled)
+        codec::encode(&LegacyMessage::about(
+            cluster,
+            &self.own_announcement().await,
+        ))
+        .map_err(not_handled)
     }
 
     /// A lost node that runs counts as if it had all keys, and reached the other lost nodes that run.
-    fn as_card(
+    fn translate_legacy(
         &self,
         local: &LocalCluster<'_>,
         sender: Fingerprint,
-        message: Option<Message>,
+        message: Option<LegacyMessage>,
     ) -> Card {
         let (mut card, mut signed) = (Card::default(), None);
         if let Some(message) = message {
             card.orders.insert(message.cluster, message.orders);
             signed = message.stopped;
         }
-        let Some((id, lost)) = local.lost(sender) else {
+        let Some((id, lost)) = local.lost_cluster_of(sender) else {
             return card;
         };
         let own = lost
@@ -97,10 +103,16 @@ impl Rivals {
             card.claims = claims.collect();
             return card;
         }
-        let running = self.own_cards(local).into_iter().filter(|met| {
-            met.card.stopped.is_empty() && local.lost(met.sender).is_some_and(|(of, _)| of == id)
+        let running = self.refresh_cache(local).into_iter().filter(|verified| {
+            verified.content.stopped.is_empty()
+                && local
+                    .lost_cluster_of(verified.sender)
+                    .is_some_and(|(of, _)| of == id)
         });
-        card.majority = running.map(|met| met.sender).chain([sender]).collect();
+        card.majority = running
+            .map(|verified| verified.sender)
+            .chain([sender])
+            .collect();
         // A backup has removed nodes without their keys.
         let voters = lost
             .nodes

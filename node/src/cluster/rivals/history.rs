@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Rivals;
 use crate::cluster::{Cluster, rotating_batch};
-use crate::hello::card::{Claim, LastSigned};
+use crate::hello::announcement::{Claim, LastSigned};
 use crate::hello::{SignatureRecord, SigningHistory};
 
 /// How often the file is written.
@@ -22,15 +22,15 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// How long a node calls the address of one that was removed, stopped or forgotten: 30 days. It counts minutes, because
 /// its clock may be wrong.
-const CALLED_MINUTES: u32 = 30 * 24 * 60;
+const PROBE_MINUTES: u32 = 30 * 24 * 60;
 
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct History {
     signed: BTreeMap<(PublicKeyHash, ChainId), ((LevelRound, Kind), SignatureRecord)>,
     called_minutes: BTreeMap<Member, u32>,
 }
 
-impl Memory {
+impl History {
     pub(super) fn load(data_dir: &DataDir) -> Self {
         let file = data_dir.last_signed().map(|bytes| {
             serde_json::from_slice(&bytes).unwrap_or_else(|_damaged| {
@@ -38,9 +38,9 @@ impl Memory {
                 SigningHistory::default()
             })
         });
-        let mut memory = Self::default();
-        memory.merge(file.unwrap_or_default());
-        memory
+        let mut history = Self::default();
+        history.merge(file.unwrap_or_default());
+        history
     }
 
     fn merge(&mut self, other: SigningHistory) {
@@ -75,7 +75,7 @@ impl Memory {
     }
 
     /// Adds the last signatures to claims.
-    pub(super) fn add_to(&self, claims: &mut [Claim]) {
+    pub(super) fn attach_signatures(&self, claims: &mut [Claim]) {
         for claim in claims {
             let known = claim
                 .chain
@@ -86,12 +86,12 @@ impl Memory {
 
     /// Returns whether a node that cannot return is still called.
     pub(super) fn is_called(&mut self, node: &Member) -> bool {
-        *self.called_minutes.entry(node.clone()).or_default() < CALLED_MINUTES
+        *self.called_minutes.entry(node.clone()).or_default() < PROBE_MINUTES
     }
 
     fn count_minute(&mut self) {
         for minutes in self.called_minutes.values_mut() {
-            *minutes = minutes.saturating_add(1).min(CALLED_MINUTES);
+            *minutes = minutes.saturating_add(1).min(PROBE_MINUTES);
         }
     }
 
@@ -114,9 +114,9 @@ impl SigningHistory {
 }
 
 /// Writes the file once a minute, and after the first signature of an era. Runs until it is aborted.
-pub(in crate::cluster) async fn keep(rivals: Arc<Rivals>) {
-    let memory = &rivals.memory;
-    let (mut written, mut minute) = (memory.lock().file(), Instant::now());
+pub(in crate::cluster) async fn save_history_periodically(rivals: Arc<Rivals>) {
+    let history = &rivals.history;
+    let (mut written, mut minute) = (history.lock().file(), Instant::now());
     let mut has_failed = false;
     loop {
         rivals
@@ -127,19 +127,19 @@ pub(in crate::cluster) async fn keep(rivals: Arc<Rivals>) {
         let is_due = minute.elapsed() >= MINUTE;
         if is_due {
             minute = Instant::now();
-            memory.lock().count_minute();
+            history.lock().count_minute();
         }
-        let file = memory.lock().file();
+        let file = history.lock().file();
         if is_due && (has_failed || file != written) || file.eras() != written.eras() {
-            (has_failed, written) = (!rivals.store_last_signed(), file);
+            (has_failed, written) = (!rivals.save_history(), file);
         }
     }
 }
 
 impl Rivals {
     /// Returns whether the file is up to date.
-    pub(in crate::cluster) fn store_last_signed(&self) -> bool {
-        let file = self.memory.lock().file();
+    pub(in crate::cluster) fn save_history(&self) -> bool {
+        let file = self.history.lock().file();
         let store = || {
             run_blocking(|| {
                 self.context
@@ -156,12 +156,12 @@ impl Rivals {
     /// Returns the records for the next hello. Sharing them keeps a new member from restarting the 30 days.
     pub(super) fn history_batch(&self) -> SigningHistory {
         let turn = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
-        let memory = self.memory.lock();
+        let history = self.history.lock();
         SigningHistory {
-            signed: rotating_batch(memory.signed.values(), turn)
+            signed: rotating_batch(history.signed.values(), turn)
                 .map(|(_, noted)| noted.clone())
                 .collect(),
-            called_minutes: rotating_batch(memory.called_minutes.iter(), turn)
+            called_minutes: rotating_batch(history.called_minutes.iter(), turn)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
         }
@@ -169,7 +169,7 @@ impl Rivals {
 
     /// Merges the batch from the hello of a trusted peer.
     pub(in crate::cluster) fn merge_history(&self, batch: SigningHistory) {
-        self.memory.lock().merge(batch);
+        self.history.lock().merge(batch);
     }
 }
 
@@ -185,7 +185,7 @@ impl Cluster {
         if self
             .0
             .rivals
-            .memory
+            .history
             .lock()
             .note(SignatureRecord { last, era })
         {
@@ -199,16 +199,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retired_node_is_called_for_30_days() {
-        let (mut memory, node) = (Memory::default(), Member::default());
+    fn a_retired_node_is_probed_for_30_days() {
+        let (mut history, node) = (History::default(), Member::default());
         let mut minutes = 0;
-        while memory.is_called(&node) && minutes < 100_000 {
-            memory.count_minute();
+        while history.is_called(&node) && minutes < 100_000 {
+            history.count_minute();
             minutes += 1;
         }
         assert_eq!(minutes, 43_200);
         let address = "10.0.0.2:7101".to_owned();
-        assert!(memory.is_called(&Member {
+        assert!(history.is_called(&Member {
             address: address.parse().unwrap(),
             ..node
         }));

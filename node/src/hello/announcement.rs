@@ -100,7 +100,7 @@ impl Card {
     }
 
     /// Merges the report of another fenced member into this fenced node's announcement.
-    pub(crate) fn add_stopped(&mut self, other: &Self) {
+    pub(crate) fn merge_fenced_report(&mut self, other: &Self) {
         for member in self.members.values() {
             if other.stopped.contains(&member.fingerprint) {
                 self.stopped.insert(member.fingerprint);

@@ -20,17 +20,17 @@ use rules::state::NodeStatus;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use super::{MEETING_TIME, Rivals};
+use super::{DISCOVERY_TIME, Rivals};
 use crate::cluster::not_handled;
 use crate::cluster::{Cluster, after};
-use crate::hello::card::{Card, Claim, NODES_MAX};
+use crate::hello::announcement::{Card, Claim, NODES_MAX};
 use crate::peers::tls_transport;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 use crate::request::SignerRequest;
 use crate::request::reply::Reply;
 
 /// The time between two calls to one address.
-const CALL_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is aborted.
 pub(in crate::cluster) async fn run(cluster: Cluster) {
@@ -52,7 +52,7 @@ async fn call_all(cluster: &Cluster) {
         let mut before = std::mem::take(&mut calls);
         for address in rivals.addresses() {
             let call = before.remove(&address).unwrap_or_else(|| {
-                tasks.spawn(within(Arc::clone(rivals).keep_calling(address.clone())))
+                tasks.spawn(within(Arc::clone(rivals).probe_repeatedly(address.clone())))
             });
             calls.insert(address, call);
         }
@@ -76,10 +76,10 @@ async fn commit(cluster: &Cluster) {
         .interval(rivals.context.times.heartbeat);
     loop {
         tick.tick().await;
-        let mut commands: Vec<_> = rivals.with_cards(|local, _| {
-            let cards = rivals.own_cards(local).into_iter();
+        let mut commands: Vec<_> = rivals.with_announcements(|local, _| {
+            let cards = rivals.refresh_cache(local).into_iter();
             cards
-                .filter_map(|met| local.handover(met.sender, &met.card))
+                .filter_map(|verified| local.handover(verified.sender, &verified.content))
                 .collect()
         });
         commands.extend(cluster.sign_order().await);
@@ -171,15 +171,15 @@ impl Rivals {
             removed.chain(stopped).collect::<Vec<_>>()
         });
         if !mutant::active(Mutant::StoppedNodesNotCalled) {
-            let mut memory = self.memory.lock();
-            let called = retired.into_iter().filter(|node| memory.is_called(node));
+            let mut history = self.history.lock();
+            let called = retired.into_iter().filter(|node| history.is_called(node));
             all.extend(called.map(|node| node.address));
         }
         all.difference(&taken).cloned().collect()
     }
 
     /// Returns a card that only names the cluster and its members.
-    pub(super) fn bare_card(&self) -> Card {
+    pub(super) fn basic_announcement(&self) -> Card {
         let view = self.context.view.borrow();
         let records = self.context.data_dir.peer_records();
         let members = view
@@ -195,13 +195,13 @@ impl Rivals {
     }
 
     /// Returns the card of this node. One that is stopping has it only after it has stopped.
-    pub(super) async fn card(&self) -> Card {
-        if self.order.get().is_some() {
-            let mut last = self.last_card.subscribe();
+    pub(super) async fn own_announcement(&self) -> Card {
+        if self.fencing_order.get().is_some() {
+            let mut last = self.final_announcement.subscribe();
             let last = last.wait_for(Option::is_some).await;
             return last.ok().and_then(|card| card.clone()).unwrap_or_default();
         }
-        let mut card = self.bare_card();
+        let mut card = self.basic_announcement();
         {
             let view = self.context.view.borrow();
             let reached = view.responding_voters(&self.context.times);
@@ -218,12 +218,12 @@ impl Rivals {
             card.orders = orders.take(NODES_MAX).collect();
             card.claims = Claim::all(local.state);
         });
-        self.memory.lock().add_to(&mut card.claims);
+        self.history.lock().attach_signatures(&mut card.claims);
         card
     }
 
     /// Calls an address once a second, or twice if a lost node is missing there.
-    pub(super) async fn keep_calling(self: Arc<Self>, address: Address) {
+    pub(super) async fn probe_repeatedly(self: Arc<Self>, address: Address) {
         loop {
             let missing = self.with_local_cluster(|local| {
                 let mut nodes = local.lost_clusters().flat_map(|(_, lost)| lost.missing());
@@ -231,17 +231,17 @@ impl Rivals {
                     .find(|(_, node)| node.address == address)
                     .map(|(_, node)| node.fingerprint)
             });
-            let pause = missing.map_or(CALL_INTERVAL, |_| self.context.times.hello_interval);
-            tokio::join!(self.exchange_cards(&address, missing), sleep(pause));
+            let pause = missing.map_or(PROBE_INTERVAL, |_| self.context.times.hello_interval);
+            tokio::join!(self.probe(&address, missing), sleep(pause));
         }
     }
 
-    async fn exchange_cards(
+    async fn probe(
         self: &Arc<Self>,
         address: &Address,
         missing: Option<Fingerprint>,
     ) -> Option<()> {
-        let body = codec::encode(&self.card().await).ok()?;
+        let body = codec::encode(&self.own_announcement().await).ok()?;
         let hear = async |key, card| {
             let address = address.to_owned();
             self.on_announcement(key, Card { address, ..card }).await;
@@ -256,12 +256,12 @@ impl Rivals {
             None
         };
         // At the same time, because a lost node of 0.6.0 waits only two seconds for its order.
-        let earlier = async { missing.zip(self.call_earlier(address, missing?).await) };
-        let (key, card) = match tokio::join!(refused, earlier) {
+        let legacy = async { missing.zip(self.probe_legacy(address, missing?).await) };
+        let (key, card) = match tokio::join!(refused, legacy) {
             (refused, Some((key, card))) if refused.is_some() || !card.stopped.is_empty() => {
                 (key, card)
             }
-            (refused, _) => (refused?, self.call_earlier(address, refused?).await?),
+            (refused, _) => (refused?, self.probe_legacy(address, refused?).await?),
         };
         hear(key, card).await;
         Some(())
@@ -280,18 +280,18 @@ impl Rivals {
         let message = PeerMessage { boot, body };
         let request = PeerRequest { kind, message };
         transport
-            .call_stranger(address, request, MEETING_TIME)
+            .call_stranger(address, request, DISCOVERY_TIME)
             .await
     }
 
     /// Answers a node that has this key, and need not be a member.
-    pub(in crate::cluster) async fn answer_stranger(
+    pub(in crate::cluster) async fn answer_probe(
         self: &Arc<Self>,
         (key, ip): (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> Result<Vec<u8>, CallError> {
         if request.kind == RequestKind::Stop {
-            return self.answer_earlier(key, &request.message.body).await;
+            return self.answer_legacy(key, &request.message.body).await;
         }
         let mut card = read(&request.message.body)?;
         // An operator may have to block the sender, so its own word does not count.
@@ -299,7 +299,7 @@ impl Rivals {
             card.address = SocketAddr::new(ip.to_canonical(), card.address.port()).into();
         }
         self.on_announcement(key, card).await;
-        codec::encode(&self.card().await).map_err(not_handled)
+        codec::encode(&self.own_announcement().await).map_err(not_handled)
     }
 }
 
