@@ -19,9 +19,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::raft_node::RaftNode;
-use super::rivals::DISCOVERY_TIME;
 use super::{Context, View, not_handled};
 use crate::config::plus_round_trips;
+use crate::hello::announcement::DISCOVERY_TIME;
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::transport::CallError;

@@ -53,13 +53,13 @@ impl PeerService for Weak<Inner> {
 
     fn meet(
         &self,
-        stranger: (Fingerprint, Option<IpAddr>),
+        (sender, ip): (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let node = running(self);
         Box::pin(async move {
             let node = node?;
-            let body = node.rivals.answer_probe(stranger, request).await?;
+            let body = node.rivals.answer_probe(sender, ip, request).await?;
             let boot = node.context.data_dir.boot();
             Ok(PeerMessage { boot, body })
         })

@@ -24,9 +24,10 @@ pub(super) struct RaftNode {
     pub(super) replica: Replica,
     pub(super) log: Log,
     pub(super) reader: StateReader,
-    /// The state that results from every entry that was in the log at startup, committed or not,
-    /// and the index of the last of those entries.
-    pub(super) at_start: (State, u64),
+    /// The state after every entry that was in the log at startup, committed or not.
+    pub(super) startup_state: State,
+    /// The index of the last of those entries.
+    pub(super) startup_index: u64,
     /// Whether competing clusters have had time to announce themselves. Until then, this node
     /// doesn't stand for election.
     pub(super) discovery_finished: AtomicBool,

@@ -257,7 +257,8 @@ impl Cluster {
             replica,
             log,
             reader,
-            at_start: (startup_state, startup_index),
+            startup_state,
+            startup_index,
             discovery_finished: AtomicBool::new(!needs_discovery),
             reached_quorum_at: OnceLock::new(),
         })

@@ -2,6 +2,7 @@
 //! the same key. `cluster::rivals` sends and evaluates them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rules::lost_cluster::Orders;
 use rules::member::{Fingerprint, Member};
@@ -10,6 +11,12 @@ use rules::state::{Chains, EnrolledKey, State};
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};
+
+use crate::config::{RTT_MAX, plus_round_trips};
+
+/// The time within which a node hears from every node that is probing it. A probe takes three round
+/// trips, and the latency between two clusters is unknown, so this assumes the worst.
+pub(crate) const DISCOVERY_TIME: Duration = plus_round_trips(Duration::from_secs(2), 3, RTT_MAX);
 
 /// The maximum number of members, and of fencing orders, in an announcement.
 pub(crate) const NODES_MAX: usize = 32;
@@ -97,6 +104,13 @@ impl Card {
                 .find(|claim| claim.key == key && claim.chain == chain)
         };
         find(chain).or_else(|| find(None))
+    }
+
+    /// Returns the highest watermark level that the sender reports for each key and chain.
+    pub(crate) fn highest_levels(&self) -> impl Iterator<Item = (PublicKeyHash, ChainId, Level)> {
+        self.claims
+            .iter()
+            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)))
     }
 
     /// Merges the report of another fenced member into this fenced node's announcement.

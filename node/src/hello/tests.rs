@@ -96,7 +96,7 @@ fn golden_values() -> Extensions {
         is_new: false,
         last: None,
     };
-    let card = Card {
+    let announcement = Card {
         cluster: Some([7; 16]),
         address: member.address.clone(),
         members: [(1, member.clone())].into(),
@@ -137,7 +137,7 @@ fn golden_values() -> Extensions {
         stuck: true,
         announcements: vec![Arc::new(VerifiedAnnouncement {
             sender: member.fingerprint,
-            content: card,
+            content: announcement,
         })],
         signing_history: Some(SigningHistory {
             signed: vec![SignatureRecord { last, era: 4 }],

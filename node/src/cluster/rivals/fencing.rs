@@ -1,7 +1,8 @@
-//! Stops this node permanently, because another cluster has recovered its keys.
+//! Carries out a fencing order: shuts this node down permanently, because another cluster has taken
+//! over its keys through recovery.
 //!
-//! **Invariant:** a node first stops, and then reads what it has signed. A majority has stored each signature, so
-//! the reports of any majority cover them all.
+//! **Invariant:** a node stops Raft before it reads what it may have signed, so its report is
+//! final. A quorum authorized each signature, so the reports of any quorum cover them all.
 
 use std::sync::Arc;
 
@@ -13,11 +14,11 @@ use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use tokio::time::{sleep, timeout};
 
-use super::{DISCOVERY_TIME, Rivals};
+use super::Rivals;
 use crate::cluster::Cluster;
 use crate::cluster::raft_node::RaftNode;
 use crate::exit::{Exit, ExitError};
-use crate::hello::announcement::{Card, Claim};
+use crate::hello::announcement::{Card, Claim, DISCOVERY_TIME};
 
 impl Cluster {
     /// Returns whether this node can never sign again, although its process still runs.
@@ -32,74 +33,97 @@ impl Cluster {
 }
 
 impl Rivals {
-    /// Returns whether this node has an order to stop. It then refuses all requests of its peers.
+    /// Returns whether this node has accepted a fencing order, and must reject its peers' requests.
     pub(in crate::cluster) fn is_fenced(&self) -> bool {
         self.fencing_order.get().is_some() && !mutant::active(Mutant::ReportsBeforeStop)
     }
 
-    pub(super) fn begin_fencing(self: &Arc<Self>, fencing_order: Orders) {
-        if let Some(raft_node) = self.context.raft_node.get()
-            && self.fencing_order.set(fencing_order.clone()).is_ok()
-        {
-            // In a task, because the sender of the order may hang up.
-            self.context
-                .spawn(Arc::clone(self).fence(Arc::clone(raft_node), fencing_order));
-        }
+    /// Starts shutting down in response to a verified order. Later orders have no effect.
+    pub(super) fn begin_fencing(self: &Arc<Self>, order: Orders) {
+        let Some(raft_node) = self.context.raft_node.get() else {
+            return;
+        };
+        let Ok(()) = self.fencing_order.set(order.clone()) else {
+            return;
+        };
+
+        // Use a separate task, so that the shutdown continues even if the sender disconnects.
+        self.context
+            .spawn(Arc::clone(self).fence(Arc::clone(raft_node), order));
     }
 
-    async fn fence(self: Arc<Self>, raft_node: Arc<RaftNode>, fencing_order: Orders) {
+    async fn fence(self: Arc<Self>, raft_node: Arc<RaftNode>, order: Orders) {
         tracing::error!("another cluster has recovered the keys of this one, so this node stops");
         self.context.retire(ClusterState::Removed);
-        if self.is_fenced() {
+        if !mutant::active(Mutant::ReportsBeforeStop) {
             self.leader_monitor.block_appends().await;
             raft_node.raft.shutdown().await.ok();
         }
-        let mut card = Card {
-            orders: [(raft_node.binding.cluster_id, fencing_order)].into(),
+
+        let report = self.final_report(&raft_node, order);
+        let probes = join_all(
+            report
+                .members
+                .values()
+                .filter(|member| member.address != self.context.address)
+                .map(|member| Arc::clone(&self).probe_repeatedly(member.address.clone())),
+        );
+        self.final_announcement.send_replace(Some(report));
+
+        // Stay up long enough to pass the order on to our peers, and for the new cluster to collect
+        // the reports. The sleep covers a node that has no peers to probe.
+        drop(tokio::join!(
+            timeout(DISCOVERY_TIME, probes),
+            sleep(DISCOVERY_TIME)
+        ));
+
+        let message = format!(
+            "another cluster has recovered the keys of this one, and signs with them; leave this \
+             node stopped, or {CREATE_AGAIN}"
+        );
+        self.context.stop(ExitError::new(Exit::Identity, message));
+    }
+
+    /// Returns an announcement with the order and the highest levels in this node's log.
+    fn final_report(&self, raft_node: &RaftNode, order: Orders) -> Card {
+        let mut report = Card {
+            orders: [(raft_node.binding.cluster_id, order)].into(),
             ..self.basic_announcement()
         };
-        // On a full disk, for example, it may start again. It then gets the order again.
+
+        // Claim to be fenced only if that was persisted. Otherwise, for example with a full disk,
+        // this node could start again, so the new cluster must keep sending the order.
         if let Ok((state, _)) = raft_node.reader.with_whole_log(&raft_node.log)
             && self.context.data_dir.cluster() == ClusterState::Removed
         {
-            card.stopped.insert(self.context.data_dir.fingerprint());
+            report.stopped.insert(self.context.data_dir.fingerprint());
             if !mutant::active(Mutant::HandoverEmpty) {
-                card.claims = Claim::all(&state);
-                self.history.lock().attach_signatures(&mut card.claims);
+                report.claims = Claim::all(&state);
+                self.history.lock().attach_signatures(&mut report.claims);
             }
         }
+
         if mutant::active(Mutant::OrderNotPassedOn) {
-            card.orders.clear();
+            report.orders.clear();
         }
-        let members = card
-            .members
-            .values()
-            .filter(|it| it.address != self.context.address);
-        let calls =
-            members.map(|member| Arc::clone(&self).probe_repeatedly(member.address.clone()));
-        let calls = join_all(calls);
-        self.final_announcement.send_replace(Some(card));
-        // Its members get the order, and the new cluster gets their reports.
-        drop(tokio::join!(
-            timeout(DISCOVERY_TIME, calls),
-            sleep(DISCOVERY_TIME)
-        ));
-        let what = format!(
-            "another cluster has recovered the keys of this one, and signs with them; leave this node \
-             stopped, or {CREATE_AGAIN}"
-        );
-        self.context.stop(ExitError::new(Exit::Identity, what));
+        report
     }
 
-    /// Adds the report of a member to that of this node. The new cluster may not reach that member.
-    pub(super) async fn on_announcement_when_fenced(&self, sender: Fingerprint, card: &Card) {
-        let own = self.own_announcement().await;
-        let is_member = own.members.values().any(|it| it.fingerprint == sender);
-        if is_member && !own.stopped.is_empty() && !card.stopped.is_empty() {
-            let add = |own: &mut Option<Card>| {
-                own.iter_mut().for_each(|own| own.merge_fenced_report(card))
-            };
-            self.final_announcement.send_modify(add);
+    /// Merges a fenced peer's report into ours, because the new cluster may not reach that peer.
+    pub(super) async fn on_announcement_when_fenced(&self, sender: Fingerprint, theirs: &Card) {
+        let ours = self.own_announcement().await;
+        let is_member = ours
+            .members
+            .values()
+            .any(|member| member.fingerprint == sender);
+        if !is_member || ours.stopped.is_empty() || theirs.stopped.is_empty() {
+            return;
         }
+
+        self.final_announcement.send_modify(|report| {
+            if let Some(report) = report {
+                report.merge_fenced_report(theirs);
+            }
+        });
     }
 }

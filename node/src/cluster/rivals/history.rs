@@ -1,6 +1,10 @@
-//! Remembers the last signature of each key, and how long retired nodes were called, in `last-signed.json`.
+//! Maintains `last-signed.json`: each key's latest signature, which serves as proof against a
+//! competing cluster, and how long each retired node has been probed.
 //!
-//! **Invariant:** this file never allows a signature. Without it, a node only has less to show.
+//! Nodes share these records in their hellos, so that any of them can present the proof.
+//!
+//! **Invariant:** this file never authorizes a signature. A node that loses it only has less
+//! evidence to present.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,180 +21,200 @@ use crate::cluster::{Cluster, rotating_batch};
 use crate::hello::announcement::{Claim, LastSigned};
 use crate::hello::{SignatureRecord, SigningHistory};
 
-/// How often the file is written.
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// How long a node calls the address of one that was removed, stopped or forgotten: 30 days. It counts minutes, because
-/// its clock may be wrong.
+/// How long to keep probing a node that was removed, fenced or forgotten. The 30 days are counted
+/// in minutes of uptime, because the wall clock could be wrong.
 const PROBE_MINUTES: u32 = 30 * 24 * 60;
 
+/// The in-memory form of [`SigningHistory`].
 #[derive(Debug, Default)]
 pub(super) struct History {
-    signed: BTreeMap<(PublicKeyHash, ChainId), ((LevelRound, Kind), SignatureRecord)>,
-    called_minutes: BTreeMap<Member, u32>,
+    signatures: BTreeMap<(PublicKeyHash, ChainId), LatestSignature>,
+    probed_minutes: BTreeMap<Member, u32>,
+}
+
+#[derive(Debug)]
+struct LatestSignature {
+    /// Decoded from the message, to determine which of two signatures is later.
+    position: (LevelRound, Kind),
+    record: SignatureRecord,
 }
 
 impl History {
     pub(super) fn load(data_dir: &DataDir) -> Self {
-        let file = data_dir.last_signed().map(|bytes| {
-            serde_json::from_slice(&bytes).unwrap_or_else(|_damaged| {
-                tracing::warn!(file = "last-signed.json", "ignoring a damaged file");
-                SigningHistory::default()
-            })
-        });
         let mut history = Self::default();
-        history.merge(file.unwrap_or_default());
+        if let Some(bytes) = data_dir.last_signed() {
+            match serde_json::from_slice(&bytes) {
+                Ok(saved) => history.merge(saved),
+                Err(_) => tracing::warn!(file = "last-signed.json", "ignoring a damaged file"),
+            }
+        }
         history
     }
 
     fn merge(&mut self, other: SigningHistory) {
         for (node, minutes) in other.called_minutes {
-            let known = self.called_minutes.entry(node).or_default();
+            let known = self.probed_minutes.entry(node).or_default();
             *known = minutes.max(*known);
         }
-        for noted in other.signed {
-            self.note(noted);
+        for record in other.signed {
+            self.insert(record);
         }
     }
 
-    /// Keeps a signature if it is the last one. Returns whether it is the first of its era.
-    fn note(&mut self, noted: SignatureRecord) -> bool {
-        let Some(message) = noted.last.message() else {
+    /// Keeps a signature if it is the latest for its key and chain. Returns whether it is the first
+    /// of its [era](SignatureRecord::era).
+    fn insert(&mut self, record: SignatureRecord) -> bool {
+        let Some(message) = record.last.message() else {
             return false;
         };
-        let (name, place) = (
-            (noted.last.key, message.chain()),
-            (message.level_round(), message.kind()),
-        );
-        let before = self
-            .signed
-            .get(&name)
-            .map(|(place, noted)| (*place, noted.era));
-        if before.is_some_and(|(before, _)| before >= place) {
+        let key_and_chain = (record.last.key, message.chain());
+        let position = (message.level_round(), message.kind());
+
+        let previous = self.signatures.get(&key_and_chain);
+        if previous.is_some_and(|previous| previous.position >= position) {
             return false;
         }
-        let is_first = before.is_none_or(|(_, era)| era != noted.era);
-        self.signed.insert(name, (place, noted));
-        is_first
+
+        let starts_era = previous.is_none_or(|previous| previous.record.era != record.era);
+        self.signatures
+            .insert(key_and_chain, LatestSignature { position, record });
+        starts_era
     }
 
-    /// Adds the last signatures to claims.
     pub(super) fn attach_signatures(&self, claims: &mut [Claim]) {
         for claim in claims {
-            let known = claim
+            claim.last = claim
                 .chain
-                .and_then(|chain| self.signed.get(&(claim.key, chain)));
-            claim.last = known.map(|(_, noted)| noted.last.clone());
+                .and_then(|chain| self.signatures.get(&(claim.key, chain)))
+                .map(|latest| latest.record.last.clone());
         }
     }
 
-    /// Returns whether a node that cannot return is still called.
-    pub(super) fn is_called(&mut self, node: &Member) -> bool {
-        *self.called_minutes.entry(node.clone()).or_default() < PROBE_MINUTES
+    /// Starts counting minutes for a retired node, unless they are already being counted.
+    pub(super) fn track_retired(&mut self, node: &Member) {
+        self.probed_minutes.entry(node.clone()).or_default();
+    }
+
+    pub(super) fn should_probe(&self, node: &Member) -> bool {
+        self.probed_minutes
+            .get(node)
+            .is_none_or(|minutes| *minutes < PROBE_MINUTES)
     }
 
     fn count_minute(&mut self) {
-        for minutes in self.called_minutes.values_mut() {
+        for minutes in self.probed_minutes.values_mut() {
             *minutes = minutes.saturating_add(1).min(PROBE_MINUTES);
         }
     }
 
-    fn file(&self) -> SigningHistory {
+    fn snapshot(&self) -> SigningHistory {
         SigningHistory {
             signed: self
-                .signed
+                .signatures
                 .values()
-                .map(|(_, noted)| noted.clone())
+                .map(|latest| latest.record.clone())
                 .collect(),
-            called_minutes: self.called_minutes.clone().into_iter().collect(),
+            called_minutes: self.probed_minutes.clone().into_iter().collect(),
         }
     }
 }
 
-impl SigningHistory {
-    fn eras(&self) -> BTreeSet<(PublicKeyHash, u64)> {
-        self.signed.iter().map(|it| (it.last.key, it.era)).collect()
-    }
-}
-
-/// Writes the file once a minute, and after the first signature of an era. Runs until it is aborted.
+/// Saves changes to the history once a minute. Runs until it is aborted.
 pub(in crate::cluster) async fn save_history_periodically(rivals: Arc<Rivals>) {
-    let history = &rivals.history;
-    let (mut written, mut minute) = (history.lock().file(), Instant::now());
-    let mut has_failed = false;
+    let context = &rivals.context;
+    let mut saved = rivals.history.lock().snapshot();
+    let mut minute_started = Instant::now();
+    let mut save_failed = false;
+
     loop {
-        rivals
-            .context
-            .ticker
-            .next(rivals.context.times.hello_interval)
-            .await;
-        let is_due = minute.elapsed() >= MINUTE;
-        if is_due {
-            minute = Instant::now();
-            history.lock().count_minute();
+        context.ticker.next(context.times.hello_interval).await;
+        let minute_has_passed = minute_started.elapsed() >= MINUTE;
+        if minute_has_passed {
+            minute_started = Instant::now();
+            rivals.history.lock().count_minute();
         }
-        let file = history.lock().file();
-        if is_due && (has_failed || file != written) || file.eras() != written.eras() {
-            (has_failed, written) = (!rivals.save_history(), file);
+
+        // The first signature of an era is saved right away, because it is the proof against every
+        // disk image from before that era.
+        let current = rivals.history.lock().snapshot();
+        let is_due = minute_has_passed && (save_failed || current != saved);
+        if is_due || eras(&current) != eras(&saved) {
+            save_failed = !rivals.save_history();
+            saved = current;
         }
     }
+}
+
+fn eras(history: &SigningHistory) -> BTreeSet<(PublicKeyHash, u64)> {
+    history
+        .signed
+        .iter()
+        .map(|record| (record.last.key, record.era))
+        .collect()
 }
 
 impl Rivals {
-    /// Returns whether the file is up to date.
+    /// Writes the history to disk, unless it is empty. Logs an error and returns `false` on
+    /// failure.
     pub(in crate::cluster) fn save_history(&self) -> bool {
-        let file = self.history.lock().file();
-        let store = || {
-            run_blocking(|| {
-                self.context
-                    .data_dir
-                    .store_last_signed(&serde_json::to_vec(&file)?)
-            })
-        };
-        file == SigningHistory::default()
-            || store()
-                .inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures"))
-                .is_ok()
+        let snapshot = self.history.lock().snapshot();
+        if snapshot == SigningHistory::default() {
+            return true;
+        }
+
+        let result = run_blocking(|| {
+            let json = serde_json::to_vec(&snapshot)?;
+            self.context.data_dir.store_last_signed(&json)
+        });
+        if let Err(error) = &result {
+            tracing::warn!(%error, "cannot store the last signatures");
+        }
+        result.is_ok()
     }
 
-    /// Returns the records for the next hello. Sharing them keeps a new member from restarting the 30 days.
+    /// Returns the records for the next hello. They include the probed minutes, so that a new
+    /// member doesn't restart the 30 days.
     pub(super) fn history_batch(&self) -> SigningHistory {
-        let turn = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
+        let round = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
         let history = self.history.lock();
         SigningHistory {
-            signed: rotating_batch(history.signed.values(), turn)
-                .map(|(_, noted)| noted.clone())
+            signed: rotating_batch(history.signatures.values(), round)
+                .map(|latest| latest.record.clone())
                 .collect(),
-            called_minutes: rotating_batch(history.called_minutes.iter(), turn)
+            called_minutes: rotating_batch(history.probed_minutes.iter(), round)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
         }
     }
 
-    /// Merges the batch from the hello of a trusted peer.
+    /// Merges the records from a trusted peer's hello.
     pub(in crate::cluster) fn merge_history(&self, batch: SigningHistory) {
         self.history.lock().merge(batch);
     }
 }
 
 impl Cluster {
-    /// Remembers a signature that was released, to show it to other clusters.
+    /// Records a released signature, so that it can be announced to other clusters.
     pub(crate) fn note_signed(&self, last: LastSigned) {
-        let era = self.replica().and_then(|replica| {
-            let state = replica.state();
-            let nodes = u64::try_from(state.nodes.len()).ok()?;
-            state.keys.get(&last.key)?.generation.checked_add(nodes)
-        });
-        let era = era.unwrap_or_default();
-        if self
-            .0
-            .rivals
-            .history
-            .lock()
-            .note(SignatureRecord { last, era })
-        {
-            self.0.rivals.news.notify_one();
+        let rivals = &self.0.rivals;
+        let era = self.current_era(&last.key).unwrap_or_default();
+        let starts_era = rivals.history.lock().insert(SignatureRecord { last, era });
+        if starts_era {
+            rivals.news.notify_one();
         }
+    }
+
+    /// Returns a number that increases whenever `key` is changed or a node is added.
+    fn current_era(&self, key: &PublicKeyHash) -> Option<u64> {
+        let state = self.replica()?.state();
+        let nodes_ever_added = u64::try_from(state.nodes.len()).ok()?;
+        state
+            .keys
+            .get(key)?
+            .generation
+            .checked_add(nodes_ever_added)
     }
 }
 
@@ -200,17 +224,24 @@ mod tests {
 
     #[test]
     fn a_retired_node_is_probed_for_30_days() {
-        let (mut history, node) = (History::default(), Member::default());
+        let mut history = History::default();
+        let node = Member::default();
+        history.track_retired(&node);
+
         let mut minutes = 0;
-        while history.is_called(&node) && minutes < 100_000 {
+        while history.should_probe(&node) && minutes < 100_000 {
             history.count_minute();
+            // The probing loop repeats this call, which must not restart the count.
+            history.track_retired(&node);
             minutes += 1;
         }
         assert_eq!(minutes, 43_200);
-        let address = "10.0.0.2:7101".to_owned();
-        assert!(history.is_called(&Member {
-            address: address.parse().unwrap(),
+
+        let moved = Member {
+            address: "10.0.0.2:7101".parse().unwrap(),
             ..node
-        }));
+        };
+        history.track_retired(&moved);
+        assert!(history.should_probe(&moved));
     }
 }

@@ -1,5 +1,10 @@
-//! Talks to nodes up to 0.6.0. They have no cards, only one message about a lost cluster.
+//! Speaks the fencing protocol of versions up to 0.6.0.
+//!
+//! Those versions have no announcements, only a single message about a *lost cluster*: one that has
+//! been replaced through recovery. This module translates between the two, so that the same rules
+//! apply to every version.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raft_store::codec;
@@ -16,111 +21,131 @@ use crate::peers::transport::{CallError, RequestKind};
 
 #[derive(Debug, Deserialize, Serialize)]
 struct LegacyMessage {
-    /// The id of the lost cluster.
+    /// The ID of the lost cluster.
     cluster: [u8; 16],
-    /// The signed orders that the sender knows.
+    /// The fencing orders that the sender knows for that cluster.
     orders: Orders,
     /// The highest level of each key on each chain, if the sender can never sign again.
     stopped: Option<Vec<(PublicKeyHash, ChainId, Level)>>,
 }
 
 impl LegacyMessage {
-    /// Returns what a card says about one cluster.
-    fn about(cluster: [u8; 16], card: &Card) -> Self {
-        let levels = card
-            .claims
-            .iter()
-            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
-        let has_stopped = card.cluster == Some(cluster) && !card.stopped.is_empty();
+    /// Extracts what an announcement says about `cluster`.
+    fn about(cluster: [u8; 16], announcement: &Card) -> Self {
+        let is_fenced = announcement.cluster == Some(cluster) && !announcement.stopped.is_empty();
+        let stopped = if is_fenced {
+            Some(announcement.highest_levels().collect())
+        } else {
+            None
+        };
+
         Self {
             cluster,
-            orders: card.orders.get(&cluster).cloned().unwrap_or_default(),
-            stopped: has_stopped.then(|| levels.collect()),
+            orders: announcement
+                .orders
+                .get(&cluster)
+                .cloned()
+                .unwrap_or_default(),
+            stopped,
         }
     }
 }
 
 impl Rivals {
-    /// Sends the message to a node that has refused a card, and returns what its card would say.
-    pub(super) async fn probe_legacy(&self, address: &str, key: Fingerprint) -> Option<Card> {
-        let lost = self.with_local_cluster(|local| local.lost_cluster_of(key).map(|(id, _)| id));
-        let own = self.own_announcement().await;
-        let body = codec::encode(&LegacyMessage::about(lost.or(own.cluster)?, &own)).ok()?;
-        let (again, answer) = self.call_stranger(address, RequestKind::Stop, body).await?;
-        // The first builds do not answer even this.
-        let message = answer
+    /// Exchanges legacy messages with the node `expected` at `address`, and returns its reply as an
+    /// announcement.
+    pub(super) async fn probe_legacy(&self, address: &str, expected: Fingerprint) -> Option<Card> {
+        // Either that node's cluster is lost, or we are asking whether our own is.
+        let lost =
+            self.with_local_cluster(|local| local.lost_cluster_of(expected).map(|(id, _)| id));
+        let ours = self.own_announcement().await;
+        let request = LegacyMessage::about(lost.or(ours.cluster)?, &ours);
+        let body = codec::encode(&request).ok()?;
+
+        let (sender, response) = self.call_stranger(address, RequestKind::Stop, body).await?;
+        if sender != expected {
+            return None;
+        }
+
+        // The earliest builds reject this request too, which still shows that they are running.
+        let reply = response
             .ok()
-            .and_then(|answer| codec::decode(&answer.body).ok());
-        (again == key)
-            .then(|| self.with_local_cluster(|local| self.translate_legacy(local, key, message)))
+            .and_then(|response| codec::decode(&response.body).ok());
+        Some(self.with_local_cluster(|local| self.translate_legacy(local, sender, reply)))
     }
 
     pub(super) async fn answer_legacy(
         self: &Arc<Self>,
-        key: Fingerprint,
+        sender: Fingerprint,
         body: &[u8],
     ) -> Result<Vec<u8>, CallError> {
         let message: LegacyMessage = codec::decode(body).map_err(not_handled)?;
         let cluster = message.cluster;
-        let card =
-            self.with_local_cluster(|local| self.translate_legacy(local, key, Some(message)));
-        self.on_announcement(key, card).await;
-        codec::encode(&LegacyMessage::about(
-            cluster,
-            &self.own_announcement().await,
-        ))
-        .map_err(not_handled)
+        let announcement =
+            self.with_local_cluster(|local| self.translate_legacy(local, sender, Some(message)));
+        self.on_announcement(sender, announcement).await;
+
+        let reply = LegacyMessage::about(cluster, &self.own_announcement().await);
+        codec::encode(&reply).map_err(not_handled)
     }
 
-    /// A lost node that runs counts as if it had all keys, and reached the other lost nodes that run.
+    /// Builds the announcement that a current version would have sent in place of `message`.
     fn translate_legacy(
         &self,
         local: &LocalCluster<'_>,
         sender: Fingerprint,
         message: Option<LegacyMessage>,
     ) -> Card {
-        let (mut card, mut signed) = (Card::default(), None);
+        let mut announcement = Card::default();
+        let mut final_levels = None;
         if let Some(message) = message {
-            card.orders.insert(message.cluster, message.orders);
-            signed = message.stopped;
+            announcement.orders.insert(message.cluster, message.orders);
+            final_levels = message.stopped;
         }
-        let Some((id, lost)) = local.lost_cluster_of(sender) else {
-            return card;
+
+        let Some((cluster, lost)) = local.lost_cluster_of(sender) else {
+            return announcement;
         };
-        let own = lost
+        announcement.cluster = Some(cluster);
+        if let Some(node) = lost
             .nodes
             .values()
-            .find(|it| it.member.fingerprint == sender);
-        card.address = own.map(|it| it.member.address.clone()).unwrap_or_default();
-        (card.cluster, card.claims) = (Some(id), Claim::all(local.state));
-        if let Some(signed) = signed {
-            card.stopped.insert(sender);
-            let claims = signed.into_iter().filter_map(|(key, chain, level)| {
-                let ours = Claim::of(key, local.state.keys.get(&key)?, Some(chain))?;
-                let highest = Some(level);
-                Some(Claim { highest, ..ours })
-            });
-            card.claims = claims.collect();
-            return card;
+            .find(|node| node.member.fingerprint == sender)
+        {
+            announcement.address = node.member.address.clone();
         }
-        let running = self.refresh_cache(local).into_iter().filter(|verified| {
-            verified.content.stopped.is_empty()
-                && local
-                    .lost_cluster_of(verified.sender)
-                    .is_some_and(|(of, _)| of == id)
-        });
-        card.majority = running
-            .map(|verified| verified.sender)
-            .chain([sender])
-            .collect();
-        // A backup has removed nodes without their keys.
-        let voters = lost
+
+        if let Some(final_levels) = final_levels {
+            announcement.stopped.insert(sender);
+            for (key, chain, level) in final_levels {
+                if let Some(mut claim) = local.claim(key, Some(chain)) {
+                    claim.highest = Some(level);
+                    announcement.claims.push(claim);
+                }
+            }
+            return announcement;
+        }
+
+        // The node is still running, so assume the worst: that it has all of our keys, and can
+        // reach every other running node of its cluster.
+        announcement.claims = Claim::all(local.state);
+        let mut running = BTreeSet::from([sender]);
+        for other in self.refresh_cache(local) {
+            let its_cluster = local.lost_cluster_of(other.sender).map(|(id, _)| id);
+            if other.content.stopped.is_empty() && its_cluster == Some(cluster) {
+                running.insert(other.sender);
+            }
+        }
+
+        // A backup also lists removed nodes, but without their node keys.
+        let voter_count = lost
             .nodes
             .values()
-            .filter(|it| it.member.fingerprint != Fingerprint::default());
-        if card.majority.len().saturating_mul(2) <= voters.count() {
-            card.majority.clear();
+            .filter(|node| node.member.fingerprint != Fingerprint::default())
+            .count();
+        if running.len().saturating_mul(2) > voter_count {
+            announcement.majority = running;
         }
-        card
+        announcement
     }
 }

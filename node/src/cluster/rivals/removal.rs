@@ -1,9 +1,11 @@
-//! Lets a node that was replaced while it was off find out about it.
+//! Lets a node discover that it was removed from the cluster while it was offline.
 //!
-//! Normally a peer says so in its reply to the first hello. But the peers may have moved or been replaced since, and then
-//! all that reaches this node are the announcements that a cluster sends to the addresses of its removed nodes.
+//! Normally a peer says so in its reply to the first hello. But the peers may have moved or been
+//! replaced since, and then all that reaches this node are the announcements that a cluster sends
+//! to the addresses of its removed nodes.
 //!
-//! **Invariant:** an announcement never stops a node. Only the reply of a peer with a pinned key does.
+//! **Invariant:** an announcement never stops a node. Only the reply of a peer with a pinned key
+//! does.
 
 use std::sync::Arc;
 
@@ -18,20 +20,21 @@ use crate::cluster::Cluster;
 use crate::hello::announcement::Card;
 
 impl Rivals {
-    /// Returns the current address of a known peer that has announced a membership without this node. A hello sent there
-    /// gets an authenticated answer to whether this node was removed.
+    /// Returns the current address of a known peer that has announced a membership without this
+    /// node. A hello sent there gets an authenticated answer to whether this node was removed.
     pub(in crate::cluster) fn address_to_confirm_removal(
         &self,
         peer: Fingerprint,
     ) -> Option<Address> {
-        let announcement = Arc::clone(&self.cache.lock().get(&peer)?.verified);
-        let card = &announcement.content;
-        if !self.with_local_cluster(|local| omits_this_node(local, card)) {
+        let verified = Arc::clone(&self.cache.lock().get(&peer)?.verified);
+        let announcement = &verified.content;
+        if !self.with_local_cluster(|local| omits_this_node(local, announcement)) {
             return None;
         }
 
-        // TLS has authenticated the sender, so its word on its own address is as good as in a hello.
-        let sender = card
+        // TLS has authenticated the sender, so its word on its own address is as good as in a
+        // hello.
+        let sender = announcement
             .members
             .values()
             .find(|member| member.fingerprint == peer)?;
@@ -45,36 +48,39 @@ impl Cluster {
         let report = self.0.rivals.with_announcements(|local, announcements| {
             announcements
                 .iter()
-                .filter(|announcement| claims_removal(local, &announcement.content))
-                .map(|announcement| RemovalReport {
-                    address: announcement.content.address.clone(),
-                    has_newer_signature: announcement.worst_verdict(local)
-                        == Some(Verdict::Disable),
+                .filter(|verified| claims_removal(local, &verified.content))
+                .map(|verified| RemovalReport {
+                    address: verified.content.address.clone(),
+                    has_newer_signature: local.overall_verdict(verified) == Some(Verdict::Disable),
                 })
                 .max_by_key(|report| report.has_newer_signature)
         })?;
 
+        let context = &self.0.context;
         let capabilities = self.capabilities();
-        let fault_tolerance = self
-            .0
-            .context
+        let has_quorum = context
             .view
             .borrow()
-            .may_fail(&capabilities, &self.0.context.times);
-        fault_tolerance.is_none().then_some(report)
+            .may_fail(&capabilities, &context.times)
+            .is_some();
+        if has_quorum {
+            return None;
+        }
+        Some(report)
     }
 }
 
-fn omits_this_node(local: &LocalCluster<'_>, card: &Card) -> bool {
-    card.cluster == local.cluster
-        && card
+fn omits_this_node(local: &LocalCluster<'_>, announcement: &Card) -> bool {
+    announcement.cluster == local.cluster
+        && announcement
             .members
             .values()
             .all(|member| member.fingerprint != local.me)
 }
 
-/// Returns whether an announcement describes a later membership of this cluster that works without this node.
-pub(super) fn claims_removal(local: &LocalCluster<'_>, card: &Card) -> bool {
+/// Returns whether an announcement describes a later membership of this cluster that works without
+/// this node.
+pub(super) fn claims_removal(local: &LocalCluster<'_>, announcement: &Card) -> bool {
     let Some((own_id, own)) = local
         .state
         .nodes
@@ -84,9 +90,11 @@ pub(super) fn claims_removal(local: &LocalCluster<'_>, card: &Card) -> bool {
         return false;
     };
 
-    // Node ids only grow, which tells a later membership from one that was restored from before this node joined.
-    let is_later = own.status != NodeStatus::Joining && card.members.keys().any(|id| id > own_id);
-    is_later && omits_this_node(local, card) && !card.majority.is_empty()
+    // Node IDs only increase, which distinguishes a later membership from one that was restored
+    // from before this node joined.
+    let is_later =
+        own.status != NodeStatus::Joining && announcement.members.keys().any(|id| id > own_id);
+    is_later && omits_this_node(local, announcement) && !announcement.majority.is_empty()
 }
 
 #[cfg(test)]
@@ -105,7 +113,7 @@ mod tests {
         }
     }
 
-    fn announcement(ids: [u8; 3]) -> Card {
+    fn announcement_listing(ids: [u8; 3]) -> Card {
         Card {
             cluster: CLUSTER,
             members: ids.map(|id| (id.into(), member(id))).into(),
@@ -114,7 +122,7 @@ mod tests {
         }
     }
 
-    fn claims_removal_of_node_4(status: NodeStatus, card: &Card) -> bool {
+    fn claims_removal_of_node_4(status: NodeStatus, announcement: &Card) -> bool {
         let me = member(4).fingerprint;
         let state = State {
             nodes: [(
@@ -135,19 +143,19 @@ mod tests {
                 members: [me].into(),
                 trusted: [me].into(),
             },
-            card,
+            announcement,
         )
     }
 
     #[test]
     fn only_a_later_working_membership_of_the_same_cluster_claims_a_removal() {
-        let later = announcement([5, 6, 7]);
+        let later = announcement_listing([5, 6, 7]);
         assert!(claims_removal_of_node_4(NodeStatus::Voter, &later));
         assert!(!claims_removal_of_node_4(NodeStatus::Joining, &later));
 
-        for (case, card) in [
-            ("still a member", announcement([4, 5, 6])),
-            ("earlier membership", announcement([1, 2, 3])),
+        for (case, announcement) in [
+            ("still a member", announcement_listing([4, 5, 6])),
+            ("earlier membership", announcement_listing([1, 2, 3])),
             (
                 "another cluster",
                 Card {
@@ -164,7 +172,7 @@ mod tests {
             ),
         ] {
             assert!(
-                !claims_removal_of_node_4(NodeStatus::Voter, &card),
+                !claims_removal_of_node_4(NodeStatus::Voter, &announcement),
                 "{case}"
             );
         }

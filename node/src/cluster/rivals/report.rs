@@ -1,100 +1,138 @@
-//! Reports the nodes of other clusters that say they have a key.
+//! Reports competing clusters to the status page, the chain monitor and the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rules::names::Address;
 use rules::state::KEYS_MAX;
-use status::Rival;
+use status::{OldNode, Rival, Verdict};
 use tokio::time::Instant;
 
 use super::removal::claims_removal;
+use super::rule::LocalCluster;
 use crate::cluster::Cluster;
-use crate::request::reply::Failed;
-use status::OldNode;
-use status::Verdict;
+use crate::hello::VerifiedAnnouncement;
+use crate::hello::announcement::{Claim, LastSigned};
 
-/// A verdict is logged again only after this time without it.
+/// A verdict is logged again only after it has been absent for this long.
 const QUIET_TIME: Duration = Duration::from_secs(600);
 
-impl From<Rival> for Failed {
-    fn from(rival: Rival) -> Self {
-        let reason = rival.to_string();
-        Self::LostClusterSigns { reason }
-    }
-}
-
 impl Cluster {
-    /// Returns the rival that weighs most for each key, the heaviest first.
+    /// Returns the most serious rival for each key, in descending order of severity.
     pub fn rivals(&self) -> Vec<Rival> {
         let is_reported_removed = self.removal_report().is_some();
-        let all: BTreeSet<Rival> = self.0.rivals.with_announcements(|local, cards| {
-            // The cluster that has removed this node is reported separately. Advice to switch it off would be wrong.
-            let cards = cards.iter().filter(|verified| {
-                !(is_reported_removed && claims_removal(local, &verified.content))
-            });
-            let claims = cards.flat_map(|verified| {
-                verified
-                    .content
-                    .claims
-                    .iter()
-                    .map(move |claim| (verified, claim))
-            });
-            let rivals = claims.filter_map(|(verified, claim)| {
-                // A key for all chains is new on each unused one, which is no news.
-                let mut others = verified
-                    .content
-                    .claims
-                    .iter()
-                    .filter(|it| it.chain.is_some());
-                let is_used = claim.chain.is_none() && others.any(|it| it.key == claim.key);
-                let chains = local
-                    .chains_of(&verified.content, claim)
-                    .filter(|chain| chain.is_some() || !is_used);
-                let verdicts = chains.filter_map(|chain| {
-                    local.verdict((verified.sender, &verified.content), claim, chain)
-                });
-                let verdict = verdicts.max()?;
-                // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
-                let passes = verdict == Verdict::Close
-                    || verdict == Verdict::Disable && verified.content.cluster == local.cluster;
-                let (key, address) = (claim.key, verified.content.address.clone());
-                (!passes).then_some(Rival {
-                    verdict,
-                    key,
-                    address,
-                })
-            });
-            rivals.collect()
+        let rivals = self.0.rivals.with_announcements(|local, announcements| {
+            let mut rivals = BTreeSet::new();
+            for verified in announcements {
+                // The cluster that removed this node is reported separately, because the usual
+                // advice to shut it down would be wrong.
+                if is_reported_removed && claims_removal(local, &verified.content) {
+                    continue;
+                }
+                for claim in &verified.content.claims {
+                    rivals.extend(rival_to_report(local, verified, claim));
+                }
+            }
+            rivals
         });
-        let (all, mut keys) = (all.into_iter().rev(), BTreeSet::new());
-        all.filter(|rival| keys.insert(rival.key))
-            .take(KEYS_MAX)
-            .collect()
+
+        let mut seen_keys = BTreeSet::new();
+        let mut worst = Vec::new();
+        for rival in rivals.into_iter().rev() {
+            if seen_keys.insert(rival.key) {
+                worst.push(rival);
+            }
+        }
+        worst.truncate(KEYS_MAX);
+        worst
     }
 
-    /// Returns the nodes of lost clusters that may still sign.
+    /// Returns the nodes from before a recovery that aren't known to have been fenced.
     pub fn old_nodes(&self) -> Vec<OldNode> {
-        let running: BTreeSet<_> = self.0.rivals.with_announcements(|_, cards| {
-            let running = cards
+        let running: BTreeSet<_> = self.0.rivals.with_announcements(|_, announcements| {
+            announcements
                 .iter()
-                .filter(|verified| verified.content.stopped.is_empty());
-            running.map(|verified| verified.sender).collect()
+                .filter(|verified| verified.content.stopped.is_empty())
+                .map(|verified| verified.sender)
+                .collect()
         });
-        let replica = self.replica();
-        replica.map_or_else(Vec::new, |replica| {
-            OldNode::with(&replica.state(), &running)
+
+        match self.replica() {
+            Some(replica) => OldNode::with(&replica.state(), &running),
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the announced signatures that appear to prove another signer, with their senders'
+    /// addresses. This node's state may be stale, so check them again after a read barrier.
+    pub(crate) fn proofs(&self) -> Vec<(Address, LastSigned)> {
+        self.0.rivals.with_announcements(|local, announcements| {
+            let mut proofs = Vec::new();
+            for verified in announcements {
+                let announcement = &verified.content;
+                for claim in &announcement.claims {
+                    let verdict = local.worst_verdict(verified.sender, announcement, claim);
+                    if verdict == Some(Verdict::Disable)
+                        && let Some(signed) = &claim.last
+                    {
+                        proofs.push((announcement.address.clone(), signed.clone()));
+                    }
+                }
+            }
+            proofs
         })
     }
 
-    /// Logs the rival that weighs most, unless one with that verdict was `seen` lately. So a stranger cannot fill the log.
-    pub(super) fn log_rivals(&self, seen: &mut BTreeMap<Verdict, Instant>) {
+    /// Logs the most serious rival. The rate limit is per verdict rather than per sender, so that
+    /// an outsider can't flood the log.
+    pub(super) fn log_rivals(&self, last_seen: &mut BTreeMap<Verdict, Instant>) {
         let rivals = self.rivals();
-        let Some(rival) = rivals.first().filter(|it| it.verdict >= Verdict::Warn) else {
+        let Some(rival) = rivals.first() else {
             return;
         };
-        let before = seen.insert(rival.verdict, Instant::now());
-        if before.is_none_or(|at| at.elapsed() > QUIET_TIME) {
+        if rival.verdict < Verdict::Warn {
+            return;
+        }
+
+        let previous = last_seen.insert(rival.verdict, Instant::now());
+        if previous.is_none_or(|seen_at| seen_at.elapsed() > QUIET_TIME) {
             tracing::error!("{rival}");
         }
     }
+}
+
+/// Evaluates a claim, leaving out the verdicts that an operator doesn't need to see.
+fn rival_to_report(
+    local: &LocalCluster<'_>,
+    verified: &VerifiedAnnouncement,
+    claim: &Claim,
+) -> Option<Rival> {
+    let announcement = &verified.content;
+
+    // A key that may sign on any chain always counts as new on the unused ones. Once it has a claim
+    // for a specific chain, that would only be noise.
+    let skip_unused_chains = claim.chain.is_none()
+        && announcement
+            .claims
+            .iter()
+            .any(|other| other.chain.is_some() && other.key == claim.key);
+    let verdict = local
+        .chains_of(announcement, claim)
+        .filter(|chain| chain.is_some() || !skip_unused_chains)
+        .filter_map(|chain| local.verdict(verified.sender, announcement, claim, chain))
+        .max()?;
+
+    // Levels are closed with the next commit, and a node that is behind mistakes its own cluster's
+    // signature for another signer's only until it catches up.
+    let is_transient = verdict == Verdict::Close
+        || (verdict == Verdict::Disable && announcement.cluster == local.cluster);
+    if is_transient {
+        return None;
+    }
+
+    Some(Rival {
+        verdict,
+        key: claim.key,
+        address: announcement.address.clone(),
+    })
 }

@@ -1,21 +1,25 @@
-//! Decides what a card means for this cluster. These functions are pure.
+//! Decides how this cluster responds to another node's announcement. These functions are pure.
 //!
-//! | | the card | proven by | this cluster |
+//! Each key and chain is evaluated separately, and the first matching row applies. A *lost node*
+//! belongs to a cluster that this one has replaced through recovery. A removed node is treated as a
+//! stranger, because its disk may have been stolen.
+//!
+//! | Row | The other node | Evidence | Response |
 //! |---|---|---|---|
-//! | 1 | has an order for this cluster | the baker's key | stops permanently |
-//! | 2 | is from a lost node that has stopped | its node key | closes its levels, and looks for its members |
-//! | 3 | has a newer signature, which this cluster has not made | the baker's key | disables the key |
-//! | 4 | has stopped, or the key is not enabled on both sides | | does nothing |
-//! | 5 | has no majority | | signs, and warns |
-//! | 6 | is from a member or a lost node | its node key | waits, and pages |
-//! | 7 | claims a key that is new here, and was there first | nothing | gives way for three levels |
-//! | 8 | is anything else | nothing | signs, and pages |
+//! | 1 | Presents a fencing order for this cluster | Baking key | Shut down permanently |
+//! | 2 | Is a lost node that has been fenced | Node key | Close its levels, probe its members |
+//! | 3 | Presents a newer signature that isn't ours | Baking key | Disable the key |
+//! | 4 | Has been fenced, or the key isn't enabled on both sides | None | Change nothing |
+//! | 5 | Has no quorum | None | Keep signing, and warn |
+//! | 6 | Is a member or a lost node | Node key | Suspend signing, and alert |
+//! | 7 | Had the key first, and the key is new here | None | Defer for three levels |
+//! | 8 | Claims the key in any other way | None | Keep signing, and alert |
 //!
-//! The first row that fits counts. A removed node is a stranger, because it may be stolen.
+//! *Closing* a level raises the watermarks past all of its rounds.
 //!
-//! **Invariant:** only a proof changes what is stored, or stops a key that signs.
+//! **Invariant:** only proof can change stored state or stop a key that is already signing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
@@ -26,243 +30,375 @@ use status::Verdict;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
+use crate::hello::VerifiedAnnouncement;
 use crate::hello::announcement::{Card, Claim, LastSigned, chains};
 
-/// After this number of forged signatures on a card, the others are not verified.
+/// After this many forged signatures in one announcement, the rest are discarded unverified.
 const FORGED_MAX: usize = 4;
 
-/// The number of claims for other keys and chains that a card keeps, while this cluster has an enabled key.
+/// The maximum number of claims to keep for keys and chains that this cluster doesn't use.
 const UNKNOWN_MAX: usize = 64;
 
-/// A lost cluster gets no further nodes from cards when it has this number.
+/// Announcements can't grow the record of a lost cluster beyond this many nodes.
 const LOST_NODES_MAX: usize = 64;
 
-/// This side of a meeting.
+/// The facts about this cluster that an announcement is evaluated against.
 #[derive(Debug)]
 pub(super) struct LocalCluster<'a> {
     pub(super) cluster: Option<[u8; 16]>,
     pub(super) state: &'a State,
-    /// The key of this node.
     pub(super) me: Fingerprint,
     pub(super) members: BTreeSet<Fingerprint>,
-    /// This node, and the members that it trusts and hears from.
+    /// This node, and the members that it currently trusts and hears from.
     pub(super) trusted: BTreeSet<Fingerprint>,
 }
 
 impl LocalCluster<'_> {
-    /// Row 1: returns the order on a card, if a key of this cluster has signed it.
-    pub(super) fn fencing_order<'c>(&self, card: &'c Card) -> Option<&'c Orders> {
-        let orders = card.orders.get(&self.cluster?)?;
-        let is_signed = StopOrder::new(self.cluster?).is_signed(self.state, orders);
-        is_signed.then_some(orders)
+    /// Row 1: returns the fencing order for this cluster, if one of our own keys has signed it.
+    pub(super) fn fencing_order<'a>(&self, announcement: &'a Card) -> Option<&'a Orders> {
+        let cluster = self.cluster?;
+        announcement
+            .orders
+            .get(&cluster)
+            .filter(|orders| StopOrder::new(cluster).is_signed(self.state, orders))
     }
 
-    /// Row 2: returns the command that records what a stopped node hands over, unless all of it is known.
-    pub(super) fn handover(&self, sender: Fingerprint, card: &Card) -> Option<OperatorCommand> {
-        let (id, lost) = self
-            .lost_cluster_of(sender)
-            .filter(|_| !card.stopped.is_empty())?;
-        let mut all = lost.nodes.clone();
-        for (wanted, member) in &card.members {
-            let is_known = all.values().any(|node| node.member == *member);
-            if !is_known
-                && all.len() < LOST_NODES_MAX
-                && !mutant::active(Mutant::MembersNotHandedOver)
+    /// Row 2: returns the command that records a fenced node's report, if it contains anything new.
+    pub(super) fn handover(
+        &self,
+        sender: Fingerprint,
+        announcement: &Card,
+    ) -> Option<OperatorCommand> {
+        let (id, lost) = self.lost_cluster_of(sender)?;
+        if announcement.stopped.is_empty() {
+            return None;
+        }
+
+        // The sender may know of members that the recovery didn't, and those need fencing too.
+        let mut nodes = lost.nodes.clone();
+        for (announced_id, member) in &announcement.members {
+            let is_known = nodes.values().any(|node| node.member == *member);
+            if is_known
+                || nodes.len() >= LOST_NODES_MAX
+                || mutant::active(Mutant::MembersNotHandedOver)
             {
-                // A restored node may have given the id to another one.
-                let free = [*wanted]
-                    .into_iter()
-                    .chain(1..)
-                    .find(|id| !all.contains_key(id))?;
-                let (member, stopped) = (member.clone(), false);
-                all.insert(free, LostNode { member, stopped });
+                continue;
             }
+
+            // A cluster that was restored from old disks may have assigned the same ID twice.
+            let free_id = [*announced_id]
+                .into_iter()
+                .chain(1..)
+                .find(|id| !nodes.contains_key(id))?;
+            nodes.insert(
+                free_id,
+                LostNode {
+                    member: member.clone(),
+                    stopped: false,
+                },
+            );
         }
-        for node in all.values_mut() {
-            node.stopped |= card.stopped.contains(&node.member.fingerprint);
+        for node in nodes.values_mut() {
+            node.stopped |= announcement.stopped.contains(&node.member.fingerprint);
         }
-        let news = all
-            .into_iter()
-            .filter(|(id, node)| lost.nodes.get(id) != Some(node));
-        let nodes: BTreeMap<_, _> = news.collect();
-        let levels = card
-            .claims
-            .iter()
-            .filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
-        let signed: Vec<_> = levels.filter(|level| self.is_open(*level)).collect();
-        (!nodes.is_empty() || !signed.is_empty()).then(|| {
-            let orders = Orders::new();
-            let add = Box::new(LostCluster { nodes, orders });
-            OperatorCommand::LostCluster { id, add, signed }
-        })
+
+        // Keep only what the replicated state doesn't reflect yet.
+        nodes.retain(|id, node| lost.nodes.get(id) != Some(node));
+        let signed: Vec<_> = announcement
+            .highest_levels()
+            .filter(|&(key, chain, level)| self.is_open(key, chain, level))
+            .collect();
+        if nodes.is_empty() && signed.is_empty() {
+            return None;
+        }
+
+        let add = Box::new(LostCluster {
+            nodes,
+            orders: Orders::new(),
+        });
+        Some(OperatorCommand::LostCluster { id, add, signed })
     }
 
-    /// Decides about a claim on one chain. The card must be [verified](Self::verify).
+    /// Rows 2 to 8: evaluates one claim on one chain. Returns `None` if there is no conflict.
+    ///
+    /// The announcement must have been through [`Self::verify`], because any signature in it is
+    /// assumed to be valid.
     pub(super) fn verdict(
         &self,
-        (sender, card): (Fingerprint, &Card),
+        sender: Fingerprint,
+        announcement: &Card,
         theirs: &Claim,
         chain: Option<ChainId>,
     ) -> Option<Verdict> {
-        let hash = theirs.key;
-        let is_same_cluster = card.cluster == self.cluster;
-        // Two members that know each other find an old disk with their hellos.
-        let lists_me = card.members.values().any(|it| it.fingerprint == self.me);
+        // Members that still list each other are covered by the rollback checks in their hellos.
+        let is_same_cluster = announcement.cluster == self.cluster;
         let is_member = self.members.contains(&sender);
-        if self.trusted.contains(&sender) || is_same_cluster && is_member && lists_me {
+        let lists_me = announcement
+            .members
+            .values()
+            .any(|member| member.fingerprint == self.me);
+        if self.trusted.contains(&sender) || (is_same_cluster && is_member && lists_me) {
             return None;
         }
-        let key = self.state.keys.get(&hash);
-        let ours = key.and_then(|key| Claim::of(hash, key, chain));
-        let (lost, has_stopped) = (self.lost_cluster_of(sender), !card.stopped.is_empty());
-        let mut orders = lost.iter().flat_map(|(_, lost)| lost.orders.keys());
-        let will_stop = orders.any(|key| card.claims.iter().any(|claim| claim.key == *key));
-        let has_majority = !card.majority.is_empty() && card.majority.is_disjoint(&self.trusted);
-        let is_open = |(chain, level)| self.is_open((hash, chain, level));
-        if lost.is_some() && has_stopped && theirs.chain.zip(theirs.highest).is_some_and(is_open) {
+
+        // Row 2.
+        let is_lost = self.lost_cluster_of(sender).is_some();
+        let is_fenced = !announcement.stopped.is_empty();
+        if is_lost
+            && is_fenced
+            && let Some((their_chain, level)) = theirs.chain.zip(theirs.highest)
+            && self.is_open(theirs.key, their_chain, level)
+        {
             return Some(Verdict::Close);
         }
-        if !will_stop && self.is_proof(theirs) {
+
+        // Row 3. It is skipped for a node that we can fence, or each side would stop the other.
+        if !self.can_fence(sender, announcement) && self.is_proof(theirs) {
             return Some(Verdict::Disable);
         }
-        // Without a majority, a node of this cluster is only behind.
-        if has_stopped || !theirs.enabled || is_same_cluster && !has_majority {
+
+        // A quorum that includes a node we trust isn't separate from ours. Without a separate
+        // quorum, a node of this cluster is merely behind.
+        let has_quorum =
+            !announcement.majority.is_empty() && announcement.majority.is_disjoint(&self.trusted);
+        if is_same_cluster && !has_quorum {
             return None;
         }
-        Some(match ours.filter(|ours| ours.enabled) {
-            None if has_majority => Verdict::Elsewhere,
-            None => Verdict::Stranded,
-            Some(_) if !has_majority => Verdict::Warn,
-            Some(_) if is_member || lost.is_some() || self.mutant_pins(sender) => Verdict::Wait,
-            Some(ours)
-                if ours.is_new
-                    && (!theirs.is_new
-                        || (theirs.first, card.cluster) < (ours.first, self.cluster)) =>
-            {
-                Verdict::GiveWay
-            }
-            Some(_) => Verdict::Page,
-        })
+
+        // Row 4.
+        if is_fenced || !theirs.enabled {
+            return None;
+        }
+        let ours = match self.claim(theirs.key, chain) {
+            Some(ours) if ours.enabled => ours,
+            _ if has_quorum => return Some(Verdict::Elsewhere),
+            _ => return Some(Verdict::Stranded),
+        };
+
+        // Row 5.
+        if !has_quorum {
+            return Some(Verdict::Warn);
+        }
+
+        // Row 6.
+        if is_member
+            || is_lost
+            || (mutant::active(Mutant::RemovedNodePinned) && self.is_removed(sender))
+        {
+            return Some(Verdict::Wait);
+        }
+
+        // Row 7. If the key is new on both sides, they break the tie in the same way.
+        let they_were_first =
+            !theirs.is_new || (theirs.first, announcement.cluster) < (ours.first, self.cluster);
+        if ours.is_new && they_were_first {
+            return Some(Verdict::GiveWay);
+        }
+
+        // Row 8.
+        Some(Verdict::Page)
     }
 
-    /// Returns the verdict that weighs most for a claim.
+    /// Returns the most restrictive verdict for a claim on any of the chains that it covers.
     pub(super) fn worst_verdict(
         &self,
         sender: Fingerprint,
-        card: &Card,
+        announcement: &Card,
         claim: &Claim,
     ) -> Option<Verdict> {
-        let verdicts = self.chains_of(card, claim);
-        verdicts
-            .filter_map(|chain| self.verdict((sender, card), claim, chain))
+        self.chains_of(announcement, claim)
+            .filter_map(|chain| self.verdict(sender, announcement, claim, chain))
             .max()
     }
 
-    /// Returns the chains for which a claim counts.
+    /// Returns the most restrictive verdict for anything in an announcement.
+    pub(super) fn overall_verdict(&self, verified: &VerifiedAnnouncement) -> Option<Verdict> {
+        let VerifiedAnnouncement { sender, content } = verified;
+        let handover = self.handover(*sender, content).map(|_| Verdict::Close);
+        content
+            .claims
+            .iter()
+            .filter_map(|claim| self.worst_verdict(*sender, content, claim))
+            .chain(handover)
+            .max()
+    }
+
+    /// Returns the chains that a claim covers. A claim without a chain also covers each of our
+    /// chains for which the announcement has no specific claim.
     pub(super) fn chains_of(
         &self,
-        card: &Card,
+        announcement: &Card,
         claim: &Claim,
     ) -> impl Iterator<Item = Option<ChainId>> {
-        let key = self
-            .state
-            .keys
-            .get(&claim.key)
-            .filter(|_| claim.chain.is_none());
-        let ours = key
+        let our_chains = match self.state.keys.get(&claim.key) {
+            Some(key) if claim.chain.is_none() => chains(key),
+            Some(_) | None => BTreeSet::new(),
+        };
+
+        our_chains
             .into_iter()
-            .flat_map(chains)
-            .filter(move |chain| card.claim(claim.key, *chain) == Some(claim));
-        ours.chain([claim.chain])
+            .filter(move |chain| announcement.claim(claim.key, *chain) == Some(claim))
+            .chain([claim.chain])
     }
 
-    /// Removes from a card the signatures that prove nothing, and what would only cost time.
-    pub(super) fn verify(&self, sender: Fingerprint, card: &mut Card) {
-        let signs = self.state.keys.values().any(|key| key.enabled);
-        let is_whole = !signs || self.lost_cluster_of(sender).is_some();
-        let (mut unknown, mut forged) = (0..UNKNOWN_MAX, 0..FORGED_MAX);
+    /// Strips an announcement of every signature that isn't a valid proof.
+    ///
+    /// Anyone can send an announcement, so this also drops duplicate claims and limits unrelated
+    /// ones, which would otherwise slow down every signing request.
+    pub(super) fn verify(&self, sender: Fingerprint, announcement: &mut Card) {
+        // Without an enabled key there is nothing to slow down, and a lost node's report must stay
+        // complete.
+        let has_enabled_key = self.state.keys.values().any(|key| key.enabled);
+        let limit_unknown = has_enabled_key && self.lost_cluster_of(sender).is_none();
+
         let mut seen = BTreeSet::new();
-        card.orders.clear();
-        card.claims.retain_mut(|claim| {
-            let key = self.state.keys.get(&claim.key);
+        let mut forged_count: usize = 0;
+        let mut unknown_count: usize = 0;
+
+        announcement.orders.clear();
+        for mut claim in std::mem::take(&mut announcement.claims) {
             if !seen.insert((claim.key, claim.chain)) {
-                return false;
+                continue;
             }
-            let counts = self.is_proof(claim) && !forged.is_empty();
-            claim.last = claim.last.take().filter(|last| {
-                let is_valid = counts && key.is_some_and(|key| is_signed(key, last));
-                if counts && !is_valid {
-                    forged.next();
-                }
-                is_valid
-            });
-            let is_ours =
+            let key = self.state.keys.get(&claim.key);
+
+            // Verification is expensive, so do it only for a signature that would prove something.
+            if !self.is_proof(&claim) || forged_count >= FORGED_MAX {
+                claim.last = None;
+            }
+            if let Some(last) = &claim.last
+                && !key.is_some_and(|key| has_valid_signature(key, last))
+            {
+                claim.last = None;
+                forged_count = forged_count.saturating_add(1);
+            }
+
+            let is_known =
                 key.is_some_and(|key| claim.chain.is_none() || chains(key).contains(&claim.chain));
-            is_whole || is_ours || unknown.next().is_some()
-        });
+            if limit_unknown && !is_known {
+                if unknown_count >= UNKNOWN_MAX {
+                    continue;
+                }
+                unknown_count = unknown_count.saturating_add(1);
+            }
+            announcement.claims.push(claim);
+        }
     }
 
-    fn is_proof(&self, claim: &Claim) -> bool {
-        let last = claim.last.as_ref().filter(|last| last.key == claim.key);
-        let message =
-            last.and_then(|last| newer_foreign_message(self.state.keys.get(&claim.key)?, last));
-        message.is_some_and(|message| Some(message.chain()) == claim.chain)
+    /// Returns this cluster's own claim for `key` on `chain`.
+    pub(super) fn claim(&self, key: PublicKeyHash, chain: Option<ChainId>) -> Option<Claim> {
+        Claim::of(key, self.state.keys.get(&key)?, chain)
     }
 
-    /// Returns the lost cluster to which a node has belonged.
-    pub(super) fn lost_cluster_of(&self, node: Fingerprint) -> Option<([u8; 16], &LostCluster)> {
-        let has = |lost: &LostCluster| lost.nodes.values().any(|it| it.member.fingerprint == node);
-        self.lost_clusters().find(|(_, lost)| has(lost))
-    }
-
-    /// Returns the lost clusters. With 0.6.0, a cluster could list itself.
-    pub(super) fn lost_clusters(&self) -> impl Iterator<Item = ([u8; 16], &LostCluster)> {
-        let all = self
-            .state
-            .lost_clusters
-            .iter()
-            .map(|(id, lost)| (*id, lost));
-        all.filter(|(id, _)| Some(*id) != self.cluster)
-    }
-
-    /// Returns whether a key has something at or below a level that is not closed.
-    fn is_open(&self, (hash, chain, level): (PublicKeyHash, ChainId, Level)) -> bool {
-        let key = self.state.keys.get(&hash);
-        let key = key.filter(|key| key.policy.chains.first_level(chain).is_some());
-        let last = Some(LevelRound::new(level, Round::MAX));
-        key.is_some_and(|key| {
-            let watermark = |kind| key.watermarks.get(&(chain, kind)).map(|it| it.level_round);
-            Kind::ALL.iter().any(|kind| watermark(*kind) < last)
+    pub(super) fn lost_cluster_of(
+        &self,
+        fingerprint: Fingerprint,
+    ) -> Option<([u8; 16], &LostCluster)> {
+        self.lost_clusters().find(|(_, lost)| {
+            lost.nodes
+                .values()
+                .any(|node| node.member.fingerprint == fingerprint)
         })
     }
 
-    fn mutant_pins(&self, sender: Fingerprint) -> bool {
-        let mut nodes = self.state.nodes.values();
-        mutant::active(Mutant::RemovedNodePinned)
-            && nodes.any(|it| it.status == NodeStatus::Removed && it.member.fingerprint == sender)
+    /// Returns the lost clusters by ID, excluding this cluster, which 0.6.0 could list by mistake.
+    pub(super) fn lost_clusters(&self) -> impl Iterator<Item = ([u8; 16], &LostCluster)> {
+        self.state
+            .lost_clusters
+            .iter()
+            .map(|(id, lost)| (*id, lost))
+            .filter(|(id, _)| Some(*id) != self.cluster)
+    }
+
+    /// Returns whether the claim's signature proves another signer, assuming that it is valid.
+    fn is_proof(&self, claim: &Claim) -> bool {
+        let Some(last) = &claim.last else {
+            return false;
+        };
+        let Some(key) = self.state.keys.get(&claim.key) else {
+            return false;
+        };
+
+        last.key == claim.key
+            && newer_foreign_message(key, last)
+                .is_some_and(|message| Some(message.chain()) == claim.chain)
+    }
+
+    /// Returns whether we have a fencing order for the sender, signed by a key that it knows.
+    fn can_fence(&self, sender: Fingerprint, announcement: &Card) -> bool {
+        let Some((_, lost)) = self.lost_cluster_of(sender) else {
+            return false;
+        };
+        lost.orders
+            .keys()
+            .any(|key| announcement.claims.iter().any(|claim| claim.key == *key))
+    }
+
+    /// Returns whether any of a key's watermarks on `chain` is below the last round of `level`.
+    fn is_open(&self, hash: PublicKeyHash, chain: ChainId, level: Level) -> bool {
+        let Some(key) = self.state.keys.get(&hash) else {
+            return false;
+        };
+        if key.policy.chains.first_level(chain).is_none() {
+            return false;
+        }
+
+        let last_round = LevelRound::new(level, Round::MAX);
+        Kind::ALL.iter().any(|kind| {
+            key.watermarks
+                .get(&(chain, *kind))
+                .is_none_or(|watermark| watermark.level_round < last_round)
+        })
+    }
+
+    fn is_removed(&self, fingerprint: Fingerprint) -> bool {
+        self.state.nodes.values().any(|node| {
+            node.status == NodeStatus::Removed && node.member.fingerprint == fingerprint
+        })
     }
 }
 
-/// Row 3: returns the message if only another signer can have signed it, provided that `key` is from a confirmed state.
+/// Row 3: returns the signed message if it proves that another signer is using `key`.
+///
+/// `key` must have been read after a read barrier. With a stale state, this cluster's own latest
+/// signature would look like proof.
 pub(crate) fn proven(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
-    newer_foreign_message(key, last).filter(|_| is_signed(key, last))
+    let message = newer_foreign_message(key, last)?;
+    if !has_valid_signature(key, last) {
+        return None;
+    }
+    Some(message)
 }
 
-/// Returns the message if this cluster has not made it, and it is not from before the key's time here. So the
-/// side that has signed last continues: it knows the highest level.
+/// Returns the message if this cluster can't have signed it, and hasn't moved past its level.
+///
+/// Ignoring older messages makes a replay harmless. It also means that the cluster that signed most
+/// recently, and so has the highest watermark, is the one that continues.
 fn newer_foreign_message(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
-    let message = last.message().filter(|_| key.enabled)?;
-    let (chain, level) = (message.chain(), message.level_round().level);
+    let message = last.message()?;
+    if !key.enabled {
+        return None;
+    }
+
+    let chain = message.chain();
+    let level = message.level_round().level;
     let highest = key.highest(chain).map(|highest| highest.level);
-    // The first level for all chains says nothing about one that the key does not use.
-    let is_unused = matches!(key.policy.chains, Chains::Any { .. })
+    if level < key.policy.chains.first_level(chain)? || Some(level) < highest {
+        return None;
+    }
+
+    // A first level for all chains was chosen for the chain that the key uses. On any other chain,
+    // it can't tell an old signature from a recent one.
+    let is_unused_chain = matches!(key.policy.chains, Chains::Any { .. })
         && highest.is_none()
         && !key.watermarks.is_empty();
-    let is_recent = level >= key.policy.chains.first_level(chain)? && Some(level) >= highest;
-    (is_recent && !is_unused && !key.may_have_signed(&message)).then_some(message)
+    if is_unused_chain || key.may_have_signed(&message) {
+        return None;
+    }
+    Some(message)
 }
 
-fn is_signed(key: &EnrolledKey, last: &LastSigned) -> bool {
+fn has_valid_signature(key: &EnrolledKey, last: &LastSigned) -> bool {
     mutant::active(Mutant::CardSignatureUnverified)
         || key.public_key.verify(&last.bytes, &last.signature).is_ok()
 }

@@ -1,4 +1,4 @@
-//! The table, row by row, and for all pairs of clusters.
+//! Checks each row of the decision table, and that two clusters never both keep signing.
 
 use rules::command::Edit;
 use rules::member::Member;
@@ -22,12 +22,18 @@ fn member(node: u8) -> Member {
     }
 }
 
-fn attestation(at: u32, content: u8) -> Vec<u8> {
+fn attestation(signed_level: u32, content: u8) -> Vec<u8> {
     let head = [&[0x13], &CHAIN.as_bytes()[..], &[0; 32], &[21, 0, 0]].concat();
-    [&head, &at.to_be_bytes()[..], &[0; 4], &[content; 32]].concat()
+    [
+        &head,
+        &signed_level.to_be_bytes()[..],
+        &[0; 4],
+        &[content; 32],
+    ]
+    .concat()
 }
 
-/// A cluster of one node. Its id, the key of that node and the content of its messages are `number`.
+/// A single-node cluster. Its ID, its node key and the payloads that it signs derive from `number`.
 #[derive(Clone)]
 struct TestCluster<'a> {
     number: u8,
@@ -41,6 +47,7 @@ impl<'a> TestCluster<'a> {
         let policy = Edit::default().of_new_key(Chains::Listed([(CHAIN, level(first))].into()));
         let mut key = EnrolledKey::new(secret.public_key().clone(), policy, 0);
         key.enabled = true;
+
         let mut state = State::default();
         state.keys.insert(key.public_key.hash(), key);
         Self {
@@ -55,10 +62,10 @@ impl<'a> TestCluster<'a> {
         self.state.keys.values_mut().next().unwrap()
     }
 
-    fn signed(mut self, at: u32) -> Self {
-        let bytes = attestation(at, self.number);
+    fn signed(mut self, signed_level: u32) -> Self {
+        let bytes = attestation(signed_level, self.number);
         let watermark = HighWatermark {
-            level_round: LevelRound::new(level(at), Round::ZERO),
+            level_round: LevelRound::new(level(signed_level), Round::ZERO),
             state: WatermarkState::Granted {
                 digest: Digest::of(&bytes),
                 signature: None,
@@ -68,7 +75,9 @@ impl<'a> TestCluster<'a> {
         self.key()
             .watermarks
             .insert((CHAIN, Kind::Attestation), watermark);
-        let (key, signature) = (self.secret.public_key().hash(), self.secret.sign(&bytes));
+
+        let key = self.secret.public_key().hash();
+        let signature = self.secret.sign(&bytes);
         self.last = Some(LastSigned {
             key,
             bytes,
@@ -77,7 +86,7 @@ impl<'a> TestCluster<'a> {
         self
     }
 
-    /// Remembers the other cluster as lost.
+    /// Records the other cluster as lost, with or without a fencing order for it.
     fn recovered(mut self, has_order: bool) -> Self {
         let node = LostNode {
             member: member(THEIRS),
@@ -104,9 +113,11 @@ impl<'a> TestCluster<'a> {
         }
     }
 
-    fn card(&self) -> Card {
-        let (mut claims, own) = (Claim::all(&self.state), member(self.number));
+    fn announcement(&self) -> Card {
+        let own = member(self.number);
+        let mut claims = Claim::all(&self.state);
         claims[0].last.clone_from(&self.last);
+
         let lost = self.state.lost_clusters.iter();
         Card {
             cluster: Some([self.number; 16]),
@@ -119,14 +130,18 @@ impl<'a> TestCluster<'a> {
         }
     }
 
-    fn verdict_on(&self, card: Card) -> Option<Verdict> {
-        verdict_on(&self.local(), card)
+    fn verdict_on(&self, announcement: Card) -> Option<Verdict> {
+        verdict_on(&self.local(), announcement)
     }
 }
 
-fn verdict_on(local: &LocalCluster<'_>, mut card: Card) -> Option<Verdict> {
-    local.verify(card.members[&1].fingerprint, &mut card);
-    local.worst_verdict(card.members[&1].fingerprint, &card, &card.claims[0])
+fn verdict_on(local: &LocalCluster<'_>, mut announcement: Card) -> Option<Verdict> {
+    local.verify(announcement.members[&1].fingerprint, &mut announcement);
+    local.worst_verdict(
+        announcement.members[&1].fingerprint,
+        &announcement,
+        &announcement.claims[0],
+    )
 }
 
 fn secret() -> SecretKey {
@@ -135,15 +150,21 @@ fn secret() -> SecretKey {
 
 #[test]
 fn a_fencing_order_must_be_signed_by_an_enrolled_key_r12() {
-    let (key, other) = (secret(), secret());
+    let key = secret();
+    let other = secret();
     let lost = TestCluster::new(THEIRS, &key, 10);
-    let card = |key| TestCluster::new(OURS, key, 10).recovered(true).card();
-    assert!(lost.local().fencing_order(&card(&key)).is_some());
-    assert!(lost.local().fencing_order(&card(&other)).is_none());
+    let announcement = |key| {
+        TestCluster::new(OURS, key, 10)
+            .recovered(true)
+            .announcement()
+    };
+
+    assert!(lost.local().fencing_order(&announcement(&key)).is_some());
+    assert!(lost.local().fencing_order(&announcement(&other)).is_none());
     assert!(
         TestCluster::new(7, &key, 10)
             .local()
-            .fencing_order(&card(&key))
+            .fencing_order(&announcement(&key))
             .is_none()
     );
 }
@@ -152,19 +173,25 @@ fn a_fencing_order_must_be_signed_by_an_enrolled_key_r12() {
 fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
     let key = secret();
     let mut ours = TestCluster::new(OURS, &key, 10).recovered(true);
-    let mut card = TestCluster::new(THEIRS, &key, 1).signed(20).card();
+    let mut announcement = TestCluster::new(THEIRS, &key, 1).signed(20).announcement();
     let sender = member(THEIRS).fingerprint;
-    assert_eq!(ours.local().handover(sender, &card), None, "it still runs");
-    card.stopped.insert(sender);
-    card.members.insert(2, member(7));
     assert_eq!(
-        ours.local().handover(member(7).fingerprint, &card),
+        ours.local().handover(sender, &announcement),
+        None,
+        "it still runs"
+    );
+
+    announcement.stopped.insert(sender);
+    announcement.members.insert(2, member(7));
+    assert_eq!(
+        ours.local().handover(member(7).fingerprint, &announcement),
         None,
         "a stranger"
     );
-    assert_eq!(ours.verdict_on(card.clone()), Some(Verdict::Close));
+    assert_eq!(ours.verdict_on(announcement.clone()), Some(Verdict::Close));
 
-    let action = rules::command::Action::Command(ours.local().handover(sender, &card).unwrap());
+    let action =
+        rules::command::Action::Command(ours.local().handover(sender, &announcement).unwrap());
     ours.state.format = 2;
     rules::apply(
         &mut ours.state,
@@ -173,17 +200,26 @@ fn a_fenced_nodes_report_blocks_signing_until_it_is_committed_r12() {
     assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
     let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
     assert_eq!(missing, [(2, &member(7))]);
-    assert_eq!(ours.local().handover(sender, &card), None);
-    assert_eq!(ours.verdict_on(card), None);
+    assert_eq!(ours.local().handover(sender, &announcement), None);
+    assert_eq!(ours.verdict_on(announcement), None);
 }
 
 #[test]
 fn only_a_newer_valid_signature_disables_a_key_r12() {
-    let (key, other) = (secret(), secret());
+    let key = secret();
+    let other = secret();
     let ours = TestCluster::new(OURS, &key, 10).signed(20);
-    let signed = |at| TestCluster::new(THEIRS, &key, 1).signed(at).card();
-    for at in [20, 21] {
-        assert_eq!(ours.verdict_on(signed(at)), Some(Verdict::Disable));
+    let signed = |signed_level| {
+        TestCluster::new(THEIRS, &key, 1)
+            .signed(signed_level)
+            .announcement()
+    };
+
+    for signed_level in [20, 21] {
+        assert_eq!(
+            ours.verdict_on(signed(signed_level)),
+            Some(Verdict::Disable)
+        );
     }
     assert_eq!(ours.verdict_on(signed(19)), Some(Verdict::Page));
     assert_eq!(
@@ -191,7 +227,8 @@ fn only_a_newer_valid_signature_disables_a_key_r12() {
         Some(Verdict::GiveWay)
     );
 
-    let (mut replayed, mut forged) = (signed(21), signed(21));
+    let mut replayed = signed(21);
+    let mut forged = signed(21);
     replayed.claims[0].last.clone_from(&ours.last);
     forged.claims[0].last.as_mut().unwrap().signature = other.sign(&attestation(21, THEIRS));
     assert_eq!(ours.verdict_on(replayed), Some(Verdict::Page));
@@ -200,7 +237,7 @@ fn only_a_newer_valid_signature_disables_a_key_r12() {
     assert_eq!(
         ours.clone().recovered(true).verdict_on(signed(21)),
         Some(Verdict::Wait),
-        "it will stop"
+        "the sender is about to be fenced"
     );
     assert_eq!(
         ours.recovered(false).verdict_on(signed(21)),
@@ -216,73 +253,104 @@ fn an_old_signature_of_an_unused_chain_disables_nothing() {
     ours.key().policy.chains = Chains::Any {
         first_level: Level::ZERO,
     };
-    let card = TestCluster::new(THEIRS, &key, 1).signed(5).card();
-    assert_eq!(ours.verdict_on(card.clone()), Some(Verdict::Disable));
+
+    let announcement = TestCluster::new(THEIRS, &key, 1).signed(5).announcement();
+    assert_eq!(
+        ours.verdict_on(announcement.clone()),
+        Some(Verdict::Disable)
+    );
+
+    // Once the key is in use on another chain, the same signature no longer counts.
     ours.key()
         .watermarks
         .insert((ChainId([1; 4]), Kind::Attestation), watermark);
-    assert_eq!(ours.verdict_on(card), Some(Verdict::GiveWay));
+    assert_eq!(ours.verdict_on(announcement), Some(Verdict::GiveWay));
 }
 
 #[test]
 fn verification_keeps_every_proof_and_limits_unrelated_claims() {
     let keys = [(); 10].map(|()| secret());
-    let (mut ours, mut card) = (TestCluster::new(OURS, &keys[0], 10), Card::default());
+    let mut ours = TestCluster::new(OURS, &keys[0], 10);
+    let mut announcement = Card::default();
     for key in &keys {
         ours.state
             .keys
             .extend(TestCluster::new(OURS, key, 10).state.keys);
-        card.claims
-            .extend(TestCluster::new(THEIRS, key, 1).signed(20).card().claims);
+        announcement.claims.extend(
+            TestCluster::new(THEIRS, key, 1)
+                .signed(20)
+                .announcement()
+                .claims,
+        );
     }
+
     let foreign = (0..1000_u32).map(|number| Claim {
         chain: Some(ChainId(number.to_be_bytes())),
-        ..card.claims[0].clone()
+        ..announcement.claims[0].clone()
     });
-    card.claims = [foreign.collect(), card.claims.clone(), card.claims.clone()].concat();
-    ours.local().verify(member(THEIRS).fingerprint, &mut card);
-    assert_eq!(card.claims.len(), UNKNOWN_MAX + 10);
+    announcement.claims = [
+        foreign.collect(),
+        announcement.claims.clone(),
+        announcement.claims.clone(),
+    ]
+    .concat();
+
+    ours.local()
+        .verify(member(THEIRS).fingerprint, &mut announcement);
+    assert_eq!(announcement.claims.len(), UNKNOWN_MAX + 10);
     assert_eq!(
-        card.claims.iter().filter(|it| it.last.is_some()).count(),
+        announcement
+            .claims
+            .iter()
+            .filter(|claim| claim.last.is_some())
+            .count(),
         10
     );
 }
 
 #[test]
 fn a_lost_node_that_cannot_be_fenced_can_disable_the_key_r12() {
-    let (key, later) = (secret(), secret());
+    let key = secret();
+    let later = secret();
+
+    // The only fencing order is signed by a key that the lost cluster never had.
     let mut ours = TestCluster::new(OURS, &key, 10);
     ours.state.lost_clusters = TestCluster::new(OURS, &later, 10)
         .recovered(true)
         .state
         .lost_clusters;
-    let card = TestCluster::new(THEIRS, &key, 1).signed(21).card();
-    assert_eq!(ours.verdict_on(card), Some(Verdict::Disable));
+
+    let announcement = TestCluster::new(THEIRS, &key, 1).signed(21).announcement();
+    assert_eq!(ours.verdict_on(announcement), Some(Verdict::Disable));
 }
 
 #[test]
 fn a_claim_needs_an_enabled_key_and_a_quorum() {
     let key = secret();
-    let (mut ours, mut theirs) = (
-        TestCluster::new(OURS, &key, 10),
-        TestCluster::new(THEIRS, &key, 1),
-    );
+    let mut ours = TestCluster::new(OURS, &key, 10);
+    let mut theirs = TestCluster::new(THEIRS, &key, 1);
+
     let alone = Card {
         majority: BTreeSet::new(),
-        ..theirs.card()
+        ..theirs.announcement()
     };
     let with_us = Card {
-        majority: [OURS, THEIRS].map(|it| member(it).fingerprint).into(),
-        ..theirs.card()
+        majority: [OURS, THEIRS].map(|node| member(node).fingerprint).into(),
+        ..theirs.announcement()
     };
     assert_eq!(ours.verdict_on(alone.clone()), Some(Verdict::Warn));
     assert_eq!(ours.verdict_on(with_us), Some(Verdict::Warn));
+
     ours.key().enabled = false;
-    assert_eq!(ours.verdict_on(theirs.card()), Some(Verdict::Elsewhere));
+    assert_eq!(
+        ours.verdict_on(theirs.announcement()),
+        Some(Verdict::Elsewhere)
+    );
     assert_eq!(ours.verdict_on(alone), Some(Verdict::Stranded));
+
     theirs.key().enabled = false;
     assert_eq!(
-        TestCluster::new(OURS, &key, 10).verdict_on(theirs.card()),
+        TestCluster::new(OURS, &key, 10).verdict_on(theirs.announcement()),
         None
     );
 }
@@ -291,65 +359,83 @@ fn a_claim_needs_an_enabled_key_and_a_quorum() {
 fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
     let key = secret();
     let ours = TestCluster::new(OURS, &key, 10).signed(20);
-    let (mut local, sender) = (ours.local(), member(THEIRS).fingerprint);
+    let mut local = ours.local();
+    let sender = member(THEIRS).fingerprint;
     local.members.insert(sender);
-    let mut card = Card {
+    let mut announcement = Card {
         cluster: local.cluster,
-        ..TestCluster::new(THEIRS, &key, 10).card()
+        ..TestCluster::new(THEIRS, &key, 10).announcement()
     };
-    assert_eq!(verdict_on(&local, card.clone()), Some(Verdict::Wait));
+    assert_eq!(
+        verdict_on(&local, announcement.clone()),
+        Some(Verdict::Wait)
+    );
+
     local.trusted.insert(sender);
-    assert_eq!(verdict_on(&local, card.clone()), None);
+    assert_eq!(verdict_on(&local, announcement.clone()), None);
+
     local.trusted.remove(&sender);
-    card.members.insert(2, member(OURS));
-    assert_eq!(verdict_on(&local, card), None);
+    announcement.members.insert(2, member(OURS));
+    assert_eq!(verdict_on(&local, announcement), None);
 }
 
-/// Two clusters that have not signed the same level.
+/// Returns a cluster for each combination of a first level and a last signed level.
+fn possible_histories(number: u8, key: &SecretKey) -> Vec<TestCluster<'_>> {
+    let mut clusters = Vec::new();
+    for first in [1, 3, 5] {
+        for last in 0..5 {
+            let mut cluster = TestCluster::new(number, key, first);
+            if last >= first {
+                cluster = cluster.signed(last);
+            }
+            clusters.push(cluster);
+        }
+    }
+    clusters
+}
+
+/// Exactly one cluster continues, unless both last signed the same level, in which case both stop.
 #[test]
 fn at_most_one_of_two_clusters_keeps_signing_r12() {
     let key = secret();
-    let all = |number| {
-        let pasts = [1, 3, 5]
-            .into_iter()
-            .flat_map(|first| (0..5).map(move |at| (first, at)));
-        let ones = pasts.map(|(first, at)| match TestCluster::new(number, &key, first) {
-            one if at >= first => one.signed(at),
-            one => one,
-        });
-        ones.collect::<Vec<_>>()
-    };
-    for (one, other) in all(OURS)
-        .iter()
-        .flat_map(|one| all(THEIRS).into_iter().map(move |other| (one, other)))
-    {
-        let verdicts = [one.verdict_on(other.card()), other.verdict_on(one.card())];
-        let signs = verdicts
-            .iter()
-            .filter(|it| **it <= Some(Verdict::Page))
-            .count();
-        let highest = [one, &other].map(|it| it.card().claims[0].highest);
-        let is_same = highest[0].is_some() && highest[0] == highest[1];
-        assert_eq!(
-            signs,
-            usize::from(!is_same),
-            "{verdicts:?} after {highest:?}"
-        );
+    for ours in possible_histories(OURS, &key) {
+        for theirs in possible_histories(THEIRS, &key) {
+            let verdicts = [
+                ours.verdict_on(theirs.announcement()),
+                theirs.verdict_on(ours.announcement()),
+            ];
+            let signing = verdicts
+                .iter()
+                .filter(|verdict| **verdict <= Some(Verdict::Page))
+                .count();
+
+            let highest = [&ours, &theirs].map(|cluster| cluster.announcement().claims[0].highest);
+            let is_tie = highest[0].is_some() && highest[0] == highest[1];
+            assert_eq!(
+                signing,
+                usize::from(!is_tie),
+                "{verdicts:?} after {highest:?}"
+            );
+        }
     }
 }
 
 #[test]
 fn an_announcement_with_a_malformed_address_is_invalid() {
     let key = secret();
-    let card = TestCluster::new(OURS, &key, 10).card();
-    assert!(card.is_valid());
+    let announcement = TestCluster::new(OURS, &key, 10).announcement();
+    assert!(announcement.is_valid());
+
     for address in ["", "a\nb:1", "$(x):1", "\u{1b}[2J:1", "`x`:1"] {
-        let stored: Member =
-            raft_store::codec::decode(&raft_store::codec::encode(&(address, [0_u8; 32])).unwrap())
-                .unwrap();
-        let (mut own, mut of_member) = (card.clone(), card.clone());
-        own.address = stored.address.clone();
-        of_member.members.insert(1, stored);
-        assert!(!own.is_valid() && !of_member.is_valid(), "{address:?}");
+        let encoded = raft_store::codec::encode(&(address, [0_u8; 32])).unwrap();
+        let stored: Member = raft_store::codec::decode(&encoded).unwrap();
+
+        let mut bad_sender = announcement.clone();
+        bad_sender.address = stored.address.clone();
+        assert!(!bad_sender.is_valid(), "{address:?}");
+
+        let mut bad_member = announcement.clone();
+        bad_member.members.insert(1, stored);
+        assert!(!bad_member.is_valid(), "{address:?}");
     }
 }
