@@ -1,12 +1,13 @@
-//! Pins the wire format of every extension, because nodes of different versions run together during an upgrade.
+//! Pins the wire format of every extension, because nodes of different versions run together during
+//! an upgrade.
 
 use std::time::Duration;
 
 use rules::member::{Fingerprint, Member};
 use tezos::{Curve, Digest, Level, Signature};
 
+use super::announcement::{Card, Claim, LastSigned};
 use super::baseline::{Baseline, ExpandError};
-use super::card::{Card, Claim, LastSigned};
 use super::*;
 use crate::keys::device::Answer;
 use crate::keys::share::{Holding, ShareReport};
@@ -16,7 +17,8 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
     let note = concat!(
         r#"{"name":"paris","checks":{},"settings":{},"is_scraped":false,"ports":null,"#,
         r#""drill":{"passed_at_s":null,"failed":false},"faults":[],"unsigned":[],"#,
-        r#""speed":{"signed":0,"total_us":0,"slowest_us":0},"fsync_us":null,"trips_ms":{"2":40},"far":[],"#,
+        r#""speed":{"signed":0,"total_us":0,"slowest_us":0},"fsync_us":null,"#,
+        r#""trips_ms":{"2":40},"far":[],"#,
         r#""shared":{},"whole_keys":[],"retired":[],"extra_bakers":[]}"#,
     );
     let witness =
@@ -25,28 +27,30 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         (2, "017319f3d301020304040404040404040404040404040404"),
         (
             3,
-            "01bd04949901150000000000000000000000000000000000000000000120050505050505050505050505050505050505\
-             050505050505050505050505050502030102030300",
+            "01bd0494990115000000000000000000000000000000000000000000012005050505050505050505\
+             0505050505050505050505050505050505050505050502030102030300",
         ),
         (5, ""),
         (
             6,
-            "01d494117201060606060606060606060606060606060606060606060606060606060606060601070707070707070707\
-             07070707070707076e313a373130310101076e313a373130310606060606060606060606060606060606060606060606\
-             060606060606060606010606060606060606060606060606060606060606060606060606060606060606000001150000\
-             0000000000000000000000000000000000000000010a010b0000",
+            "01d49411720106060606060606060606060606060606060606060606060606060606060606060107\
+             070707070707070707070707070707076e313a373130310101076e313a3731303106060606060606\
+             06060606060606060606060606060606060606060606060606010606060606060606060606060606\
+             06060606060606060606060606060606060600000115000000000000000000000000000000000000\
+             00000000010a010b0000",
         ),
         (
             7,
-            "016c0b788d01150000000000000000000000000000000000000000000201026103080808080808080808080808080808\
-             080808080808080808080808080808080808080808080808080808080808080808080808080808080808080808080808\
-             0808080808080808080808080808080808080808080808080808080808080808080401076e313a373130310606060606\
-             0606060606060606060606060606060606060606060606060606061e",
+            "016c0b788d0115000000000000000000000000000000000000000000020102610308080808080808\
+             08080808080808080808080808080808080808080808080808080808080808080808080808080808\
+             08080808080808080808080808080808080808080808080808080808080808080808080808080808\
+             0808080808080808080401076e313a37313031060606060606060606060606060606060606060606\
+             06060606060606060606061e",
         ),
         (
             8,
-            "01265dee6501150000000000000000000000000000000000000000000109200505050505050505050505050505050505\
-             05050505050505050505050505050501",
+            "01265dee650115000000000000000000000000000000000000000000010920050505050505050505\
+             050505050505050505050505050505050505050505050501",
         ),
         (9, ""),
         (10, "019adadb16010001020001030400"),
@@ -92,7 +96,7 @@ fn golden_values() -> Extensions {
         is_new: false,
         last: None,
     };
-    let card = Card {
+    let announcement = Card {
         cluster: Some([7; 16]),
         address: member.address.clone(),
         members: [(1, member.clone())].into(),
@@ -133,7 +137,7 @@ fn golden_values() -> Extensions {
         stuck: true,
         announcements: vec![Arc::new(VerifiedAnnouncement {
             sender: member.fingerprint,
-            card,
+            content: announcement,
         })],
         signing_history: Some(SigningHistory {
             signed: vec![SignatureRecord { last, era: 4 }],
@@ -178,7 +182,8 @@ fn compressed_hellos_keep_their_wire_format() {
     let request = baseline.compress_request(b"2nd request", 48).unwrap();
     assert_eq!(
         hex::encode(&request),
-        "0118aecc04201ec311c09a9f54ef343fa562dfc9b224dc1b5a0d064d7909838ae987803f72210103326e640308020000"
+        "0118aecc04201ec311c09a9f54ef343fa562dfc9b224dc1b5a0d064d7909838ae987803f72210103\
+         326e640308020000"
     );
     assert_eq!(baseline.expand_request(&request).unwrap(), b"2nd request");
 

@@ -1,14 +1,17 @@
-//! Three complete nodes in one process, with real sockets, TLS and RocksDB directories.
+//! Tests that run three complete nodes in one process.
+//!
+//! There are two harnesses: `world` uses real sockets, TLS and RocksDB, while `simulation` uses an
+//! in-memory network and disks in virtual time.
 
-mod confirmed;
+mod bootstrap;
 mod copies;
 mod crashes;
-mod forms;
 mod hellos;
 mod hostile;
+mod impostors;
 mod leaders;
+mod read_barrier;
 mod restarts;
 mod simulated;
 pub(crate) mod simulation;
-mod strangers;
 mod world;

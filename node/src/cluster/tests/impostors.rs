@@ -8,8 +8,9 @@ use raft_store::hello::Boot;
 use raft_store::types::{Types, Vote};
 
 use super::world::World;
-use crate::cluster::peer_server::HelloReply;
+use crate::cluster::hello_channel::HelloReply;
 use crate::peers::addresses::Addresses;
+use crate::peers::peer_table::NumberedHello;
 use crate::peers::tls::OwnKey;
 use crate::peers::tls_transport::PeerClient;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
@@ -22,14 +23,14 @@ struct Impostor {
 }
 
 impl Impostor {
-    fn of(world: &World) -> Self {
-        let (one, three) = (&world.nodes[&1], &world.nodes[&3]);
-        let key = OwnKey::new(three.data_dir().identity().key()).unwrap();
-        let member = one.view().borrow().members[&1].clone();
+    fn new(world: &World) -> Self {
+        let data_dir = world.nodes[&3].data_dir();
+        let key = OwnKey::new(data_dir.identity().key()).unwrap();
+        let member = world.nodes[&1].view().borrow().members[&1].clone();
         let client = PeerClient::new(&key, 1, &member, &Addresses::default()).unwrap();
         Self {
             client,
-            boot: three.data_dir().boot(),
+            boot: data_dir.boot(),
         }
     }
 
@@ -44,8 +45,18 @@ impl Impostor {
         self.client.call(request, Duration::from_secs(2)).await
     }
 
-    /// Returns why the request is rejected.
-    async fn rejected(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> String {
+    /// Sends a hello, and returns whether node 1 trusts it.
+    async fn send_hello(&self, hello: &NumberedHello) -> PeerTrust {
+        let body = codec::encode(hello).unwrap();
+        let response = self
+            .call(RequestKind::Hello, self.boot, body)
+            .await
+            .unwrap();
+        let reply: HelloReply = codec::decode(&response.body).unwrap();
+        reply.trust
+    }
+
+    async fn rejection_reason(&self, kind: RequestKind, boot: Boot, body: Vec<u8>) -> String {
         match self.call(kind, boot, body).await {
             Err(CallError::NotHandled(reason)) => reason,
             other => panic!("not rejected: {other:?}"),
@@ -53,7 +64,14 @@ impl Impostor {
     }
 }
 
-fn ask_vote(candidate: u64) -> Vec<u8> {
+/// Returns the hello that the real node 3 would send next.
+fn genuine_hello(world: &World) -> NumberedHello {
+    let node = &world.nodes[&3].0;
+    node.gossip
+        .next_hello(node.context.raft_node.get().unwrap())
+}
+
+fn pre_vote_request(candidate: u64) -> Vec<u8> {
     // A pre-vote changes nothing.
     let request = VoteRequest::<Types>::new(Vote::new(1, candidate), None);
     codec::encode_form(&Request::PreVote(request)).unwrap()
@@ -61,9 +79,9 @@ fn ask_vote(candidate: u64) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_with_another_nodes_id_is_refused_r22() {
-    let world = World::formed().await;
+    let world = World::bootstrapped().await;
     world
-        .sees(1, "what the others have committed", |view| {
+        .wait_for_view(1, "what the others have committed", |view| {
             let hello = |peer: u64| view.peers[&peer].hello.as_ref();
             [2, 3].iter().all(|peer| {
                 hello(*peer).is_some_and(|hello| hello.committed.is_some())
@@ -71,32 +89,35 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
             })
         })
         .await;
-    let impostor = Impostor::of(&world);
-    // Its identity is accepted, but its empty log cannot win.
-    let valid = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(3));
+    let impostor = Impostor::new(&world);
+
+    // Under its own ID, the sender gets as far as the check of its empty log.
+    let valid = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     let reason = valid.await;
     assert!(reason.contains("that of another node at"), "{reason}");
-    let wrong = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(2));
+
+    let wrong = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(2));
     assert_eq!(wrong.await, "message of node 2 on a connection of node 3");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_boot_without_a_hello_is_refused_r22() {
-    let world = World::formed().await;
-    let impostor = Impostor::of(&world);
+    let world = World::bootstrapped().await;
+    let impostor = Impostor::new(&world);
     let other = Boot {
         nonce: [7; 16],
         ..impostor.boot
     };
     let large = MAX_FRAME + 1;
+
     for (kind, body) in [
-        (RequestKind::Raft, ask_vote(3)),
-        (RequestKind::Snapshot, ask_vote(3)),
+        (RequestKind::Raft, pre_vote_request(3)),
+        (RequestKind::Snapshot, pre_vote_request(3)),
         (RequestKind::Snapshot, vec![0; large]),
-        (RequestKind::Forward, ask_vote(3)),
+        (RequestKind::Forward, pre_vote_request(3)),
     ] {
         assert_eq!(
-            impostor.rejected(kind, other, body).await,
+            impostor.rejection_reason(kind, other, body).await,
             format!(
                 "node 3 has sent no hello since its boot {}; send one first",
                 other.counter
@@ -107,85 +128,50 @@ async fn a_boot_without_a_hello_is_refused_r22() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
-    let world = World::formed().await;
-    let impostor = Impostor::of(&world);
-    let (inner, own) = (
-        &world.nodes[&3].0,
-        world.nodes[&3].0.context.raft_node.get().unwrap(),
-    );
-    let mut hello_message = inner.gossip.next_hello(own);
-    hello_message.hello.boot = Boot {
-        nonce: [7; 16],
-        ..impostor.boot
-    };
-    hello_message.hello.cluster = [0xcc; 16];
-    let answer = impostor
-        .call(
-            RequestKind::Hello,
-            impostor.boot,
-            codec::encode(&hello_message).unwrap(),
-        )
-        .await
-        .unwrap();
-    let reply: HelloReply = codec::decode(&answer.body).unwrap();
-    let PeerTrust::Foreign(reason) = reply.trust else {
-        panic!("{:?}", reply.trust)
+    let world = World::bootstrapped().await;
+    let impostor = Impostor::new(&world);
+
+    let mut wrong_cluster = genuine_hello(&world);
+    wrong_cluster.hello.boot.nonce = [7; 16];
+    wrong_cluster.hello.cluster = [0xcc; 16];
+    let trust = impostor.send_hello(&wrong_cluster).await;
+    let PeerTrust::Foreign(reason) = trust else {
+        panic!("{trust:?}")
     };
     assert!(
         reason.starts_with(&format!("it belongs to cluster {}", "cc".repeat(16))),
         "{reason}"
     );
 
-    let mut hello_message = inner.gossip.next_hello(own);
-    hello_message.hello.boot = Boot {
-        nonce: [7; 16],
-        ..impostor.boot
-    };
-    hello_message.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
-    let answer = impostor
-        .call(
-            RequestKind::Hello,
-            impostor.boot,
-            codec::encode(&hello_message).unwrap(),
-        )
-        .await
-        .unwrap();
-    let reply: HelloReply = codec::decode(&answer.body).unwrap();
-    assert!(
-        matches!(reply.trust, PeerTrust::Foreign(_)),
-        "{:?}",
-        reply.trust
-    );
+    let mut wrong_key = genuine_hello(&world);
+    wrong_key.hello.boot.nonce = [7; 16];
+    wrong_key.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
+    let trust = impostor.send_hello(&wrong_key).await;
+    assert!(matches!(trust, PeerTrust::Foreign(_)), "{trust:?}");
+
     // The trusted boot stays trusted.
-    let valid = impostor.call(RequestKind::Raft, impostor.boot, ask_vote(3));
+    let valid = impostor.call(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     if let Err(error) = valid.await {
         assert!(!error.to_string().contains("hello"), "{error}");
     }
 }
 
-/// A message of a leader could replace the old vote on a restored disk before any peer noticed it.
+/// Otherwise, a leader's message could overwrite the old vote on a restored disk before any peer
+/// had noticed it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
-    let mut world = World::formed().await;
-    let impostor = Impostor::of(&world);
+    let mut world = World::bootstrapped().await;
+    let impostor = Impostor::new(&world);
     world.stop(1).await;
-    let hello = {
-        let three = &world.nodes[&3].0;
-        codec::encode(
-            &three
-                .gossip
-                .next_hello(three.context.raft_node.get().unwrap()),
-        )
-        .unwrap()
-    };
+    let hello = genuine_hello(&world);
     world.stop(2).await;
     world.stop(3).await;
+
     world.start(1).await;
-    let reply = impostor.call(RequestKind::Hello, impostor.boot, hello);
-    let reply: HelloReply = codec::decode(&reply.await.unwrap().body).unwrap();
-    assert_eq!(reply.trust, PeerTrust::Trusted);
+    assert_eq!(impostor.send_hello(&hello).await, PeerTrust::Trusted);
+
     // Node 3 is stopped, so it has not said yet that it trusts node 1.
-    let early = impostor.rejected(RequestKind::Raft, impostor.boot, ask_vote(3));
+    let early = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     assert_eq!(
         early.await,
         "this node does not know yet whether it is trusted"
@@ -194,7 +180,7 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_does_not_forward_to_itself_r21() {
-    let world = World::formed().await;
+    let world = World::bootstrapped().await;
     let to_itself = world.nodes[&1].key_status(1, &[], Duration::from_secs(1));
     let error = to_itself.await.unwrap_err();
     assert!(matches!(error, CallError::NotHandled(_)), "{error}");

@@ -1,0 +1,247 @@
+//! Maintains `last-signed.json`: each key's latest signature, which serves as proof against a
+//! competing cluster, and how long each retired node has been probed.
+//!
+//! Nodes share these records in their hellos, so that any of them can present the proof.
+//!
+//! **Invariant:** this file never authorizes a signature. A node that loses it only has less
+//! evidence to present.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::data_dir::DataDir;
+use raft_store::state_machine::run_blocking;
+use rules::member::Member;
+use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
+use tokio::time::Instant;
+
+use super::Rivals;
+use crate::cluster::{Cluster, rotating_batch};
+use crate::hello::announcement::{Claim, LastSigned};
+use crate::hello::{SignatureRecord, SigningHistory};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// How long to keep probing a node that was removed, fenced or forgotten. The 30 days are counted
+/// in minutes of uptime, because the wall clock could be wrong.
+const PROBE_MINUTES: u32 = 30 * 24 * 60;
+
+/// The in-memory form of [`SigningHistory`].
+#[derive(Debug, Default)]
+pub(super) struct History {
+    signatures: BTreeMap<(PublicKeyHash, ChainId), LatestSignature>,
+    probed_minutes: BTreeMap<Member, u32>,
+}
+
+#[derive(Debug)]
+struct LatestSignature {
+    /// Decoded from the message, to determine which of two signatures is later.
+    position: (LevelRound, Kind),
+    record: SignatureRecord,
+}
+
+impl History {
+    pub(super) fn load(data_dir: &DataDir) -> Self {
+        let mut history = Self::default();
+        if let Some(bytes) = data_dir.last_signed() {
+            match serde_json::from_slice(&bytes) {
+                Ok(saved) => history.merge(saved),
+                Err(_) => tracing::warn!(file = "last-signed.json", "ignoring a damaged file"),
+            }
+        }
+        history
+    }
+
+    fn merge(&mut self, other: SigningHistory) {
+        for (node, minutes) in other.called_minutes {
+            let known = self.probed_minutes.entry(node).or_default();
+            *known = minutes.max(*known);
+        }
+        for record in other.signed {
+            self.insert(record);
+        }
+    }
+
+    /// Keeps a signature if it is the latest for its key and chain. Returns whether it is the first
+    /// of its [era](SignatureRecord::era).
+    fn insert(&mut self, record: SignatureRecord) -> bool {
+        let Some(message) = record.last.message() else {
+            return false;
+        };
+        let key_and_chain = (record.last.key, message.chain());
+        let position = (message.level_round(), message.kind());
+
+        let previous = self.signatures.get(&key_and_chain);
+        if previous.is_some_and(|previous| previous.position >= position) {
+            return false;
+        }
+
+        let starts_era = previous.is_none_or(|previous| previous.record.era != record.era);
+        self.signatures
+            .insert(key_and_chain, LatestSignature { position, record });
+        starts_era
+    }
+
+    pub(super) fn attach_signatures(&self, claims: &mut [Claim]) {
+        for claim in claims {
+            claim.last = claim
+                .chain
+                .and_then(|chain| self.signatures.get(&(claim.key, chain)))
+                .map(|latest| latest.record.last.clone());
+        }
+    }
+
+    /// Starts counting minutes for a retired node, unless they are already being counted.
+    pub(super) fn track_retired(&mut self, node: &Member) {
+        self.probed_minutes.entry(node.clone()).or_default();
+    }
+
+    pub(super) fn should_probe(&self, node: &Member) -> bool {
+        self.probed_minutes
+            .get(node)
+            .is_none_or(|minutes| *minutes < PROBE_MINUTES)
+    }
+
+    fn count_minute(&mut self) {
+        for minutes in self.probed_minutes.values_mut() {
+            *minutes = minutes.saturating_add(1).min(PROBE_MINUTES);
+        }
+    }
+
+    fn snapshot(&self) -> SigningHistory {
+        SigningHistory {
+            signed: self
+                .signatures
+                .values()
+                .map(|latest| latest.record.clone())
+                .collect(),
+            called_minutes: self.probed_minutes.clone().into_iter().collect(),
+        }
+    }
+}
+
+/// Saves changes to the history once a minute. Runs until it is aborted.
+pub(in crate::cluster) async fn save_history_periodically(rivals: Arc<Rivals>) {
+    let context = &rivals.context;
+    let mut saved = rivals.history.lock().snapshot();
+    let mut minute_started = Instant::now();
+    let mut save_failed = false;
+
+    loop {
+        context.ticker.next(context.times.hello_interval).await;
+        let minute_has_passed = minute_started.elapsed() >= MINUTE;
+        if minute_has_passed {
+            minute_started = Instant::now();
+            rivals.history.lock().count_minute();
+        }
+
+        // The first signature of an era is saved right away, because it is the proof against every
+        // disk image from before that era.
+        let current = rivals.history.lock().snapshot();
+        let is_due = minute_has_passed && (save_failed || current != saved);
+        if is_due || eras(&current) != eras(&saved) {
+            save_failed = !rivals.save_history();
+            saved = current;
+        }
+    }
+}
+
+fn eras(history: &SigningHistory) -> BTreeSet<(PublicKeyHash, u64)> {
+    history
+        .signed
+        .iter()
+        .map(|record| (record.last.key, record.era))
+        .collect()
+}
+
+impl Rivals {
+    /// Writes the history to disk, unless it is empty. Logs an error and returns `false` on
+    /// failure.
+    pub(in crate::cluster) fn save_history(&self) -> bool {
+        let snapshot = self.history.lock().snapshot();
+        if snapshot == SigningHistory::default() {
+            return true;
+        }
+
+        let result = run_blocking(|| {
+            let json = serde_json::to_vec(&snapshot)?;
+            self.context.data_dir.store_last_signed(&json)
+        });
+        if let Err(error) = &result {
+            tracing::warn!(%error, "cannot store the last signatures");
+        }
+        result.is_ok()
+    }
+
+    /// Returns the records for the next hello. They include the probed minutes, so that a new
+    /// member doesn't restart the 30 days.
+    pub(super) fn history_batch(&self) -> SigningHistory {
+        let round = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
+        let history = self.history.lock();
+        SigningHistory {
+            signed: rotating_batch(history.signatures.values(), round)
+                .map(|latest| latest.record.clone())
+                .collect(),
+            called_minutes: rotating_batch(history.probed_minutes.iter(), round)
+                .map(|(node, minutes)| (node.clone(), *minutes))
+                .collect(),
+        }
+    }
+
+    /// Merges the records from a trusted peer's hello.
+    pub(in crate::cluster) fn merge_history(&self, batch: SigningHistory) {
+        self.history.lock().merge(batch);
+    }
+}
+
+impl Cluster {
+    /// Records a released signature, so that it can be announced to other clusters.
+    pub(crate) fn note_signed(&self, last: LastSigned) {
+        let rivals = &self.0.rivals;
+        let era = self.current_era(&last.key).unwrap_or_default();
+        let starts_era = rivals.history.lock().insert(SignatureRecord { last, era });
+        if starts_era {
+            rivals.news.notify_one();
+        }
+    }
+
+    /// Returns a number that increases whenever `key` is changed or a node is added.
+    fn current_era(&self, key: &PublicKeyHash) -> Option<u64> {
+        let state = self.replica()?.state();
+        let nodes_ever_added = u64::try_from(state.nodes.len()).ok()?;
+        state
+            .keys
+            .get(key)?
+            .generation
+            .checked_add(nodes_ever_added)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_node_is_probed_for_30_days() {
+        let mut history = History::default();
+        let node = Member::default();
+        history.track_retired(&node);
+
+        let mut minutes = 0;
+        while history.should_probe(&node) && minutes < 100_000 {
+            history.count_minute();
+            // The probing loop repeats this call, which must not restart the count.
+            history.track_retired(&node);
+            minutes += 1;
+        }
+        assert_eq!(minutes, 43_200);
+
+        let moved = Member {
+            address: "10.0.0.2:7101".parse().unwrap(),
+            ..node
+        };
+        history.track_retired(&moved);
+        assert!(history.should_probe(&moved));
+    }
+}

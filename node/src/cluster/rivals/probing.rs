@@ -1,0 +1,329 @@
+//! Discovers other clusters by exchanging announcements with whichever node answers at an address.
+//!
+//! A node probes the addresses that it knows, unless a trusted member is responding there. These
+//! belong to its members, to the nodes of clusters that it has replaced through recovery ("lost
+//! clusters"), and for 30 days to retired nodes. Retired nodes should never come back, but an
+//! operator can be wrong about that, or restore an old disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::codec;
+use raft_store::runtime::within;
+use rules::member::Fingerprint;
+use rules::mutant::{self, Mutant};
+use rules::names::Address;
+use rules::state::NodeStatus;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+
+use super::Rivals;
+use crate::cluster::{Cluster, not_handled};
+use crate::hello::announcement::{Card, Claim, DISCOVERY_TIME, NODES_MAX};
+use crate::peers::tls_transport;
+use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps one probing task running per address, and logs what they find. Runs until it is aborted.
+pub(super) async fn run(cluster: &Cluster) {
+    let rivals = &cluster.0.rivals;
+    let context = &rivals.context;
+    let mut tick = context.ticker.interval(context.times.hello_interval);
+    let mut tasks = JoinSet::new();
+    let mut probes = BTreeMap::<Address, AbortHandle>::new();
+    let mut verdicts_seen = BTreeMap::new();
+    let mut has_logged_removal = false;
+
+    loop {
+        tick.tick().await;
+        // Reap aborted tasks so that the set doesn't grow.
+        while tasks.try_join_next().is_some() {}
+
+        let mut previous = std::mem::take(&mut probes);
+        for address in rivals.update_probe_targets() {
+            let probe = match previous.remove(&address) {
+                Some(probe) => probe,
+                None => tasks.spawn(within(Arc::clone(rivals).probe_repeatedly(address.clone()))),
+            };
+            probes.insert(address, probe);
+        }
+        for obsolete in previous.values() {
+            obsolete.abort();
+        }
+
+        cluster.log_rivals(&mut verdicts_seen);
+
+        // Log this only once, because anyone can send such a report.
+        if !has_logged_removal && let Some(report) = cluster.removal_report() {
+            tracing::error!(
+                reporter = %report.address,
+                "this node has reportedly been removed; run `quorate check`"
+            );
+            has_logged_removal = true;
+        }
+    }
+}
+
+impl Rivals {
+    /// Starts the 30 days for any newly retired node, and returns the addresses to probe.
+    fn update_probe_targets(&self) -> BTreeSet<Address> {
+        let context = &self.context;
+        let members = context.view.borrow().members.clone();
+        let peer_addresses = context.peers.addresses();
+        let mut targets = BTreeSet::new();
+        let mut occupied = BTreeSet::from([context.address.clone()]);
+        let mut retired = Vec::new();
+
+        self.with_local_cluster(|local| {
+            for (id, member) in &members {
+                if member.fingerprint == local.me {
+                    continue;
+                }
+                if let Some(address) = peer_addresses.get(id)
+                    && local.trusted.contains(&member.fingerprint)
+                {
+                    occupied.insert(address.clone());
+                } else {
+                    targets.extend(context.peers.possible_addresses(*id, member));
+                }
+            }
+
+            for (id, node) in &local.state.nodes {
+                if node.status == NodeStatus::Removed {
+                    retired.push(context.data_dir.peer_records().present(*id, &node.member));
+                }
+            }
+
+            if !mutant::active(Mutant::OldNodesNotStopped) {
+                for node in local
+                    .lost_clusters()
+                    .flat_map(|(_, lost)| lost.nodes.values())
+                {
+                    if node.stopped {
+                        retired.push(node.member.clone());
+                    } else {
+                        targets.insert(node.member.address.clone());
+                    }
+                }
+            }
+        });
+
+        if !mutant::active(Mutant::StoppedNodesNotCalled) {
+            let mut history = self.history.lock();
+            for node in retired {
+                history.track_retired(&node);
+                if history.should_probe(&node) {
+                    targets.insert(node.address);
+                }
+            }
+        }
+
+        targets.difference(&occupied).cloned().collect()
+    }
+
+    /// Probes an address once a second, or twice a second if it belongs to a lost cluster's node
+    /// that hasn't been fenced yet.
+    pub(super) async fn probe_repeatedly(self: Arc<Self>, address: Address) {
+        loop {
+            let lost_node = self.with_local_cluster(|local| {
+                local
+                    .lost_clusters()
+                    .flat_map(|(_, lost)| lost.missing())
+                    .find(|(_, node)| node.address == address)
+                    .map(|(_, node)| node.fingerprint)
+            });
+            let interval = if lost_node.is_some() {
+                self.context.times.hello_interval
+            } else {
+                PROBE_INTERVAL
+            };
+            tokio::join!(self.probe(&address, lost_node), sleep(interval));
+        }
+    }
+
+    /// Exchanges announcements once. `lost_node` is the unfenced node expected at `address`, if
+    /// any.
+    async fn probe(self: &Arc<Self>, address: &Address, lost_node: Option<Fingerprint>) {
+        let Ok(body) = codec::encode(&self.own_announcement().await) else {
+            return;
+        };
+
+        // A lost node that runs 0.6.0 waits only two seconds for its fencing order, so try both
+        // protocols at once instead of falling back after a rejection.
+        let legacy_probe = async {
+            let sender = lost_node?;
+            Some((sender, self.probe_legacy(address, sender).await?))
+        };
+        let (rejected_by, legacy_reply) =
+            tokio::join!(self.send_announcement(address, body), legacy_probe);
+
+        // Current versions answer both protocols. A legacy reply says less, so use it only if the
+        // node rejected the announcement or reports having been fenced.
+        if let Some((sender, reply)) = legacy_reply
+            && (rejected_by.is_some() || !reply.stopped.is_empty())
+        {
+            self.on_probe_reply(address, sender, reply).await;
+            return;
+        }
+
+        let Some(sender) = rejected_by else {
+            return;
+        };
+        if let Some(reply) = self.probe_legacy(address, sender).await {
+            self.on_probe_reply(address, sender, reply).await;
+        }
+    }
+
+    /// Sends an encoded announcement and handles the reply. If the node rejects the request, as
+    /// versions up to 0.6.0 do, returns its node key.
+    async fn send_announcement(
+        self: &Arc<Self>,
+        address: &Address,
+        body: Vec<u8>,
+    ) -> Option<Fingerprint> {
+        let (sender, response) = self.call_stranger(address, RequestKind::Card, body).await?;
+        match response {
+            Ok(response) => {
+                let reply = decode_announcement(&response.body).ok()?;
+                self.on_probe_reply(address, sender, reply).await;
+                None
+            }
+            Err(CallError::NotHandled(_)) => Some(sender),
+            Err(CallError::Unknown(_)) => None,
+        }
+    }
+
+    async fn on_probe_reply(
+        self: &Arc<Self>,
+        address: &Address,
+        sender: Fingerprint,
+        mut reply: Card,
+    ) {
+        // Report the address at which we reached the node, not the one that it claims.
+        reply.address = address.clone();
+        self.on_announcement(sender, reply).await;
+    }
+
+    /// Sends a request to whichever node listens at `address`, and returns its node key and its
+    /// response.
+    pub(super) async fn call_stranger(
+        &self,
+        address: &str,
+        kind: RequestKind,
+        body: Vec<u8>,
+    ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
+        let boot = self.context.data_dir.boot();
+        let message = PeerMessage { boot, body };
+        let request = PeerRequest { kind, message };
+        self.context
+            .clients
+            .transport
+            .call_stranger(address, request, DISCOVERY_TIME)
+            .await
+    }
+
+    /// Answers a probe, which can come from anyone who can reach the peer port.
+    pub(in crate::cluster) async fn answer_probe(
+        self: &Arc<Self>,
+        sender: Fingerprint,
+        ip: Option<IpAddr>,
+        request: PeerRequest,
+    ) -> Result<Vec<u8>, CallError> {
+        if request.kind == RequestKind::Stop {
+            return self.answer_legacy(sender, &request.message.body).await;
+        }
+
+        let mut announcement = decode_announcement(&request.message.body)?;
+        // The operator may need to block the sender, so report the connection's real IP address.
+        if let Some(ip) = ip {
+            announcement.address =
+                SocketAddr::new(ip.to_canonical(), announcement.address.port()).into();
+        }
+
+        self.on_announcement(sender, announcement).await;
+        codec::encode(&self.own_announcement().await).map_err(not_handled)
+    }
+
+    /// Returns this node's announcement. If the node is being fenced, waits for its final report.
+    pub(super) async fn own_announcement(&self) -> Card {
+        if self.fencing_order.get().is_some() {
+            let mut receiver = self.final_announcement.subscribe();
+            return match receiver.wait_for(Option::is_some).await {
+                Ok(announcement) => announcement.clone().unwrap_or_default(),
+                Err(_closed) => Card::default(),
+            };
+        }
+
+        let mut announcement = self.basic_announcement();
+        announcement.majority = self.reachable_quorum();
+        self.with_local_cluster(|local| {
+            announcement.orders = local
+                .lost_clusters()
+                .map(|(id, lost)| (id, lost.orders.clone()))
+                .take(NODES_MAX)
+                .collect();
+            announcement.claims = Claim::all(local.state);
+        });
+        self.history
+            .lock()
+            .attach_signatures(&mut announcement.claims);
+        announcement
+    }
+
+    /// Returns an announcement that only identifies the cluster and its members.
+    pub(super) fn basic_announcement(&self) -> Card {
+        let view = self.context.view.borrow();
+        let records = self.context.data_dir.peer_records();
+        let members = view
+            .members
+            .iter()
+            .map(|(id, member)| (*id, records.present(*id, member)))
+            .collect();
+
+        Card {
+            cluster: view.cluster,
+            address: self.context.address.clone(),
+            members,
+            ..Card::default()
+        }
+    }
+
+    /// Returns the responding voters, or an empty set if they don't form a quorum.
+    fn reachable_quorum(&self) -> BTreeSet<Fingerprint> {
+        let view = self.context.view.borrow();
+        let reachable: BTreeSet<_> = view
+            .responding_voters(&self.context.times)
+            .filter_map(|id| Some(view.members.get(&id)?.fingerprint))
+            .collect();
+
+        if reachable.len().saturating_mul(2) <= view.voters.len() {
+            return BTreeSet::new();
+        }
+        reachable
+    }
+}
+
+/// Probes `address` from outside any cluster. Returns the node key of whichever node answers, and
+/// its announcement unless it is too old to send one.
+pub async fn card_at(address: &Address) -> Option<(Fingerprint, Option<Card>)> {
+    let anonymous = Card {
+        address: address.to_owned(),
+        ..Card::default()
+    };
+    let body = codec::encode(&anonymous).ok()?;
+
+    let (sender, response) =
+        tls_transport::call_as_nobody(address, RequestKind::Card, body).await?;
+    let announcement = response.and_then(|response| decode_announcement(&response.body));
+    Some((sender, announcement.ok()))
+}
+
+fn decode_announcement(body: &[u8]) -> Result<Card, CallError> {
+    codec::decode(body)
+        .ok()
+        .filter(Card::is_valid)
+        .ok_or_else(|| not_handled("this is not a valid card"))
+}
