@@ -20,13 +20,13 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::addresses::Addresses;
-use super::connection::{self, set_options};
+use super::connection::{self, set_socket_options};
 use super::drill;
 use super::guests::{self, Host, SharedHost};
 use super::pins::PinSet;
 use super::tls::{
-    DRILL, GUESTS, OwnKey, STRANGERS, drill_server_config, guests_server_config, server_config,
-    strangers_server_config,
+    ALPN_DISCOVERY, ALPN_DRILL, ALPN_JOIN, OwnKey, discovery_server_config, drill_server_config,
+    join_server_config, server_config,
 };
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::admission::{Admission, Admitted};
@@ -35,12 +35,12 @@ use crate::http_client::describe;
 /// How long a TLS handshake may take.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// In this time, strangers cause only a few lines in the log.
-const QUIET_TIME: Duration = Duration::from_secs(60);
+const LOG_WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of connections of one member. It needs three, and more after timeouts. Also
 /// the maximum number of handshakes with one address of a member.
-const ONE_MEMBER_MAX: usize = 36;
+const PER_MEMBER_MAX: usize = 36;
 /// The same for both other members together.
-const MEMBERS_MAX: usize = 2 * ONE_MEMBER_MAX;
+const MEMBERS_MAX: usize = 2 * PER_MEMBER_MAX;
 /// The maximum number of handshakes with other addresses. One address gets a quarter of them.
 const STRANGERS_MAX: usize = 32;
 /// The maximum number of files that the peer port has open.
@@ -50,7 +50,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 /// How this node accepts its peers, nodes of other clusters, and invited machines.
 #[derive(Clone, Debug)]
-pub struct Acceptors {
+pub struct ServerConfigs {
     pub(super) peers: Arc<ServerConfig>,
     strangers: Arc<ServerConfig>,
     guests: Arc<ServerConfig>,
@@ -58,13 +58,13 @@ pub struct Acceptors {
     pub(super) host: SharedHost,
 }
 
-impl Acceptors {
+impl ServerConfigs {
     /// Creates them for the node with this key. `pins` has the keys of its peers.
     pub fn new(own_key: &OwnKey, pins: &PinSet) -> Result<Self, rustls::Error> {
         Ok(Self {
             peers: Arc::new(server_config(own_key, pins)?),
-            strangers: Arc::new(strangers_server_config(own_key)?),
-            guests: Arc::new(guests_server_config(own_key)?),
+            strangers: Arc::new(discovery_server_config(own_key)?),
+            guests: Arc::new(join_server_config(own_key)?),
             drill: Arc::new(drill_server_config(own_key, pins)?),
             host: SharedHost::default(),
         })
@@ -74,7 +74,7 @@ impl Acceptors {
 /// What all connections share.
 #[derive(Clone)]
 struct Acceptor {
-    tls: Acceptors,
+    tls: ServerConfigs,
     pins: PinSet,
     service: Arc<dyn PeerService>,
     members: Addresses,
@@ -85,7 +85,7 @@ struct Acceptor {
 /// addresses of `members` have their own places, which strangers cannot take.
 pub async fn serve(
     listener: TcpListener,
-    tls: Acceptors,
+    tls: ServerConfigs,
     pins: PinSet,
     members: Addresses,
     service: Arc<dyn PeerService>,
@@ -95,11 +95,11 @@ pub async fn serve(
         pins,
         service,
         members,
-        connections: Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX),
+        connections: Admission::new(MEMBERS_MAX, PER_MEMBER_MAX),
     };
-    let of_members = Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX);
+    let of_members = Admission::new(MEMBERS_MAX, PER_MEMBER_MAX);
     let of_strangers = Admission::new(STRANGERS_MAX, STRANGERS_MAX / 4);
-    let (crowded, failed) = (Lines::default(), Arc::<Lines>::default());
+    let (crowded, failed) = (LogLimiter::default(), Arc::<LogLimiter>::default());
     let mut connections = JoinSet::new();
     loop {
         let (tcp, address) = match listener.accept().await {
@@ -135,13 +135,13 @@ pub async fn serve(
 
 /// When the last lines of one kind were logged.
 #[derive(Debug, Default)]
-struct Lines(Mutex<Vec<Instant>>);
+struct LogLimiter(Mutex<Vec<Instant>>);
 
-impl Lines {
+impl LogLimiter {
     /// Returns whether fewer than `most` lines were logged lately, and counts one more then.
     fn allow(&self, most: usize) -> bool {
         let mut times = self.0.lock();
-        times.retain(|at| at.elapsed() < QUIET_TIME);
+        times.retain(|at| at.elapsed() < LOG_WINDOW);
         let is_allowed = times.len() < most;
         times.extend(is_allowed.then(Instant::now));
         is_allowed
@@ -150,13 +150,13 @@ impl Lines {
 
 /// Lets a node of another cluster send one request, and only what it may.
 #[derive(Debug)]
-struct ForStranger {
+struct StrangerService {
     service: Arc<dyn PeerService>,
     from: IpAddr,
     has_asked: AtomicBool,
 }
 
-impl PeerService for ForStranger {
+impl PeerService for StrangerService {
     fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
         match kind {
             RequestKind::Stop | RequestKind::Card => Ok(()),
@@ -215,11 +215,11 @@ impl Acceptor {
             protocols.is_some_and(|mut names| names.any(|name| name == protocol))
         };
         let (config, client) = match self.tls.host.get().and_then(|host| host.upgrade()) {
-            _ if wants(STRANGERS) => (&self.tls.strangers, Client::Stranger),
-            Some(host) if wants(GUESTS) && host.code().is_some() => {
+            _ if wants(ALPN_DISCOVERY) => (&self.tls.strangers, Client::Stranger),
+            Some(host) if wants(ALPN_JOIN) && host.code().is_some() => {
                 (&self.tls.guests, Client::Guest(host))
             }
-            Some(host) if wants(DRILL) => (&self.tls.drill, Client::Drill(host)),
+            Some(host) if wants(ALPN_DRILL) => (&self.tls.drill, Client::Drill(host)),
             _ => (&self.tls.peers, Client::Peer),
         };
         Ok((start.into_stream(Arc::clone(config)).await?, client))
@@ -232,7 +232,7 @@ impl Acceptor {
         from: IpAddr,
         handshake: Admitted<IpAddr>,
     ) -> Result<(), BoxError> {
-        set_options(&tcp)?;
+        set_socket_options(&tcp)?;
         let accepted = timeout(HANDSHAKE_TIMEOUT, self.accept(tcp)).await;
         let (stream, client) = accepted.map_err(|_elapsed| "the TLS handshake took too long")??;
         let spki = stream
@@ -245,7 +245,7 @@ impl Acceptor {
             return Ok(guests::serve(stream, host).await?);
         }
         if let Client::Stranger = client {
-            let service = ForStranger {
+            let service = StrangerService {
                 service: Arc::clone(&self.service),
                 from,
                 has_asked: AtomicBool::new(false),

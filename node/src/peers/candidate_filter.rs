@@ -22,7 +22,7 @@ use raft_store::hello::Hello;
 use raft_store::types::LogId;
 use tokio::time::Instant;
 
-use super::peer_table::{PeerState, PeerTable, end_of_log};
+use super::peer_table::{PeerState, PeerTable, describe_log_end};
 
 /// Decides which candidates may win. This node can be one of them.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct CandidateFilter {
     /// The other voters.
     others: Mutex<BTreeSet<u64>>,
     /// Step 1 is over.
-    has_listened: AtomicBool,
+    has_heard_voters: AtomicBool,
     /// Step 2 is over.
     has_caught_up: AtomicBool,
 }
@@ -43,9 +43,9 @@ pub struct CandidateFilter {
 pub enum CandidateRejected {
     /// This node has just started.
     #[error("this node has just started and has not heard from every other voter")]
-    Listening,
+    WaitingForVoters,
     /// Another node has a longer log.
-    #[error("the candidate's log ends at {}, that of another node at {required}", end_of_log(*.last))]
+    #[error("the candidate's log ends at {}, that of another node at {required}", describe_log_end(*.last))]
     Behind {
         /// Where the candidate's log ends.
         last: Option<LogId>,
@@ -63,7 +63,7 @@ impl CandidateFilter {
             started: Instant::now(),
             timeout,
             others: Mutex::default(),
-            has_listened: AtomicBool::new(false),
+            has_heard_voters: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
         }
     }
@@ -78,18 +78,18 @@ impl CandidateFilter {
                 .is_some_and(|peer| peer.trusted_hello().is_some())
         };
         if others.iter().all(heard) || self.started.elapsed() >= self.timeout {
-            self.has_listened.store(true, Ordering::Relaxed);
+            self.has_heard_voters.store(true, Ordering::Relaxed);
         }
         *self.others.lock() = others;
-        if self.has_listened.load(Ordering::Relaxed) && own >= self.durable(&peers) {
+        if self.has_heard_voters.load(Ordering::Relaxed) && own >= self.durable(&peers) {
             self.has_caught_up.store(true, Ordering::Relaxed);
         }
     }
 
     /// Checks that a candidate whose log ends at `last` may lead.
     pub fn check(&self, last: Option<LogId>) -> Result<(), CandidateRejected> {
-        if !self.has_listened.load(Ordering::Relaxed) {
-            return Err(CandidateRejected::Listening);
+        if !self.has_heard_voters.load(Ordering::Relaxed) {
+            return Err(CandidateRejected::WaitingForVoters);
         }
         let peers = self.peers.all();
         let hellos = peers.values().filter_map(PeerState::trusted_hello);
@@ -209,18 +209,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_node_votes_for_nobody_until_it_heard_every_voter() {
+    fn a_starting_node_withholds_its_vote_until_it_hears_from_every_voter() {
         let node = Node::new(TIMEOUT);
         node.updates(id(1, 5));
         assert_eq!(
             node.filter.check(id(9, 9)),
-            Err(CandidateRejected::Listening)
+            Err(CandidateRejected::WaitingForVoters)
         );
         node.hears(2, id(1, 5), id(1, 5));
         node.updates(id(1, 5));
         assert_eq!(
             node.filter.check(id(9, 9)),
-            Err(CandidateRejected::Listening)
+            Err(CandidateRejected::WaitingForVoters)
         );
         node.hears(3, id(1, 5), id(1, 5));
         node.updates(id(1, 5));
@@ -228,7 +228,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_node_stops_waiting_for_a_dead_voter() {
+    fn a_starting_node_stops_waiting_for_an_unreachable_voter() {
         let node = Node::new(Duration::ZERO);
         node.updates(None);
         assert_eq!(node.filter.check(None), Ok(()));
@@ -237,7 +237,7 @@ pub(crate) mod tests {
     /// Node 1's disk was rolled back to entry 5, node 3 is behind too, and only node 2 has entry 6.
     /// It does not know yet that entry 6 is committed.
     #[test]
-    fn a_new_node_votes_only_for_the_longest_log_r11() {
+    fn a_starting_node_votes_only_for_the_longest_log_r11() {
         let node = Node::new(TIMEOUT);
         node.hears(2, id(1, 5), id(1, 6));
         node.hears(3, id(1, 5), id(1, 5));
@@ -252,7 +252,7 @@ pub(crate) mod tests {
 
     /// Node 4 has a copy of the log, and cannot lead.
     #[test]
-    fn the_log_of_a_new_node_blocks_no_election_r38() {
+    fn a_learner_with_a_longer_log_does_not_block_elections_r38() {
         let node = Node::new(TIMEOUT);
         for (peer, durable) in [(2, id(1, 6)), (3, id(1, 5)), (4, id(1, 7))] {
             node.hears(peer, id(1, 5), durable);

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::frame::{Head, write_request, write_response};
+use super::frame::{Header, write_request, write_response};
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService};
 
 /// The maximum number of requests that a node handles at the same time for one connection. It reads
@@ -31,19 +31,19 @@ const IN_PROGRESS_MAX: usize = 128;
 /// answers for a process that is stopped or busy.
 const DEAD_AFTER: Duration = Duration::from_secs(4);
 /// The interval of keepalive probes on a silent connection.
-const KEEPALIVE: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 const CLOSED: &str = "the connection was closed";
 
 type Response = Result<PeerMessage, CallError>;
 
 /// Sets the options of a connection, at both ends.
-pub(super) fn set_options(tcp: &TcpStream) -> io::Result<()> {
+pub(super) fn set_socket_options(tcp: &TcpStream) -> io::Result<()> {
     let dead_after = u32::try_from(DEAD_AFTER.as_millis()).map_err(io::Error::other)?;
     tcp.set_nodelay(true)?;
     sockopt::set_socket_keepalive(tcp, true)?;
-    sockopt::set_tcp_keepidle(tcp, KEEPALIVE)?;
-    sockopt::set_tcp_keepintvl(tcp, KEEPALIVE)?;
+    sockopt::set_tcp_keepidle(tcp, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_user_timeout(tcp, dead_after)?;
     // Otherwise the pause doubles after each lost packet, and outlasts the outage. Not every kernel has it.
     SockRef::from(tcp).set_tcp_thin_linear_timeouts(true).ok();
@@ -166,7 +166,7 @@ async fn send(
 async fn receive(reader: impl AsyncRead + Unpin, sent: &Sent) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
     loop {
-        let head = Head::read(&mut reader).await?;
+        let head = Header::read(&mut reader).await?;
         let response = head.response(&mut reader).await?;
         *sent.waits_since.lock() = None;
         let caller = sent.calls.lock().remove(&head.id);
@@ -202,7 +202,7 @@ async fn read_requests(
 ) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
     while !reader.fill_buf().await?.is_empty() {
-        let head = Head::read(&mut reader).await?;
+        let head = Header::read(&mut reader).await?;
         let checked = match head.request_kind() {
             Ok(kind) if head.length > MAX_FRAME || peer.id == 0 => {
                 service.check(peer, kind, head.boot).map(|()| kind)
@@ -268,7 +268,7 @@ mod tests {
     use crate::peers::transport::RequestKind;
 
     #[tokio::test]
-    async fn a_call_is_sent_although_the_next_one_is_cancelled() {
+    async fn a_call_is_flushed_even_if_the_next_one_is_canceled() {
         let (client, mut server) = duplex(1024);
         let connection = Connection::open(client);
         let limit = Duration::from_secs(20);
@@ -284,7 +284,7 @@ mod tests {
         let mut first = pin!(call(vec![1]));
         assert!(first.as_mut().now_or_never().is_none());
         assert!(call(vec![2]).now_or_never().is_none());
-        let head = timeout(limit, Head::read(&mut server)).await.unwrap();
+        let head = timeout(limit, Header::read(&mut server)).await.unwrap();
         assert_eq!(head.unwrap().length, 1);
         assert!(connection.is_usable(), "the other end may only be slow");
         tokio::time::pause();

@@ -16,7 +16,7 @@ use super::transport::{CallError, PeerMessage, RequestKind};
 
 /// What comes before the body.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
+pub(super) struct Header {
     pub(super) length: usize,
     pub(super) format: u16,
     pub(super) code: u8,
@@ -57,7 +57,7 @@ impl RequestKind {
     }
 }
 
-impl Head {
+impl Header {
     /// Reads the next head.
     pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
         let length = from.read_u32_le().await?;

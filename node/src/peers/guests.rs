@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, client, server};
 
 use super::accept::HANDSHAKE_TIMEOUT;
-use super::tls::{OwnKey, guests_client_config};
+use super::tls::{OwnKey, join_client_config};
 use crate::metrics::Answer;
 use crate::peers::invitation::{Code, Refusal, Visit, Welcome};
 
@@ -115,7 +115,7 @@ pub(super) async fn serve(
 }
 
 async fn connect(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
-    let config = OwnKey::new(&NodeKey::generate()?).and_then(|key| guests_client_config(&key));
+    let config = OwnKey::new(&NodeKey::generate()?).and_then(|key| join_client_config(&key));
     let connector = TlsConnector::from(Arc::new(config.map_err(io::Error::other)?));
     connector
         .connect(
@@ -147,7 +147,7 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
-    use super::super::tls::guests_server_config;
+    use super::super::tls::join_server_config;
     use super::*;
 
     impl Host for Code {
@@ -180,13 +180,13 @@ mod tests {
             .await
             .unwrap();
         let key = OwnKey::new(&NodeKey::generate().unwrap()).unwrap();
-        let tls = TlsAcceptor::from(Arc::new(guests_server_config(&key).unwrap()));
+        let tls = TlsAcceptor::from(Arc::new(join_server_config(&key).unwrap()));
         tokio::spawn(async move { work(tls.accept(listener.accept().await?.0).await?).await });
         tcp
     }
 
     #[tokio::test]
-    async fn a_guessed_forwarded_or_replayed_proof_gets_no_answer() {
+    async fn a_guessed_relayed_or_replayed_proof_is_rejected() {
         let code = Code::random().unwrap();
         let ask = Visit::Ask {
             address: Default::default(),

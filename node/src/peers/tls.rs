@@ -136,11 +136,11 @@ impl ClientCertVerifier for PinVerifier {
 }
 
 /// The protocol inside TLS (ALPN).
-const PROTOCOL: &[u8] = b"quorate";
+const ALPN_CLUSTER: &[u8] = b"quorate";
 
 /// The protocol between nodes of two clusters. It carries only
 /// [`RequestKind::Card`](super::transport::RequestKind::Card), and its predecessor.
-pub(super) const STRANGERS: &[u8] = b"quorate-stop";
+pub(super) const ALPN_DISCOVERY: &[u8] = b"quorate-stop";
 
 /// Returns a configuration that accepts every pinned key. The accept loop finds out which node it
 /// belongs to.
@@ -148,12 +148,12 @@ pub(super) const STRANGERS: &[u8] = b"quorate-stop";
 /// **Invariant:** no session is resumed. A resumed handshake calls no verifier, so it would let a
 /// removed peer in.
 pub fn server_config(own_key: &OwnKey, pins: &PinSet) -> Result<ServerConfig, Error> {
-    server(own_key, PinVerifier::Client(pins.clone()), PROTOCOL)
+    server(own_key, PinVerifier::Client(pins.clone()), ALPN_CLUSTER)
 }
 
-/// Returns a configuration that accepts the nodes of any cluster, for [`STRANGERS`].
-pub(super) fn strangers_server_config(own_key: &OwnKey) -> Result<ServerConfig, Error> {
-    server(own_key, PinVerifier::Anyone, STRANGERS)
+/// Returns a configuration that accepts the nodes of any cluster, for [`ALPN_DISCOVERY`].
+pub(super) fn discovery_server_config(own_key: &OwnKey) -> Result<ServerConfig, Error> {
+    server(own_key, PinVerifier::Anyone, ALPN_DISCOVERY)
 }
 
 fn server(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<ServerConfig, Error> {
@@ -171,35 +171,35 @@ fn server(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<Server
 
 /// Returns a configuration that accepts only the key `pin` of `node`.
 pub fn client_config(own_key: &OwnKey, node: u64, pin: Fingerprint) -> Result<ClientConfig, Error> {
-    client(own_key, PinVerifier::Server { node, pin }, PROTOCOL)
+    client(own_key, PinVerifier::Server { node, pin }, ALPN_CLUSTER)
 }
 
-/// Returns a configuration that accepts the nodes of any cluster, for [`STRANGERS`].
-pub(super) fn strangers_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
-    client(own_key, PinVerifier::Anyone, STRANGERS)
+/// Returns a configuration that accepts the nodes of any cluster, for [`ALPN_DISCOVERY`].
+pub(super) fn discovery_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
+    client(own_key, PinVerifier::Anyone, ALPN_DISCOVERY)
 }
 
 /// Returns a configuration that accepts any key, to find out which one a node has.
-pub(super) fn any_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
-    client(own_key, PinVerifier::Anyone, PROTOCOL)
+pub(super) fn unpinned_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
+    client(own_key, PinVerifier::Anyone, ALPN_CLUSTER)
 }
 
 /// The protocol of `quorate join`. Its two ends accept any key, and then prove a code to each other.
-pub(super) const GUESTS: &[u8] = b"quorate-join";
+pub(super) const ALPN_JOIN: &[u8] = b"quorate-join";
 
-pub(super) fn guests_server_config(own_key: &OwnKey) -> Result<ServerConfig, Error> {
-    server(own_key, PinVerifier::Anyone, GUESTS)
+pub(super) fn join_server_config(own_key: &OwnKey) -> Result<ServerConfig, Error> {
+    server(own_key, PinVerifier::Anyone, ALPN_JOIN)
 }
 
-pub(super) fn guests_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
-    client(own_key, PinVerifier::Anyone, GUESTS)
+pub(super) fn join_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
+    client(own_key, PinVerifier::Anyone, ALPN_JOIN)
 }
 
 /// The protocol of `quorate drill`, with the keys of two members.
-pub(super) const DRILL: &[u8] = b"quorate-drill";
+pub(super) const ALPN_DRILL: &[u8] = b"quorate-drill";
 
 pub(super) fn drill_server_config(own_key: &OwnKey, pins: &PinSet) -> Result<ServerConfig, Error> {
-    server(own_key, PinVerifier::Client(pins.clone()), DRILL)
+    server(own_key, PinVerifier::Client(pins.clone()), ALPN_DRILL)
 }
 
 pub(super) fn drill_client_config(
@@ -207,7 +207,7 @@ pub(super) fn drill_client_config(
     node: u64,
     pin: Fingerprint,
 ) -> Result<ClientConfig, Error> {
-    client(own_key, PinVerifier::Server { node, pin }, DRILL)
+    client(own_key, PinVerifier::Server { node, pin }, ALPN_DRILL)
 }
 
 fn client(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<ClientConfig, Error> {

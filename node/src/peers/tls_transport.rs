@@ -22,13 +22,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::accept::{Acceptors, HANDSHAKE_TIMEOUT, serve};
+use super::accept::{HANDSHAKE_TIMEOUT, ServerConfigs, serve};
 use super::addresses::Addresses;
-use super::connection::{Connection, set_options};
+use super::connection::{Connection, set_socket_options};
 use super::guests::SharedHost;
 use super::pins::PinSet;
 use super::resolver::{Resolver, connect_timed_out};
-use super::tls::{OwnKey, any_client_config, client_config, strangers_client_config};
+use super::tls::{OwnKey, client_config, discovery_client_config, unpinned_client_config};
 use super::transport::{
     CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport,
     TransportError,
@@ -77,7 +77,7 @@ impl Transport for TlsTransport {
     ) -> Result<BoxFuture<'static, ()>, TransportError> {
         let mut listener = self.listener.lock();
         let listener = listener.take().ok_or("the peer port is served already")?;
-        let mut tls = Acceptors::new(&self.key, &pins)?;
+        let mut tls = ServerConfigs::new(&self.key, &pins)?;
         tls.host = Arc::clone(&self.host);
         let members = self.members.clone();
         Ok(Box::pin(serve(listener, tls, pins, members, service)))
@@ -270,7 +270,7 @@ pub(super) async fn connect(
         connect_tcp(address)
     };
     let tcp = resolver.connect(limit, dial).await?;
-    set_options(&tcp)?;
+    set_socket_options(&tcp)?;
     // Pinned keys have no names.
     let name = ServerName::try_from("quorate").map_err(io::Error::other)?;
     let handshake = TlsConnector::from(tls).connect(name, tcp);
@@ -300,7 +300,7 @@ async fn call_stranger(
     request: PeerRequest,
     [to_connect, to_respond]: [Duration; 2],
 ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
-    let config = Arc::new(strangers_client_config(own_key).ok()?);
+    let config = Arc::new(discovery_client_config(own_key).ok()?);
     let resolver = Resolver::shared(address).ok()?;
     let stream = match connect(config, &resolver, &Addresses::default(), to_connect).await {
         Ok(stream) => stream,
@@ -344,7 +344,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Returns the key of any node that listens at an address.
 pub async fn key_at(address: &str) -> Option<Fingerprint> {
     let own_key = OwnKey::new(&NodeKey::generate().ok()?).ok()?;
-    let config = Arc::new(any_client_config(&own_key).ok()?);
+    let config = Arc::new(unpinned_client_config(&own_key).ok()?);
     let resolver = Resolver::shared(address).ok()?;
 
     // The handshake completes before the server has checked our key, which it does not know.

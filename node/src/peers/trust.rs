@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_peer_adds_nothing_to_the_time_it_distrusted_us_r11() {
+    async fn distrust_duration_does_not_grow_while_the_peer_is_unreachable_r11() {
         let mut report = duplicate(None);
         for _ in 0..5 {
             advance(TIMEOUT / 2).await;
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_report_of_another_kind_starts_again() {
+    async fn a_different_verdict_resets_the_duration() {
         let first = duplicate(None);
         advance(TIMEOUT / 2).await;
         let trusted = ReportedTrust::now(PeerTrust::Trusted, Some(first), TIMEOUT);

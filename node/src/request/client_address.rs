@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_balancer_reports_the_client() {
+    fn the_client_is_the_last_address_in_x_forwarded_for() {
         let balancer = Some("10.0.0.9:40000");
         assert_eq!(shown(balancer, &[]), "10.0.0.9");
         for headers in [

@@ -20,10 +20,10 @@ use crate::octez_node::OctezNode;
 
 /// How far above the head a message may be. A synced octez-node is up to 90 seconds behind, which is 90
 /// levels on the fastest test networks.
-const LEVELS_MAX: u32 = 100;
+const LEVELS_AHEAD_MAX: u32 = 100;
 
 /// The other ten levels may pass between two requests.
-const LEVELS_BETWEEN: u32 = 10;
+const LEVELS_PER_POLL: u32 = 10;
 
 /// The head of the chain, as far as this node knows it. At first it knows nothing, and refuses
 /// nothing. Cheap to clone.
@@ -48,7 +48,7 @@ impl ChainHead {
             let rise = head.zip(before).map_or(0, |((_, now), (_, then))| {
                 now.get().saturating_sub(then.get())
             });
-            let next = pause.saturating_mul(LEVELS_BETWEEN).checked_div(rise);
+            let next = pause.saturating_mul(LEVELS_PER_POLL).checked_div(rise);
             // It only doubles, because a short pause says little about the speed of the chain.
             let longest = pause.saturating_mul(2).min(times.minute());
             pause = next.map_or(interval, |next| next.clamp(interval, longest));
@@ -71,7 +71,8 @@ impl ChainHead {
     ) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
         let requested = message.level_round();
-        let is_above = |at: LevelRound| at.level.get() > head.get().saturating_add(LEVELS_MAX);
+        let is_above =
+            |at: LevelRound| at.level.get() > head.get().saturating_add(LEVELS_AHEAD_MAX);
         let watermarks = Kind::ALL
             .iter()
             .filter_map(|kind| key?.watermarks.get(&(chain, *kind)));

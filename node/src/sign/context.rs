@@ -11,7 +11,7 @@ use tezos::message::SignableMessage;
 use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;
 
-use super::sender::Sender;
+use super::origin::Origin;
 use crate::metrics::{Answer, Metrics, Via};
 use crate::request::SignerRequest;
 use crate::request::reply::{Known, Refused, Reply};
@@ -20,7 +20,7 @@ use crate::request::reply::{Known, Refused, Reply};
 #[derive(Debug)]
 pub(super) struct RequestContext<'request> {
     pub(super) request: &'request SignerRequest,
-    pub(super) sender: Sender,
+    pub(super) sender: Origin,
     pub(super) started: Instant,
     pub(super) deadline: Instant,
     /// When it first had to wait for a leader.
@@ -34,7 +34,7 @@ pub(super) struct RequestContext<'request> {
 }
 
 impl<'request> RequestContext<'request> {
-    pub(super) fn new(request: &'request SignerRequest, sender: Sender, deadline: Instant) -> Self {
+    pub(super) fn new(request: &'request SignerRequest, sender: Origin, deadline: Instant) -> Self {
         Self {
             request,
             sender,
@@ -146,7 +146,7 @@ impl<'request> RequestContext<'request> {
         if matches!(unsigned, Some((_, Reason::OtherBaker, _))) {
             return;
         }
-        let Sender::Client(client) = self.sender else {
+        let Origin::Client(client) = self.sender else {
             return;
         };
         // A follower has not read the message.

@@ -33,7 +33,7 @@ pub(super) struct Forwarder {
 }
 
 /// How long to wait before trying the same leader again.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Forwarder {
     pub(super) fn new(cluster: Cluster, wait_max: Duration) -> Self {
@@ -55,7 +55,10 @@ impl Forwarder {
         if let Some(leader) = known {
             return Ok(leader);
         }
-        let leader = self.cluster.wait_for_leader(self.wait_ends(context)).await;
+        let leader = self
+            .cluster
+            .wait_for_leader(self.wait_deadline(context))
+            .await;
         leader.ok_or_else(|| self.no_leader(context))
     }
 
@@ -66,16 +69,16 @@ impl Forwarder {
         leader: u64,
         context: &mut RequestContext<'_>,
     ) -> Result<(), Failed> {
-        let (now, ends) = (Instant::now(), self.wait_ends(context));
+        let (now, ends) = (Instant::now(), self.wait_deadline(context));
         if now >= ends {
             return Err(self.no_leader(context));
         }
-        let retry = now.checked_add(RETRY_AFTER).unwrap_or(ends).min(ends);
+        let retry = now.checked_add(RETRY_DELAY).unwrap_or(ends).min(ends);
         let answered = |view: &View| view.peers.get(&leader).and_then(|peer| peer.answered);
         let before = answered(&self.cluster.view().borrow());
         let is_new =
             |view: &View| view.leader.is_some_and(|now| now != leader) || answered(view) != before;
-        timeout_at(retry, leader_where(&self.cluster, is_new))
+        timeout_at(retry, wait_for_view(&self.cluster, is_new))
             .await
             .ok();
         Ok(())
@@ -104,7 +107,7 @@ impl Forwarder {
     }
 
     /// Lets requests wait for a leader again, because one has just replied.
-    pub(super) fn found_leader(&self) {
+    pub(super) fn reset_leaderless(&self) {
         self.leaderless.store(false, Ordering::Relaxed);
     }
 
@@ -117,7 +120,7 @@ impl Forwarder {
         tokio::select! {
             biased;
             result = commit => result,
-            leader = leader_where(&self.cluster, is_replaced), if !mutant::active(Mutant::FollowerSigns) => {
+            leader = wait_for_view(&self.cluster, is_replaced), if !mutant::active(Mutant::FollowerSigns) => {
                 Err(CommitError::LostLeadership { leader })
             }
         }
@@ -130,12 +133,12 @@ impl Forwarder {
 
     async fn another_leader(&self, than: u64) -> Option<u64> {
         let another = |view: &View| view.leader.is_some_and(|leader| leader != than);
-        leader_where(&self.cluster, another).await
+        wait_for_view(&self.cluster, another).await
     }
 
     /// Returns when this request stops waiting for a leader. The time starts when it first finds
     /// none. So if a leader fails late, the request can still wait for the next one.
-    fn wait_ends(&self, context: &mut RequestContext<'_>) -> Instant {
+    fn wait_deadline(&self, context: &mut RequestContext<'_>) -> Instant {
         let since = *context.waiting_since.get_or_insert_with(Instant::now);
         let wait = match self.leaderless.load(Ordering::Relaxed) {
             true => Duration::ZERO,
@@ -162,15 +165,15 @@ impl Forwarder {
 /// Lets requests wait again as soon as this node knows a leader, even if no request is waiting.
 async fn watch(cluster: Cluster, leaderless: Arc<AtomicBool>) {
     loop {
-        let leader = leader_where(&cluster, |view| view.leader.is_some()).await;
+        let leader = wait_for_view(&cluster, |view| view.leader.is_some()).await;
         leaderless.store(false, Ordering::Relaxed);
-        leader_where(&cluster, |view| view.leader != leader).await;
+        wait_for_view(&cluster, |view| view.leader != leader).await;
     }
 }
 
 /// Waits until `fits` returns true, and returns the known leader. Waits forever
 /// once the cluster has ended.
-async fn leader_where(cluster: &Cluster, fits: impl Fn(&View) -> bool) -> Option<u64> {
+async fn wait_for_view(cluster: &Cluster, fits: impl Fn(&View) -> bool) -> Option<u64> {
     let mut view = cluster.view();
     let fitting = view.wait_for(fits).await;
     match fitting.map(|view| view.leader) {

@@ -8,7 +8,7 @@ use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
 use super::SignPath;
-use super::sender::Sender;
+use super::origin::Origin;
 use crate::cluster::{Forwarded, KeyHolder, NodeShares};
 use crate::keys::KeyStatus;
 use crate::request::reply::Reply;
@@ -20,7 +20,7 @@ impl KeyHolder for SignPath {
         request: SignerRequest,
         forwarded: Option<Forwarded>,
     ) -> BoxFuture<'static, Reply> {
-        let sender = forwarded.map_or_else(Sender::default, |it| Sender::Node(it.from));
+        let sender = forwarded.map_or_else(Origin::default, |it| Origin::Node(it.from));
         let limit = self.cluster.deadline();
         let within = forwarded.map_or(limit, |it| it.remaining.min(limit));
         async move { self.run(request, sender, within).await }.boxed()
@@ -36,7 +36,7 @@ impl KeyHolder for SignPath {
         request: PartRequest,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {
-        async move { self.give_parts(from, request, deadline).await }.boxed()
+        async move { self.sign_for_peer(from, request, deadline).await }.boxed()
     }
 
     fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares> {

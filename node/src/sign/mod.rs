@@ -19,10 +19,10 @@ pub mod chain_head;
 mod context;
 mod forward;
 mod key_holder;
+mod origin;
 mod recorder;
-mod sender;
-mod shared;
 mod signers;
+mod threshold;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -53,8 +53,8 @@ use crate::request::reply::{Failed, Reply};
 use crate::sign::chain_head::ChainHead;
 use context::RequestContext;
 use forward::Forwarder;
+use origin::Origin;
 use recorder::Recorder;
-use sender::Sender;
 
 /// The part of a node that replies to signing requests.
 #[derive(Debug)]
@@ -123,7 +123,7 @@ impl SignPath {
         client: ClientAddress,
         request: SignerRequest,
     ) -> Reply {
-        self.run(request, Sender::Client(client), self.cluster.deadline())
+        self.run(request, Origin::Client(client), self.cluster.deadline())
             .await
     }
 
@@ -133,7 +133,7 @@ impl SignPath {
     async fn run(
         self: &Arc<Self>,
         request: SignerRequest,
-        sender: Sender,
+        sender: Origin,
         within: Duration,
     ) -> Reply {
         let now = Instant::now();
@@ -152,8 +152,8 @@ impl SignPath {
         runtime::spawn(async move {
             let mut context = RequestContext::new(&request, sender, deadline);
             let reply = match sender {
-                Sender::Client(_) => path.route(&mut context).await,
-                Sender::Node(_) => path.decide_and_finish(&mut context).await,
+                Origin::Client(_) => path.route(&mut context).await,
+                Origin::Node(_) => path.decide_and_finish(&mut context).await,
             };
             drop(admitted); // first, because the baker may send its next request immediately
             replied.send(reply.clone()).ok();
@@ -196,9 +196,9 @@ impl SignPath {
             } else {
                 self.forward(leader, context).await
             };
-            if !is_retried(&reply) {
+            if !should_retry(&reply) {
                 if reply != Reply::Failed(Failed::TimedOut) {
-                    self.forwarder.found_leader();
+                    self.forwarder.reset_leaderless();
                 }
                 return reply;
             }
@@ -208,7 +208,7 @@ impl SignPath {
                 if let Reply::Failed(Failed::NotLeader { .. }) = reply {
                     return self.finish(context, no_leader.into());
                 }
-                self.forwarder.found_leader();
+                self.forwarder.reset_leaderless();
                 return self.finish(context, reply);
             }
         }
@@ -216,7 +216,7 @@ impl SignPath {
 
     async fn forward(&self, leader: u64, context: &RequestContext<'_>) -> Reply {
         let reply = self.forwarder.forward(leader, context).await;
-        if !is_retried(&reply) {
+        if !should_retry(&reply) {
             self.count(context, &reply, Via::Leader);
         }
         reply
@@ -233,7 +233,7 @@ impl SignPath {
             let reason = "it can never sign again".to_owned();
             reply = Failed::Stopped { reason }.into();
         }
-        match is_retried(&reply) {
+        match should_retry(&reply) {
             // The node that got the request from the baker finishes it.
             true => reply,
             false => self.finish(context, reply),
@@ -245,7 +245,7 @@ impl SignPath {
         if let StateCheck::Unclear { node, entry } = self.cluster.view().borrow().state_check {
             return Err(Failed::StatesDiffer { node, entry });
         }
-        if self.needs_whole_key(context.request) {
+        if self.needs_full_key(context.request) {
             return Ok(context.refuse(Refusal::SharedKey));
         }
         let decision = match context.request {
@@ -438,7 +438,7 @@ impl SignPath {
 }
 
 /// Returns whether the node that got the request from the baker tries again after this reply.
-const fn is_retried(reply: &Reply) -> bool {
+const fn should_retry(reply: &Reply) -> bool {
     matches!(
         reply,
         Reply::Failed(Failed::NotLeader { .. } | Failed::CannotSign { soon: true, .. })

@@ -67,7 +67,7 @@ impl SignPath {
     ) -> Result<Arc<dyn Signer>, Failed> {
         let key = context.request.key();
         let signer = self
-            .left_to_peer(&key)
+            .defers_to_peer(&key)
             .map_or_else(|| self.keyring.signer(&key, mode), Err);
         signer.map_err(|mut error| {
             // The keyring's advice to edit the key doesn't apply to an automatic one.
@@ -83,7 +83,7 @@ impl SignPath {
     }
 
     /// Returns the failure of the device with this key, if that of another node is asked first.
-    fn left_to_peer(&self, key: &PublicKeyHash) -> Option<SignError> {
+    fn defers_to_peer(&self, key: &PublicKeyHash) -> Option<SignError> {
         let failure = self.keyring.device_failure(key)?;
         // The failure may be newer than the capabilities.
         let mut own = self.cluster.capabilities();
@@ -135,7 +135,7 @@ impl SignPath {
         self.failed(
             key,
             error,
-            error.restarting || may_transfer || self.left_to_peer(&key).is_some(),
+            error.restarting || may_transfer || self.defers_to_peer(&key).is_some(),
         )
     }
 

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_or_doubled_character_names_its_part() {
+    fn a_missing_or_doubled_character_is_reported_in_its_group() {
         for (first, second) in (0..32).flat_map(|first| (0..32).map(move |second| (first, second)))
         {
             let text = Code([[first, second, 3, 9]; 4]).to_string();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_is_read_as_it_was_heard_and_each_slip_is_found() {
+    fn parsing_accepts_lookalike_characters_and_detects_typos() {
         let code = Code([[0, 1, 31, 7], [24, 30, 10, 31], [1, 1, 0, 0], [16, 8, 4, 2]]);
         let text = code.to_string();
         let heard = text.to_lowercase().replace('0', "o").replace('1', "l");

@@ -1,6 +1,6 @@
 //! Sends requests to trusted peers, and Raft's messages through openraft's network traits.
 
-mod appending;
+mod pipeline;
 
 use std::error::Error;
 use std::future::Future;
@@ -36,7 +36,7 @@ pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 pub const SNAPSHOT_MAX: usize = 256 << 20;
 
 /// A response to one message of a stream.
-type Appended = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
 /// A client for all peers, used for Raft's messages, hellos and forwarded requests.
 #[derive(Clone, Debug)]
@@ -146,7 +146,7 @@ impl Link {
         request: AppendEntriesRequest<Types>,
         ttl: Duration,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (vote, before, last) = (request.vote, request.prev_log_id, last_of(&request));
+        let (vote, before, last) = (request.vote, request.prev_log_id, last_log_id(&request));
         let (peers, target) = (&self.clients.peers, self.target);
         let known = peers.read(target, |peer| peer.acked_to(vote).max(voted(peer, vote)));
         let Response::Append(response) = self.call(&Request::Append(request), ttl).await? else {
@@ -175,7 +175,7 @@ impl Link {
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
         };
         if let Some(acked) = acked {
-            peers.acknowledged(target, vote, acked);
+            peers.record_ack(target, vote, acked);
         }
         Ok(response)
     }
@@ -208,7 +208,7 @@ fn network_error(error: &(impl Error + 'static)) -> RPCError<Types> {
 }
 
 /// Returns the entry that a peer has last, once it has stored a message.
-fn last_of(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
     let last = request.entries.last().map(|entry| entry.log_id);
     last.or(request.prev_log_id)
 }
@@ -238,11 +238,11 @@ impl RaftNetworkV2<Types> for Link {
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let responses = appending::send(self.clone(), requests.boxed(), option.hard_ttl());
+        let responses = pipeline::send(self.clone(), requests.boxed(), option.hard_ttl());
         Box::pin(async { Ok(responses) })
     }
 
@@ -323,7 +323,7 @@ impl RaftNetworkV2<Types> for Link {
                     return Err(self.wrong_response().into());
                 };
                 if let Some(last) = last.filter(|_| response.vote == vote) {
-                    self.clients.peers.acknowledged(self.target, vote, last);
+                    self.clients.peers.record_ack(self.target, vote, last);
                 }
                 Ok(response)
             }

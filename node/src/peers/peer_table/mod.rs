@@ -171,7 +171,7 @@ impl PeerTable {
         let is_next =
             |trusted: Boot| trusted != hello.boot && trusted.counter <= hello.boot.counter;
         if state.trusted.is_none_or(is_next) {
-            self.record_acknowledged(state, peer.id, leadership);
+            self.add_acks_to_record(state, peer.id, leadership);
             if let Some(reason) = state.lost_entry(hello, leadership) {
                 return PeerTrust::RolledBack(reason);
             }
@@ -188,12 +188,7 @@ impl PeerTable {
 
     /// Records what a peer has acknowledged to this leader since its last hello. Without that, a
     /// disk that lost less than the time between two hellos would go unnoticed.
-    fn record_acknowledged(
-        &self,
-        state: &PeerState,
-        peer: u64,
-        leadership: Option<LeaderPosition>,
-    ) {
+    fn add_acks_to_record(&self, state: &PeerState, peer: u64, leadership: Option<LeaderPosition>) {
         let (Some((vote, acked)), Some(leadership)) = (state.acked, leadership) else {
             return;
         };
@@ -219,7 +214,7 @@ impl PeerTable {
 
     /// Records that a peer has the log up to `last` on disk, as it acknowledged to the leader with
     /// this vote.
-    pub fn acknowledged(&self, peer: u64, vote: Vote, last: LogId) {
+    pub fn record_ack(&self, peer: u64, vote: Vote, last: LogId) {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         state.acked = state.acked_to(vote).max(Some(last)).map(|id| (vote, id));
@@ -288,7 +283,7 @@ impl PeerTable {
             .get_mut(&peer)
             .filter(|state| state.trusted == Some(boot))
         {
-            state.ended_at = Some(Instant::now());
+            state.exited_at = Some(Instant::now());
         }
         drop(peers);
         self.0.changes.send_replace(());
@@ -358,7 +353,7 @@ impl PeerTable {
         let before = state.reported.take();
         state.reported = Some(ReportedTrust::now(trust, before, self.0.timeout));
         let boot = state.trusted.map(|boot| boot.counter);
-        state.outage_log.record_answer(peer, boot);
+        state.outage_log.record_response(peer, boot);
         let answered = state.trusted.filter(|_| state.trusts_this_node());
         let before = std::mem::replace(&mut state.answered, answered);
         drop(peers);
@@ -397,7 +392,7 @@ impl PeerTable {
 }
 
 /// Returns the last entry of a log as text.
-pub(super) fn end_of_log(last: Option<LogId>) -> String {
+pub(super) fn describe_log_end(last: Option<LogId>) -> String {
     last.map_or_else(|| "nothing".to_owned(), |id| id.to_string())
 }
 

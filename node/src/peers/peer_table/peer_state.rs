@@ -12,16 +12,16 @@ use rules::names::Address;
 use tokio::time::Instant;
 
 use super::outage_log::OutageLog;
-use super::{LeaderPosition, Liveness, ReceivedHello, end_of_log};
+use super::{LeaderPosition, Liveness, ReceivedHello, describe_log_end};
 use crate::config::{RTT_MAX, Times};
 use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
 /// How long after the end of a process its last hello may still arrive.
-const LAST_HELLO: Duration = Duration::from_millis(100);
+const LATE_HELLO_WINDOW: Duration = Duration::from_millis(100);
 
 /// The number of exchanges whose median is the usual round trip.
-const EXCHANGES: usize = 5;
+const RTT_SAMPLES: usize = 5;
 
 /// What this node knows of one peer.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +50,7 @@ pub struct PeerState {
     pub(crate) answered: Option<Boot>,
     pub(super) trusted: Option<Boot>,
     /// When the process of the trusted boot was seen to end.
-    pub(super) ended_at: Option<Instant>,
+    pub(super) exited_at: Option<Instant>,
     pub(super) sequence: u64,
     pub(super) untrusted: Option<Boot>,
     /// A boot that went back in time while it was trusted, and what showed that.
@@ -91,12 +91,12 @@ impl PeerState {
 
     /// Returns whether the last exchanges all took longer than `limit`.
     pub(crate) fn is_farther_than(&self, limit: Duration) -> bool {
-        self.round_trips.len() == EXCHANGES && self.round_trips.iter().all(|time| *time > limit)
+        self.round_trips.len() == RTT_SAMPLES && self.round_trips.iter().all(|time| *time > limit)
     }
 
     pub(super) fn record_round_trip(&mut self, time: Duration) {
         self.round_trips.push_front(time);
-        self.round_trips.truncate(EXCHANGES);
+        self.round_trips.truncate(RTT_SAMPLES);
     }
 
     /// Returns the last entry that the peer has acknowledged to the leader with this vote.
@@ -138,7 +138,7 @@ impl PeerState {
 
     /// Returns whether the process of the trusted boot was seen to end.
     pub(crate) const fn has_ended(&self) -> bool {
-        self.ended_at.is_some()
+        self.exited_at.is_some()
     }
 
     /// Returns the trusted boot, unless its process has ended.
@@ -196,7 +196,7 @@ impl PeerState {
         let lost = vote == now && hello.vote == Some(now) && hello.durable < Some(acked);
         let lost = lost && !mutant::active(Mutant::OlderDiskAccepted);
         lost.then(|| {
-            let end = end_of_log(hello.durable);
+            let end = describe_log_end(hello.durable);
             format!(
                 "durable log ends at {end}, but it had acknowledged {acked}: its data directory was \
                  restored"
@@ -212,9 +212,9 @@ impl PeerState {
         }
         // If the same boot still sends hellos, a firewall made it look ended.
         let is_same = self.trusted.replace(boot) == Some(boot);
-        self.ended_at = self
-            .ended_at
-            .filter(|at| is_same && at.elapsed() < LAST_HELLO);
+        self.exited_at = self
+            .exited_at
+            .filter(|at| is_same && at.elapsed() < LATE_HELLO_WINDOW);
         if !is_same {
             self.malformed.clear();
         }

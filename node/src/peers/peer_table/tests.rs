@@ -32,7 +32,7 @@ fn a_peer_that_moved_is_found_through_another_peer() {
 }
 
 #[test]
-fn a_hello_from_before_a_restart_is_no_sign_of_lost_data_r11() {
+fn a_delayed_hello_after_a_local_restart_is_not_a_rollback_r11() {
     let records = PeerRecords::default();
     let boots = |table: &PeerTable, (sequence, committed)| {
         let hello = hello(2, committed, committed);
@@ -51,7 +51,7 @@ fn a_hello_from_before_a_restart_is_no_sign_of_lost_data_r11() {
 }
 
 #[test]
-fn late_hellos_of_two_boots_are_no_sign_of_lost_data_r11() {
+fn reordered_hellos_from_two_boots_are_not_a_rollback_r11() {
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
     let (vote, committed) = (Vote::new(1, 1), id(1, 9));
     let receive = |counter, sequence| {
@@ -62,7 +62,7 @@ fn late_hellos_of_two_boots_are_no_sign_of_lost_data_r11() {
         table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), leadership)
     };
     assert_eq!(receive(2, 1), PeerTrust::Trusted);
-    table.acknowledged(2, vote, committed.unwrap());
+    table.record_ack(2, vote, committed.unwrap());
     assert_ne!(receive(1, 7), PeerTrust::Trusted);
     assert_eq!(receive(2, 2), PeerTrust::Trusted);
 }

@@ -108,10 +108,12 @@ fn with_named_peer(test: impl AsyncFnOnce(Caller)) {
             .build()
             .unwrap();
         runtime.block_on(async {
-            let port = port().await;
+            let port = start_port().await;
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let transport = TlsTransport::new(&port.nodes[&2], listener).unwrap();
-            let address = format!("peer.test:{}", port.at.port()).parse().unwrap();
+            let address = format!("peer.test:{}", port.address.port())
+                .parse()
+                .unwrap();
             let peer = Member {
                 address,
                 fingerprint: port.nodes[&1].fingerprint(),
@@ -134,7 +136,7 @@ fn callers_share_a_slow_lookup_that_outlives_their_timeouts() {
         for _ in 0..10 {
             caller.call(Duration::from_millis(20)).await.unwrap_err();
         }
-        caller.call(TIME).await.unwrap();
+        caller.call(TIMEOUT).await.unwrap();
         assert_eq!(caller.dns.lock().unwrap().lookups, 1);
 
         caller
@@ -161,14 +163,14 @@ fn a_single_probe_waits_for_a_slow_lookup() {
 fn a_closed_port_is_detected_without_waiting_for_dns() {
     with_named_peer(async |caller| {
         caller.dns.lock().unwrap().address = Ipv4Addr::new(127, 0, 0, 2);
-        caller.call(TIME).await.unwrap_err();
+        caller.call(TIMEOUT).await.unwrap_err();
 
         caller.dns.lock().unwrap().delay = SLOW;
         assert_eq!(
             timeout(PROMPT, caller.transport.is_refused(&caller.peer)).await,
             Ok(true)
         );
-        timeout(PROMPT, caller.call(TIME))
+        timeout(PROMPT, caller.call(TIMEOUT))
             .await
             .unwrap()
             .unwrap_err();
@@ -181,7 +183,7 @@ fn a_moved_name_is_followed_while_its_old_address_drops_packets() {
     with_named_peer(async |caller| {
         let old_ip = Ipv4Addr::new(127, 0, 0, 2);
         caller.dns.lock().unwrap().address = old_ip;
-        caller.call(TIME).await.unwrap_err();
+        caller.call(TIMEOUT).await.unwrap_err();
 
         // A listener with a full backlog ignores connection attempts, like a deleted pod.
         let old_address = SocketAddr::from((old_ip, caller.peer.address.port()));

@@ -4,41 +4,43 @@ use super::*;
 
 #[tokio::test]
 async fn an_unpinned_key_is_refused_and_logged_r22() {
-    let port = port().await;
+    let port = start_port().await;
     let stranger = NodeKey::generate().unwrap();
     let client = port.client(&stranger, 1, port.nodes[&1].fingerprint());
-    let words = format!(
+    let expected = format!(
         "the client's key {} is not pinned for any node",
         stranger.fingerprint()
     );
-    port.refused(&client, "CertificateUnknown", &words).await;
+    port.assert_refused(&client, "CertificateUnknown", &expected)
+        .await;
 }
 
 #[tokio::test]
 async fn a_node_without_a_cluster_refuses_every_key() {
-    let port = port().await;
+    let port = start_port().await;
     port.pins.replace(Pins::new());
-    let words = "but this node is in no cluster yet";
-    port.refused(&port.client_of(2), "CertificateUnknown", words)
+    let expected = "but this node is in no cluster yet";
+    port.assert_refused(&port.client_for(2), "CertificateUnknown", expected)
         .await;
 }
 
 #[tokio::test]
 async fn a_server_with_another_key_is_refused() {
-    let port = port().await;
+    let port = start_port().await;
     let old = NodeKey::generate().unwrap().fingerprint();
     let client = port.client(&port.nodes[&2], 1, old);
     let now = port.nodes[&1].fingerprint();
-    let words = format!("node 1 is pinned to {old}, but the server's key is {now}");
-    port.refused(&client, &words, "CertificateUnknown").await;
+    let expected = format!("node 1 is pinned to {old}, but the server's key is {now}");
+    port.assert_refused(&client, &expected, "CertificateUnknown")
+        .await;
 }
 
 #[tokio::test]
 async fn a_server_with_the_key_of_another_node_is_refused() {
-    let port = port().await;
+    let port = start_port().await;
     // The address of node 3 leads to node 1.
     let client = port.client(&port.nodes[&2], 3, port.nodes[&3].fingerprint());
-    port.refused(&client, "node 3 is pinned to", "CertificateUnknown")
+    port.assert_refused(&client, "node 3 is pinned to", "CertificateUnknown")
         .await;
 }
 
@@ -64,17 +66,17 @@ impl ResolvesClientCert for NoKey {
 
 #[tokio::test]
 async fn a_client_without_a_key_is_refused() {
-    let port = port().await;
-    let mut config = port.config_of(2);
+    let port = start_port().await;
+    let mut config = port.config_for(2);
     config.client_auth_cert_resolver = Arc::new(NoKey { offer: true });
     let mut tls = port.connect(Arc::new(config.clone())).await;
-    let error = next(&mut tls).await.unwrap_err().to_string();
+    let error = read_byte(&mut tls).await.unwrap_err().to_string();
     assert!(error.contains("CertificateRequired"), "{error}");
     port.log.wait_for("peer sent no certificates").await;
 
     config.client_auth_cert_resolver = Arc::new(NoKey { offer: false });
-    let tcp = TcpStream::connect(port.at).await.unwrap();
-    let name = ServerName::from(port.at.ip());
+    let tcp = TcpStream::connect(port.address).await.unwrap();
+    let name = ServerName::from(port.address.ip());
     assert!(
         TlsConnector::from(Arc::new(config))
             .connect(name, tcp)
@@ -86,9 +88,9 @@ async fn a_client_without_a_key_is_refused() {
 
 /// A client with the public key of node 2 and another private key.
 #[derive(Debug)]
-struct Thief(Arc<CertifiedKey>);
+struct Impostor(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Thief {
+impl ResolvesClientCert for Impostor {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0))
     }
@@ -104,51 +106,51 @@ impl ResolvesClientCert for Thief {
 
 #[tokio::test]
 async fn a_client_without_its_private_key_is_refused() {
-    let port = port().await;
+    let port = start_port().await;
     let own = NodeKey::generate().unwrap();
     let private = rustls::pki_types::PrivatePkcs8KeyDer::from(own.pkcs8().to_vec());
     let provider = rustls::crypto::ring::default_provider().key_provider;
     let private = provider.load_private_key(private.into()).unwrap();
     let stolen = CertifiedKey::new(vec![port.nodes[&2].spki().into()], private);
-    let mut config = port.config_of(2);
-    config.client_auth_cert_resolver = Arc::new(Thief(Arc::new(stolen)));
+    let mut config = port.config_for(2);
+    config.client_auth_cert_resolver = Arc::new(Impostor(Arc::new(stolen)));
     let mut tls = port.connect(Arc::new(config)).await;
-    let error = next(&mut tls).await.unwrap_err().to_string();
+    let error = read_byte(&mut tls).await.unwrap_err().to_string();
     assert!(error.contains("DecryptError"), "{error}");
     port.log.wait_for("BadSignature").await;
 }
 
 #[tokio::test]
 async fn pins_change_without_a_restart() {
-    let port = port().await;
-    let (two, three) = (port.client_of(2), port.client_of(3));
-    assert_eq!(ask(&two, WHO).await.unwrap(), "2");
-    let busy = tokio::spawn(async move { (ask(&three, HANG).await, three) });
-    port.reached.notified().await;
+    let port = start_port().await;
+    let (two, three) = (port.client_for(2), port.client_for(3));
+    assert_eq!(send(&two, WHO_AM_I).await.unwrap(), "2");
+    let busy = tokio::spawn(async move { (send(&three, HANG).await, three) });
+    port.request_hanging.notified().await;
 
     port.pins.replace(pinned(&port.nodes, &[1, 2]));
-    let (lost, three) = timeout(TIME / 2, busy)
+    let (lost, three) = timeout(TIMEOUT / 2, busy)
         .await
         .expect("closed at once")
         .unwrap();
     assert!(lost.is_err(), "{lost:?}");
     port.log.wait_for("is no longer pinned for node 3").await;
-    port.refused(&three, "CertificateUnknown", "is not pinned for any node")
+    port.assert_refused(&three, "CertificateUnknown", "is not pinned for any node")
         .await;
-    assert_eq!(ask(&two, WHO).await.unwrap(), "2");
+    assert_eq!(send(&two, WHO_AM_I).await.unwrap(), "2");
 
     let four = NodeKey::generate().unwrap();
     let mut pins = pinned(&port.nodes, &[1, 2]);
     pins.insert(four.fingerprint(), 4);
     port.pins.replace(pins);
     let client = port.client(&four, 1, port.nodes[&1].fingerprint());
-    assert_eq!(ask(&client, WHO).await.unwrap(), "4");
+    assert_eq!(send(&client, WHO_AM_I).await.unwrap(), "4");
 }
 
 #[tokio::test]
 async fn no_session_is_resumed() {
-    let port = port().await;
-    let mut config = port.config_of(2);
+    let port = start_port().await;
+    let mut config = port.config_for(2);
     config.resumption = Resumption::in_memory_sessions(8);
     let config = Arc::new(config);
     for _ in 0..2 {
@@ -161,12 +163,12 @@ async fn no_session_is_resumed() {
 /// removed.
 #[tokio::test]
 async fn a_resumed_session_of_a_removed_peer_is_closed() {
-    let port = port_with(|tls| {
+    let port = start_port_with(|tls| {
         tls.session_storage = ServerSessionMemoryCache::new(8);
         tls.send_tls13_tickets = 2;
     })
     .await;
-    let mut config = port.config_of(2);
+    let mut config = port.config_for(2);
     config.resumption = Resumption::in_memory_sessions(8);
     let config = Arc::new(config);
     let full = port.connect_and_request(Arc::clone(&config)).await;
@@ -179,7 +181,7 @@ async fn a_resumed_session_of_a_removed_peer_is_closed() {
         Some(HandshakeKind::Resumed)
     );
     assert!(
-        next(&mut resumed).await.is_err(),
+        read_byte(&mut resumed).await.is_err(),
         "the connection stays open"
     );
     port.log.wait_for("is no longer pinned").await;

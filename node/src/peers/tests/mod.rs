@@ -25,7 +25,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::subscriber::DefaultGuard;
 
-use super::accept::{Acceptors, serve};
+use super::accept::{ServerConfigs, serve};
 use super::addresses::Addresses;
 use super::pins::{PinSet, Pins};
 use super::tls::{OwnKey, client_config};
@@ -35,23 +35,23 @@ use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, R
 mod dns;
 mod keys;
 
-const TIME: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const BOOT: Boot = Boot {
     counter: 1,
     nonce: [1; 16],
 };
 /// Returns the id of the peer that asks.
-const WHO: RequestKind = RequestKind::Hello;
+const WHO_AM_I: RequestKind = RequestKind::Hello;
 /// Gets no response.
 const HANG: RequestKind = RequestKind::Raft;
 
 /// The peer port of node 1. Nodes 2 and 3 are its peers.
-struct Port {
+struct PeerPort {
     nodes: BTreeMap<u64, NodeKey>,
     pins: PinSet,
     members: Addresses,
-    at: SocketAddr,
-    reached: Arc<Notify>,
+    address: SocketAddr,
+    request_hanging: Arc<Notify>,
     log: Log,
     _tracing: DefaultGuard,
 }
@@ -71,12 +71,12 @@ impl Write for Log {
 }
 
 impl Log {
-    async fn wait_for(&self, words: &str) {
+    async fn wait_for(&self, expected: &str) {
         let is_logged = || async {
             let text = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
-            text.contains(words).then_some(()).ok_or(text)
+            text.contains(expected).then_some(()).ok_or(text)
         };
-        wait_for(&format!("{words:?} in the log"), TIME, is_logged)
+        wait_for(&format!("{expected:?} in the log"), TIMEOUT, is_logged)
             .await
             .unwrap();
     }
@@ -84,7 +84,7 @@ impl Log {
 
 #[derive(Debug)]
 struct Service {
-    reached: Arc<Notify>,
+    request_hanging: Arc<Notify>,
 }
 
 impl PeerService for Service {
@@ -105,10 +105,10 @@ impl PeerService for Service {
         peer: Peer,
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        let reached = Arc::clone(&self.reached);
+        let request_hanging = Arc::clone(&self.request_hanging);
         Box::pin(async move {
             if request.kind == HANG {
-                reached.notify_one();
+                request_hanging.notify_one();
                 std::future::pending::<()>().await;
             }
             let body = peer.id.to_string().into_bytes();
@@ -117,11 +117,11 @@ impl PeerService for Service {
     }
 }
 
-async fn port() -> Port {
-    port_with(|_| ()).await
+async fn start_port() -> PeerPort {
+    start_port_with(|_| ()).await
 }
 
-async fn port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Port {
+async fn start_port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> PeerPort {
     let log = Log::default();
     let sink = log.clone();
     let subscriber = tracing_subscriber::fmt()
@@ -133,21 +133,21 @@ async fn port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Port {
         .collect();
     let pins = PinSet::new(pinned(&nodes, &[1, 2, 3]));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap();
-    let reached = Arc::new(Notify::new());
+    let address = listener.local_addr().unwrap();
+    let request_hanging = Arc::new(Notify::new());
     let service = Arc::new(Service {
-        reached: Arc::clone(&reached),
+        request_hanging: Arc::clone(&request_hanging),
     });
-    let mut tls = Acceptors::new(&OwnKey::new(&nodes[&1]).unwrap(), &pins).unwrap();
+    let mut tls = ServerConfigs::new(&OwnKey::new(&nodes[&1]).unwrap(), &pins).unwrap();
     change(Arc::make_mut(&mut tls.peers));
     let members = Addresses::default();
     tokio::spawn(serve(listener, tls, pins.clone(), members.clone(), service));
-    Port {
+    PeerPort {
         nodes,
         pins,
         members,
-        at,
-        reached,
+        address,
+        request_hanging,
         log,
         _tracing: tracing,
     }
@@ -159,10 +159,10 @@ fn pinned(nodes: &BTreeMap<u64, NodeKey>, ids: &[u64]) -> Pins {
         .collect()
 }
 
-impl Port {
+impl PeerPort {
     fn client(&self, key: &NodeKey, node: u64, pin: Fingerprint) -> PeerClient {
         let member = Member {
-            address: self.at.to_string().parse().unwrap(),
+            address: self.address.to_string().parse().unwrap(),
             fingerprint: pin,
         };
         PeerClient::new(
@@ -174,19 +174,19 @@ impl Port {
         .unwrap()
     }
 
-    fn client_of(&self, node: u64) -> PeerClient {
+    fn client_for(&self, node: u64) -> PeerClient {
         self.client(&self.nodes[&node], 1, self.nodes[&1].fingerprint())
     }
 
-    fn config_of(&self, node: u64) -> ClientConfig {
+    fn config_for(&self, node: u64) -> ClientConfig {
         let key = OwnKey::new(&self.nodes[&node]).unwrap();
         client_config(&key, 1, self.nodes[&1].fingerprint()).unwrap()
     }
 
     /// Opens a TLS connection without a client.
     async fn connect(&self, config: Arc<ClientConfig>) -> TlsStream<TcpStream> {
-        let tcp = TcpStream::connect(self.at).await.unwrap();
-        let name = ServerName::from(self.at.ip());
+        let tcp = TcpStream::connect(self.address).await.unwrap();
+        let name = ServerName::from(self.address.ip());
         TlsConnector::from(config).connect(name, tcp).await.unwrap()
     }
 
@@ -199,27 +199,27 @@ impl Port {
     }
 
     /// Opens 200 connections without a handshake, from 127.0.0.x for each x in `hosts`.
-    async fn hang(&self, hosts: Range<u8>) -> Vec<TcpStream> {
+    async fn open_idle_connections(&self, hosts: Range<u8>) -> Vec<TcpStream> {
         let mut strangers = Vec::new();
         for host in hosts.cycle().take(200) {
             let socket = TcpSocket::new_v4().unwrap();
             let from = Ipv4Addr::new(127, 0, 0, host);
             socket.bind(SocketAddr::from((from, 0))).unwrap();
-            strangers.push(socket.connect(self.at).await.unwrap());
+            strangers.push(socket.connect(self.address).await.unwrap());
         }
         strangers
     }
 
-    async fn refused(&self, client: &PeerClient, client_says: &str, server_says: &str) {
-        let error = ask(client, WHO).await.expect_err("must be refused");
+    async fn assert_refused(&self, client: &PeerClient, client_says: &str, server_says: &str) {
+        let error = send(client, WHO_AM_I).await.expect_err("must be refused");
         assert!(error.contains(client_says), "{error}");
         self.log.wait_for(server_says).await;
     }
 }
 
 /// Reads the next byte.
-async fn next(tls: &mut TlsStream<TcpStream>) -> io::Result<u8> {
-    timeout(TIME, tls.read_u8()).await.expect("no data")
+async fn read_byte(tls: &mut TlsStream<TcpStream>) -> io::Result<u8> {
+    timeout(TIMEOUT, tls.read_u8()).await.expect("no data")
 }
 
 /// Sends a hello without a body in this format, and returns the body of the response.
@@ -227,18 +227,18 @@ async fn raw_request(tls: &mut TlsStream<TcpStream>, format: u16) -> String {
     let mut frame = [0; 35];
     frame[4..6].copy_from_slice(&format.to_le_bytes());
     tls.write_all(&frame).await.unwrap();
-    let read = timeout(TIME, tls.read_exact(&mut frame)).await;
+    let read = timeout(TIMEOUT, tls.read_exact(&mut frame)).await;
     read.expect("no response").unwrap();
     let mut body = vec![0; frame[0].into()];
     tls.read_exact(&mut body).await.unwrap();
     String::from_utf8(body).unwrap()
 }
 
-async fn ask(client: &PeerClient, kind: RequestKind) -> Result<String, String> {
+async fn send(client: &PeerClient, kind: RequestKind) -> Result<String, String> {
     let (boot, body) = (BOOT, vec![]);
     let message = PeerMessage { boot, body };
     let answer = client
-        .call(PeerRequest { kind, message }, TIME)
+        .call(PeerRequest { kind, message }, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
     Ok(String::from_utf8(answer.body).unwrap())
@@ -246,27 +246,27 @@ async fn ask(client: &PeerClient, kind: RequestKind) -> Result<String, String> {
 
 #[tokio::test]
 async fn a_handler_knows_the_peer_of_its_connection() {
-    let port = port().await;
-    assert_eq!(ask(&port.client_of(2), WHO).await.unwrap(), "2");
-    assert_eq!(ask(&port.client_of(3), WHO).await.unwrap(), "3");
+    let port = start_port().await;
+    assert_eq!(send(&port.client_for(2), WHO_AM_I).await.unwrap(), "2");
+    assert_eq!(send(&port.client_for(3), WHO_AM_I).await.unwrap(), "3");
 }
 
 #[tokio::test]
-async fn a_request_does_not_wait_for_another_one() {
-    let port = port().await;
-    let client = Arc::new(port.client_of(2));
+async fn a_hung_request_does_not_block_its_connection() {
+    let port = start_port().await;
+    let client = Arc::new(port.client_for(2));
     let other = Arc::clone(&client);
-    let hanging = tokio::spawn(async move { ask(&other, HANG).await });
-    port.reached.notified().await;
+    let hanging = tokio::spawn(async move { send(&other, HANG).await });
+    port.request_hanging.notified().await;
     // Both use the same connection.
-    assert_eq!(ask(&client, WHO).await.unwrap(), "2");
+    assert_eq!(send(&client, WHO_AM_I).await.unwrap(), "2");
     assert!(!hanging.is_finished());
 }
 
 #[tokio::test]
-async fn a_message_of_another_format_gets_a_clear_error() {
-    let port = port().await;
-    let mut tls = port.connect(Arc::new(port.config_of(2))).await;
+async fn an_unsupported_message_format_gets_a_clear_error() {
+    let port = start_port().await;
+    let mut tls = port.connect(Arc::new(port.config_for(2))).await;
     let text = raw_request(&mut tls, 2).await;
     assert!(
         text.contains("peer format 2") && text.contains("uses format 1"),
@@ -278,41 +278,43 @@ async fn a_message_of_another_format_gets_a_clear_error() {
 /// 5d0fd31 speaks HTTP between nodes.
 #[tokio::test]
 async fn a_peer_with_another_protocol_gets_a_clear_error_r34() {
-    let port = port_with(|tls| tls.alpn_protocols = vec![b"http/1.1".to_vec()]).await;
-    let error = ask(&port.client_of(2), WHO).await.unwrap_err();
+    let port = start_port_with(|tls| tls.alpn_protocols = vec![b"http/1.1".to_vec()]).await;
+    let error = send(&port.client_for(2), WHO_AM_I).await.unwrap_err();
     assert!(error.contains(OTHER_VERSION), "{error}");
 }
 
 #[tokio::test]
-async fn strangers_at_one_address_block_no_peer() {
-    let port = port().await;
-    let _strangers = port.hang(2..3).await;
-    assert_eq!(ask(&port.client_of(2), WHO).await.unwrap(), "2");
+async fn a_connection_flood_from_one_address_does_not_block_peers() {
+    let port = start_port().await;
+    let _strangers = port.open_idle_connections(2..3).await;
+    assert_eq!(send(&port.client_for(2), WHO_AM_I).await.unwrap(), "2");
 }
 
 #[tokio::test]
-async fn strangers_at_many_addresses_block_no_member() {
-    let port = port().await;
+async fn a_connection_flood_from_many_addresses_does_not_block_members() {
+    let port = start_port().await;
     // A call to a host name makes its addresses known. Here the name leads to node 1 itself.
     let member = Member {
-        address: format!("localhost:{}", port.at.port()).parse().unwrap(),
+        address: format!("localhost:{}", port.address.port())
+            .parse()
+            .unwrap(),
         fingerprint: port.nodes[&2].fingerprint(),
     };
     let key = OwnKey::new(&port.nodes[&1]).unwrap();
     let call = PeerClient::new(&key, 2, &member, &port.members).unwrap();
-    ask(&call, WHO).await.unwrap_err();
+    send(&call, WHO_AM_I).await.unwrap_err();
 
-    let _strangers = port.hang(2..20).await;
-    assert_eq!(ask(&port.client_of(2), WHO).await.unwrap(), "2");
+    let _strangers = port.open_idle_connections(2..20).await;
+    assert_eq!(send(&port.client_for(2), WHO_AM_I).await.unwrap(), "2");
 }
 
 #[tokio::test]
 async fn one_member_cannot_block_another_r43() {
-    let port = port().await;
-    let config = Arc::new(port.config_of(3));
+    let port = start_port().await;
+    let config = Arc::new(port.config_for(3));
     let mut connections = Vec::new();
     for _ in 0..250 {
         connections.push(port.connect(Arc::clone(&config)).await);
     }
-    assert_eq!(ask(&port.client_of(2), WHO).await.unwrap(), "2");
+    assert_eq!(send(&port.client_for(2), WHO_AM_I).await.unwrap(), "2");
 }

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_for_a_refusal_keeps_what_is_allowed() {
+    fn the_suggested_command_preserves_existing_permissions() {
         let (chain, other) = (ChainId(*b"main"), ChainId(*b"test"));
         let client = SecretKey::generate(Curve::P256)
             .unwrap()

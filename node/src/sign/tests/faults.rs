@@ -40,12 +40,12 @@ async fn a_request_during_an_election_is_signed_p6() {
             .await;
         signature(&reply);
         assert_ne!(world.leader().await, leader);
-        world.mend(leader);
+        world.reconnect(leader);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_leader_gets_a_request_without_a_reply_r21() {
+async fn an_unanswered_request_is_retried_with_the_next_leader_r21() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let leader = world.leader().await;
     let follower = world.follower().await;
@@ -65,7 +65,7 @@ async fn the_next_leader_gets_a_request_without_a_reply_r21() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_reply_is_a_failure_and_frees_no_level_r15() {
+async fn a_lost_reply_is_a_failure_and_the_level_stays_reserved_r15() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let follower = world.follower().await;
     world.hops(Hops::ReplyLost);
@@ -88,7 +88,7 @@ async fn a_lost_reply_is_a_failure_and_frees_no_level_r15() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_fail_in_time_without_a_majority_p4() {
+async fn requests_fail_by_their_deadline_without_a_quorum_p4() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     signature(
         &world
@@ -114,7 +114,7 @@ async fn requests_fail_in_time_without_a_majority_p4() {
     }
     assert_eq!(signer.signed(), 1);
     for node in 1..=3 {
-        world.mend(node);
+        world.reconnect(node);
     }
     signature(
         &world
@@ -145,7 +145,7 @@ async fn requests_fail_immediately_after_one_full_leader_wait() {
             started.elapsed()
         );
 
-        (1..=3).for_each(|node| world.mend(node));
+        (1..=3).for_each(|node| world.reconnect(node));
         world.leader().await;
         signature(&world.ask(follower, asked()).await);
     }
@@ -166,7 +166,7 @@ async fn a_node_that_lags_decides_nothing_r20() {
         .ask(lagging, sign_request(&signer.key(), attestation(10, 1)))
         .await;
     assert!(is_failure(&reply), "{reply:?}");
-    world.mend(lagging);
+    world.reconnect(lagging);
     let reply = world
         .ask(lagging, sign_request(&signer.key(), attestation(10, 1)))
         .await;
@@ -177,7 +177,7 @@ async fn a_node_that_lags_decides_nothing_r20() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_was_cut_off_refuses_nothing_r13() {
+async fn an_isolated_leader_does_not_refuse_from_stale_state_r13() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let deposed = world.leader().await;
     world.cut(deposed);
@@ -196,7 +196,7 @@ async fn a_leader_that_was_cut_off_refuses_nothing_r13() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_signed_before_a_majority_has_fsynced_it_r5() {
+async fn nothing_is_signed_before_a_quorum_has_fsynced_it_r5() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let leader = world.leader().await;
     for (node, other) in &world.nodes {
@@ -219,7 +219,7 @@ async fn nothing_is_signed_before_a_majority_has_fsynced_it_r5() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_forwards_a_limited_number_at_a_time_r43() {
+async fn a_follower_limits_concurrent_forwarded_requests_r43() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let limits = Limits {
         in_flight_per_key_max: 100,

@@ -9,7 +9,7 @@ use crate::keys::memory::MemorySigner;
 use crate::keys::{SignError, Signer as _};
 
 fn soon() -> Instant {
-    world::within_s(5)
+    world::deadline_in_secs(5)
 }
 
 /// Starts a cluster whose only key may also sign a `failing_noop`.
@@ -89,7 +89,7 @@ async fn release(replica: &Replica, signed: Signed) -> Released {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_has_the_message_and_gets_one_signature() {
+async fn a_grant_owns_its_message_and_yields_one_signature() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Deterministic).await;
     let (replica, key) = (world.nodes[&1].path.replica(), secret.public_key());
     let message = attestation(10, 1);
@@ -182,7 +182,7 @@ async fn a_permit_needs_a_signature_by_the_enrolled_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_proof_of_possession_needs_its_own_scheme() {
+async fn an_ordinary_signature_is_rejected_as_a_proof_of_possession() {
     let (world, secret) = start(1, Curve::Bls12_381, SignatureMode::Deterministic).await;
     let replica = world.nodes[&1].path.replica();
     let request = ProveRequest {
@@ -263,7 +263,7 @@ async fn a_follower_names_the_leader_and_decides_nothing_r20() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_a_majority_opens_nothing_r15() {
+async fn a_commit_timeout_never_allows_two_conflicting_grants_r15() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Deterministic).await;
     let leader = world.leader().await;
     let (replica, key) = (world.nodes[&leader].path.replica(), secret.public_key());
@@ -278,7 +278,7 @@ async fn a_request_without_a_majority_opens_nothing_r15() {
     let allowed = allowed_consensus(replica, key, attestation(10, 2));
     let error = replica.advance(allowed, within()).await.unwrap_err();
     assert!(!matches!(error, CommitError::Stopped { .. }), "{error:?}");
-    followers.iter().for_each(|node| world.mend(*node));
+    followers.iter().for_each(|node| world.reconnect(*node));
     // At most one of the two was committed, and only that one is ever granted.
     let mut granted = 0;
     for payload in [2, 1] {

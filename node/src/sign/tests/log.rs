@@ -11,9 +11,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use super::*;
 
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<u8>>>);
+struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Lines {
+impl io::Write for LogBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -24,7 +24,7 @@ impl io::Write for Lines {
     }
 }
 
-impl<'writer> MakeWriter<'writer> for Lines {
+impl<'writer> MakeWriter<'writer> for LogBuffer {
     type Writer = Self;
 
     fn make_writer(&'writer self) -> Self {
@@ -32,8 +32,8 @@ impl<'writer> MakeWriter<'writer> for Lines {
     }
 }
 
-fn logged(context: &RequestContext<'_>, reply: &Reply) -> serde_json::Value {
-    let lines = Lines::default();
+fn logged_fields(context: &RequestContext<'_>, reply: &Reply) -> serde_json::Value {
+    let lines = LogBuffer::default();
     let layer = tracing_subscriber::fmt::layer()
         .json()
         .with_writer(lines.clone());
@@ -57,7 +57,7 @@ async fn each_decision_is_logged_without_its_signature_r46() {
     let bytes = attestation(10, 1);
     let request = sign_request(secret.public_key(), bytes.clone());
     let message = SignableMessage::decode(Curve::Ed25519, bytes.clone()).unwrap();
-    let mut context = RequestContext::new(&request, Sender::Node(3), Instant::now());
+    let mut context = RequestContext::new(&request, Origin::Node(3), Instant::now());
     context.set_message(&message);
     context.entry = Some(EntryId { term: 4, index: 99 });
     context.is_finished = true;
@@ -68,7 +68,7 @@ async fn each_decision_is_logged_without_its_signature_r46() {
         signature: signature.clone(),
         replayed: false,
     };
-    let fields = logged(&context, &signed);
+    let fields = logged_fields(&context, &signed);
     let expected = serde_json::json!({
         "message": "decision",
         "key": secret.public_key().hash().to_string(),
@@ -92,13 +92,13 @@ async fn each_decision_is_logged_without_its_signature_r46() {
 fn refusals_and_failures_are_logged_with_their_reason() {
     let key = TestSigner::deterministic(Curve::Ed25519).key();
     let request = sign_request(&key, attestation(10, 1));
-    let mut context = RequestContext::new(&request, Sender::default(), Instant::now());
+    let mut context = RequestContext::new(&request, Origin::default(), Instant::now());
     context.is_finished = true;
     for (reply, outcome, reason) in [
         (context.refuse(Refusal::Disabled), "refused", "disabled"),
         (Failed::TimedOut.into(), "failed", "timeout"),
     ] {
-        let fields = logged(&context, &reply);
+        let fields = logged_fields(&context, &reply);
         assert_eq!(
             (&fields["outcome"], &fields["reason"]),
             (&outcome.into(), &reason.into())

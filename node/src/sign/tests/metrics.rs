@@ -69,7 +69,7 @@ async fn every_reply_is_counted_by_its_result_r45() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_waits_for_a_token_is_counted_once_r45() {
+async fn a_request_retried_during_an_hsm_restart_is_counted_once_r45() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let (leader, follower) = (world.leader().await, world.follower().await);
     let counted = |text: &str| {

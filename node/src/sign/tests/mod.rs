@@ -9,7 +9,7 @@ mod grant;
 mod log;
 mod metrics;
 mod record;
-mod shared;
+mod threshold;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,7 +150,7 @@ async fn one_of_many_conflicting_messages_is_signed_r3() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_baker_that_hangs_up_does_not_stop_its_request_r23() {
+async fn a_request_completes_after_the_baker_disconnects_r23() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let leader = world.leader().await;
     let follower = world.follower().await;
@@ -254,7 +254,7 @@ async fn a_node_without_the_key_raises_no_watermark() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_random_signer_cannot_serve_a_deterministic_key() {
+async fn a_randomized_signer_cannot_serve_a_deterministic_key() {
     let hsm = TestSigner::random();
     let world = World::start(1, &[hsm.shared()]).await;
     world.enroll(&hsm.key(), SignatureMode::Deterministic).await;
@@ -269,7 +269,7 @@ async fn a_random_signer_cannot_serve_a_deterministic_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forwarded_request_ends_at_its_deadline() {
+async fn a_forwarded_request_times_out_at_its_deadline() {
     let (world, signer) = cluster(3, Curve::Ed25519).await;
     let leader = world.leader().await;
     signer.hang().await;

@@ -41,7 +41,7 @@ async fn the_random_test_signer_never_repeats_a_signature() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn simultaneous_equal_requests_get_one_signature_p2() {
+async fn concurrent_identical_requests_receive_the_same_signature_p2() {
     let (world, hsm) = hsm_cluster().await;
     for level in 10..20 {
         let asked =
@@ -61,7 +61,7 @@ async fn simultaneous_equal_requests_get_one_signature_p2() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeat_gets_the_recorded_signature_after_a_failover_p3() {
+async fn a_retry_receives_the_recorded_signature_after_a_failover_p3() {
     let (world, hsm) = hsm_cluster().await;
     let first = signature(
         &world
@@ -87,7 +87,7 @@ async fn a_repeat_gets_the_recorded_signature_after_a_failover_p3() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn watermarks_and_signatures_survive_a_power_cut_of_all() {
+async fn watermarks_and_signatures_survive_a_cluster_wide_power_cut() {
     let (mut world, hsm) = hsm_cluster().await;
     let request = |payload| sign_request(&hsm.key(), attestation(10, payload));
     let first = signature(&world.ask(1, request(1)).await);
@@ -155,7 +155,7 @@ async fn a_replaced_leader_releases_no_other_signature_r13() {
     let conflict = refusal(&world.ask(other, conflict).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
     let winner = signature(&world.ask(other, request.clone()).await);
-    world.mend(leader);
+    world.reconnect(leader);
     for node in 1..=3 {
         assert_eq!(signature(&world.ask(node, request.clone()).await), winner);
     }
@@ -206,7 +206,7 @@ async fn no_fault_releases_a_second_signature_p2() {
         let asked = (1..=3).map(|node| world.ask(node, request()));
         let (mut replies, ()) = tokio::join!(futures_util::future::join_all(asked), fault);
         hsm.fail(false);
-        world.mend(leader);
+        world.reconnect(leader);
         for node in 1..=3 {
             replies.push(world.ask(node, request()).await);
         }
@@ -329,7 +329,7 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
     let (disabled, retry, ()) = tokio::join!(
         replica.propose(
             OperatorCommand::Disable { key, generation: 1 },
-            world::within_s(5)
+            world::deadline_in_secs(5)
         ),
         after_ms(10, world.ask(1, request.clone())),
         after_ms(20, async { node.disk.hold_syncs(false) }),

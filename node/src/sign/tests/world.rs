@@ -92,7 +92,13 @@ impl World {
     pub(crate) async fn leader(&self) -> u64 {
         loop {
             for (id, node) in self.connected() {
-                if node.path.replica().confirm(within_s(1)).await.is_ok() {
+                if node
+                    .path
+                    .replica()
+                    .confirm(deadline_in_secs(1))
+                    .await
+                    .is_ok()
+                {
                     return *id;
                 }
             }
@@ -122,7 +128,7 @@ impl World {
         let proposed = self.nodes[&leader]
             .path
             .replica()
-            .propose(command, within_s(5));
+            .propose(command, deadline_in_secs(5));
         let Committed { entry, outcome } = proposed.await.unwrap();
         assert!(
             matches!(outcome, ApplyOutcome::Applied { .. }),
@@ -130,7 +136,7 @@ impl World {
         );
         for (_, node) in self.connected() {
             let replica = node.path.replica();
-            assert!(replica.applied(entry.index, within_s(5)).await);
+            assert!(replica.applied(entry.index, deadline_in_secs(5)).await);
         }
     }
 
@@ -145,7 +151,7 @@ impl World {
     }
 
     /// Connects a node again.
-    pub(crate) fn mend(&self, node: u64) {
+    pub(crate) fn reconnect(&self, node: u64) {
         lock(&self.network.cut).remove(&node);
     }
 
@@ -199,7 +205,7 @@ pub(crate) fn enrollment(key: &PublicKey, signatures: SignatureMode) -> Enrollme
     }
 }
 
-pub(crate) fn within_s(seconds: u64) -> Instant {
+pub(crate) fn deadline_in_secs(seconds: u64) -> Instant {
     let now = Instant::now();
     now.checked_add(Duration::from_secs(seconds)).unwrap()
 }

@@ -80,7 +80,7 @@ async fn every_refusal_and_failure_has_its_status_and_its_text() {
 
 /// octez-client sends no authentication for a proof of possession, so its advice would not help.
 #[test]
-fn a_proof_without_authentication_names_the_command() {
+fn an_unauthenticated_proof_request_suggests_prove_possession() {
     let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else {
         panic!("not refused")
     };
@@ -147,7 +147,7 @@ fn an_encoded_reply_keeps_its_type_r21() {
 }
 
 #[test]
-fn a_refused_command_is_a_refusal() {
+fn refused_operator_commands_share_one_status_and_reason() {
     for why in [
         Refusal::Generation {
             expected: 1,

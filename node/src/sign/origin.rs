@@ -5,20 +5,20 @@ use crate::request::ClientAddress;
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Sender {
+pub(super) enum Origin {
     /// A client of the signer API on this node.
     Client(ClientAddress),
     /// The node that forwarded it, and knows the client.
     Node(u64),
 }
 
-impl Default for Sender {
+impl Default for Origin {
     fn default() -> Self {
         Self::Client(ClientAddress::default())
     }
 }
 
-impl Sender {
+impl Origin {
     /// Returns the path of a request that this node decides.
     pub(super) const fn via(self) -> Via {
         match self {

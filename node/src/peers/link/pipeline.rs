@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** every acknowledgment that openraft gets is the peer's response to a message that was sent after
 //! openraft had asked for it. So nothing here can commit an entry or confirm a leader by mistake. The only response that is
-//! made up is a conflict, in [`Sender::end_of_search`], and that only makes openraft send more.
+//! made up is a conflict, in [`Pipeline::end_of_search`], and that only makes openraft send more.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -17,38 +17,38 @@ use raft_store::types::{LogId, Types};
 use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Appended, Link, common_prefix, last_of, network_error};
+use super::{AppendResult, Link, common_prefix, last_log_id, network_error};
 use crate::peers::peer_table::PeerState;
 
 /// How long a message that only announces a commit may wait. The followers apply the entry that much
 /// later.
-const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(5);
+const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
 
 /// Below this round trip, a message waits for the response to the last one. The entries that come meanwhile
 /// then share one fsync.
-const FAR: Duration = Duration::from_millis(5);
+const HIGH_LATENCY_RTT: Duration = Duration::from_millis(5);
 /// The maximum number of messages that are on their way to a far peer.
-const ON_THE_WAY_MAX: usize = 8;
+const IN_FLIGHT_MAX: usize = 8;
 /// No message follows one with more entries, so that a node which catches up still gets its heartbeats in time.
-const SMALL_MAX: usize = 16;
+const PIPELINED_ENTRIES_MAX: usize = 16;
 /// Reading more entries than this can take longer than one more step of the search.
-const LEFT_OUT_MAX: u64 = 16_384;
+const SKIPPED_ENTRIES_MAX: u64 = 16_384;
 
 /// After a failure, openraft pauses for longer than this before each message, until one has a response.
-const READING_MAX: Duration = Duration::from_millis(40);
+const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(40);
 
-/// A peer that takes this long to store a message gets a commit delay. See [`Sender::needs_commit_delay`].
+/// A peer that takes this long to store a message gets a commit delay. See [`Pipeline::needs_commit_delay`].
 const SLOW_APPEND: Duration = Duration::from_millis(200);
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<Types>;
 
-struct Sender {
+struct Pipeline {
     link: Link,
     ttl: Duration,
     requests: Fuse<BoxStream<'static, Request>>,
     /// The responses, and whether the peer has all entries of the message then.
-    on_the_way: FuturesOrdered<BoxFuture<'static, (Appended, bool)>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, (AppendResult, bool)>>,
     /// The last entry that was sent.
     last: Option<LogId>,
     /// When the last message was sent.
@@ -64,12 +64,12 @@ pub(super) fn send(
     link: Link,
     requests: BoxStream<'static, Request>,
     ttl: Duration,
-) -> BoxStream<'static, Appended> {
-    let sender = Sender {
+) -> BoxStream<'static, AppendResult> {
+    let sender = Pipeline {
         link,
         ttl,
         requests: requests.fuse(),
-        on_the_way: FuturesOrdered::new(),
+        in_flight: FuturesOrdered::new(),
         last: None,
         sent_at: Instant::now(),
         entries: 0,
@@ -82,9 +82,9 @@ pub(super) fn send(
     }))
 }
 
-impl Sender {
-    async fn next_response(&mut self) -> Option<(Appended, bool)> {
-        if self.on_the_way.is_empty() {
+impl Pipeline {
+    async fn next_response(&mut self) -> Option<(AppendResult, bool)> {
+        if self.in_flight.is_empty() {
             if self.needs_commit_delay() {
                 sleep(COMMIT_DELAY).await;
             }
@@ -96,8 +96,8 @@ impl Sender {
             self.start(request);
         }
         loop {
-            let has_room = self.on_the_way.len() < ON_THE_WAY_MAX
-                && self.entries <= SMALL_MAX
+            let has_room = self.in_flight.len() < IN_FLIGHT_MAX
+                && self.entries <= PIPELINED_ENTRIES_MAX
                 && self.link.benefits_from_pipelining();
             let next = async {
                 self.link.log.grows_beyond(self.last).await;
@@ -105,7 +105,7 @@ impl Sender {
             };
             tokio::select! {
                 biased;
-                response = self.on_the_way.next() => return response,
+                response = self.in_flight.next() => return response,
                 Some(request) = next, if has_room => self.start(request),
             }
         }
@@ -139,8 +139,8 @@ impl Sender {
         let next = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
         // Openraft would take a conflict within the message for a sign that the peer follows this leader.
         let is_step = |before: LogId| next.index < before.index && before <= common;
-        let is_worth = self.link.rtt() >= FAR
-            && common.index.saturating_sub(next.index) <= LEFT_OUT_MAX
+        let is_worth = self.link.rtt() >= HIGH_LATENCY_RTT
+            && common.index.saturating_sub(next.index) <= SKIPPED_ENTRIES_MAX
             && !mutant::active(Mutant::SearchNotEnded);
         let conflict = match mutant::active(Mutant::SearchConfirmsLeader) {
             true => request.prev_log_id?,
@@ -157,8 +157,8 @@ impl Sender {
             .peers
             .read(self.link.target, |peer| common_prefix(peer, vote));
         // The first entry of this leader is still to come, so there is a next message.
-        while !request.entries.is_empty() && last_of(&request) <= had {
-            match timeout(READING_MAX, self.requests.next()).await {
+        while !request.entries.is_empty() && last_log_id(&request) <= had {
+            match timeout(NEXT_REQUEST_TIMEOUT, self.requests.next()).await {
                 Ok(Some(next)) => request = next,
                 Ok(None) => return request,
                 Err(_elapsed) if mutant::active(Mutant::BackoffNotEnded) => {}
@@ -173,7 +173,7 @@ impl Sender {
             request.prev_log_id = Some(last.log_id);
         }
         let (mut urgent, since) = (clients.urgent.subscribe(), Instant::now());
-        let until = since.checked_add(ANNOUNCEMENT_DELAY).unwrap_or(since);
+        let until = since.checked_add(COMMIT_NOTICE_DELAY).unwrap_or(since);
         while request.entries.is_empty() {
             request = tokio::select! {
                 biased;
@@ -189,17 +189,17 @@ impl Sender {
     }
 
     fn start(&mut self, request: Request) {
-        let is_early = !self.on_the_way.is_empty();
+        let is_early = !self.in_flight.is_empty();
         if request.entries.is_empty() {
             // Openraft would take the response to the message before it for the response to this one.
-            self.on_the_way = FuturesOrdered::new();
+            self.in_flight = FuturesOrdered::new();
         }
-        self.last = last_of(&request);
+        self.last = last_log_id(&request);
         self.sent_at = Instant::now();
         self.entries = request.entries.len();
         self.announced = request.leader_commit.map_or(self.announced, |id| id.index);
         let sent = self.link.clone().send_entries(request, self.ttl, is_early);
-        self.on_the_way.push_back(sent.boxed());
+        self.in_flight.push_back(sent.boxed());
     }
 }
 
@@ -215,7 +215,7 @@ impl Link {
             Some(peer.extensions.latency.as_ref()?.disk)
         });
         let has_slow_disk = fsync.is_some_and(|fsync| fsync >= SLOW_APPEND.max(self.rtt()));
-        self.rtt() >= FAR && !has_slow_disk
+        self.rtt() >= HIGH_LATENCY_RTT && !has_slow_disk
     }
 
     /// Sends one message. If it `is_early`, the one before it has no response yet.
@@ -224,8 +224,8 @@ impl Link {
         request: Request,
         ttl: Duration,
         is_early: bool,
-    ) -> (Appended, bool) {
-        let (before, last) = (request.prev_log_id, last_of(&request));
+    ) -> (AppendResult, bool) {
+        let (before, last) = (request.prev_log_id, last_log_id(&request));
         let heartbeat = request.entries.is_empty().then(|| request.clone());
         let response = tokio::select! {
             biased;

@@ -15,7 +15,7 @@ use crate::keys::share::Share;
 use crate::request::{PartRequest, Parts};
 
 /// Three nodes with a share each, and a baker that signs its requests.
-struct Shared {
+struct ThresholdCluster {
     world: World,
     whole: SecretKey,
     baker: SecretKey,
@@ -34,7 +34,7 @@ fn split(whole: &SecretKey) -> BTreeMap<u64, Arc<Share>> {
         .collect()
 }
 
-impl Shared {
+impl ThresholdCluster {
     async fn start() -> Self {
         Self::with_splits([&[0]; 3]).await
     }
@@ -86,7 +86,7 @@ impl Shared {
     }
 
     /// Asks a follower for its part, as a hacked leader would.
-    async fn steal(&self, request: SignRequest) -> Result<Parts, String> {
+    async fn request_partial(&self, request: SignRequest) -> Result<Parts, String> {
         let (leader, follower) = (self.world.leader().await, self.world.follower().await);
         let node = &self.world.nodes[&leader];
         let request = PartRequest {
@@ -118,26 +118,30 @@ fn drain() -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_two_nodes_make_the_signature_of_the_whole_key() {
-    let shared = Shared::start().await;
+async fn any_two_nodes_produce_the_same_signature_as_the_full_key() {
+    let threshold = ThresholdCluster::start().await;
     let message = bls_attestation(10, 1);
     for cut in [1, 2, 3] {
-        shared.world.cut(cut);
-        let leader = shared.world.leader().await;
-        let made = signature(&shared.ask(leader, message.clone()).await);
-        assert_eq!(made, shared.whole.sign(&message));
-        shared.world.mend(cut);
+        threshold.world.cut(cut);
+        let leader = threshold.world.leader().await;
+        let made = signature(&threshold.ask(leader, message.clone()).await);
+        assert_eq!(made, threshold.whole.sign(&message));
+        threshold.world.reconnect(cut);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_signs_only_what_its_state_granted_last() {
-    let shared = Shared::start().await;
-    let steal = |bytes| shared.steal(shared.request(Some(&shared.baker), bytes));
+    let threshold = ThresholdCluster::start().await;
+    let request_partial =
+        |bytes| threshold.request_partial(threshold.request(Some(&threshold.baker), bytes));
     for level in [9, 10] {
-        signature(&shared.ask(1, bls_attestation(level, 1)).await);
+        signature(&threshold.ask(1, bls_attestation(level, 1)).await);
     }
-    assert_eq!(steal(bls_attestation(10, 1)).await.unwrap().len(), 1);
+    assert_eq!(
+        request_partial(bls_attestation(10, 1)).await.unwrap().len(),
+        1
+    );
     for (bytes, why) in [
         (bls_attestation(10, 2), "another message was granted"),
         (bls_attestation(11, 1), "never granted"),
@@ -145,46 +149,46 @@ async fn a_follower_signs_only_what_its_state_granted_last() {
         (drain(), "signs only blocks"),
         (b"Quorate: stop".to_vec(), "magic byte"),
     ] {
-        let refused = steal(bytes).await.unwrap_err();
+        let refused = request_partial(bytes).await.unwrap_err();
         assert!(refused.contains(why), "{refused}");
     }
-    let (key, generation) = (shared.key(), 1);
-    shared
+    let (key, generation) = (threshold.key(), 1);
+    threshold
         .world
         .command(OperatorCommand::Disable { key, generation })
         .await;
     assert_eq!(
-        steal(bls_attestation(10, 1)).await.unwrap_err(),
+        request_partial(bls_attestation(10, 1)).await.unwrap_err(),
         "the key is disabled"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_node_signs_for_a_key_that_only_the_state_lists() {
-    let shared = Shared::start().await;
+async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() {
+    let threshold = ThresholdCluster::start().await;
     let granted = bls_attestation(10, 1);
-    signature(&shared.ask(1, granted.clone()).await);
-    let unsigned = shared.request(None, granted.clone());
+    signature(&threshold.ask(1, granted.clone()).await);
+    let unsigned = threshold.request(None, granted.clone());
     assert!(
-        shared
-            .steal(unsigned.clone())
+        threshold
+            .request_partial(unsigned.clone())
             .await
             .unwrap_err()
             .contains("no authentication")
     );
-    let reply = shared.world.ask(1, SignerRequest::Sign(unsigned)).await;
+    let reply = threshold.world.ask(1, SignerRequest::Sign(unsigned)).await;
     assert_eq!(refusal(&reply), Refusal::NotAuthenticated);
 
-    let thief = SecretKey::generate(Curve::Ed25519).unwrap();
+    let attacker = SecretKey::generate(Curve::Ed25519).unwrap();
     let edit = Box::new(Edit {
         authorized_keys: Some(vec![
-            thief.public_key().clone(),
-            shared.baker.public_key().clone(),
+            attacker.public_key().clone(),
+            threshold.baker.public_key().clone(),
         ]),
         ..Edit::default()
     });
-    let (key, generation) = (shared.key(), 1);
-    shared
+    let (key, generation) = (threshold.key(), 1);
+    threshold
         .world
         .command(OperatorCommand::Edit {
             key,
@@ -192,33 +196,42 @@ async fn no_node_signs_for_a_key_that_only_the_state_lists() {
             edit,
         })
         .await;
-    let forged = shared.request(Some(&thief), granted);
-    assert!(shared.steal(forged).await.unwrap_err().contains("`bakers`"));
-    let forged = SignerRequest::Sign(shared.request(Some(&thief), bls_attestation(11, 1)));
+    let forged = threshold.request(Some(&attacker), granted);
+    assert!(
+        threshold
+            .request_partial(forged)
+            .await
+            .unwrap_err()
+            .contains("`bakers`")
+    );
+    let forged = SignerRequest::Sign(threshold.request(Some(&attacker), bls_attestation(11, 1)));
     assert_eq!(
-        refusal(&shared.world.ask(1, forged).await),
+        refusal(&threshold.world.ask(1, forged).await),
         Refusal::NotFromBaker
     );
     // That has not used up the level.
-    signature(&shared.ask(1, bls_attestation(11, 2)).await);
+    signature(&threshold.ask(1, bls_attestation(11, 2)).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_key_proves_possession_and_signs_no_operation() {
-    let shared = Shared::start().await;
-    assert_eq!(refusal(&shared.ask(1, drain()).await), Refusal::SharedKey);
+async fn a_threshold_key_proves_possession_but_refuses_operations() {
+    let threshold = ThresholdCluster::start().await;
+    assert_eq!(
+        refusal(&threshold.ask(1, drain()).await),
+        Refusal::SharedKey
+    );
     let prove = |bls_pk| {
         let request = ProveRequest {
-            key: shared.key(),
+            key: threshold.key(),
             bls_pk,
             requester: Requester::Operator,
             authorized_only: false,
         };
-        shared.world.ask(2, SignerRequest::Prove(request))
+        threshold.world.ask(2, SignerRequest::Prove(request))
     };
-    let proof = shared
+    let proof = threshold
         .whole
-        .prove_possession(shared.whole.public_key().as_raw())
+        .prove_possession(threshold.whole.public_key().as_raw())
         .unwrap();
     assert_eq!(prove(None).await, Reply::Proven { proof });
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
@@ -229,15 +242,15 @@ async fn a_shared_key_proves_possession_and_signs_no_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_sign_with_a_split_that_two_of_them_have() {
+async fn signing_requires_two_shares_from_the_same_split() {
     let message = bls_attestation(10, 1);
     for has in [[&[0, 1][..], &[0], &[1]], [&[1], &[0, 1], &[0, 1]]] {
-        let shared = Shared::with_splits(has).await;
-        let made = signature(&shared.ask(1, message.clone()).await);
-        assert_eq!(made, shared.whole.sign(&message));
+        let threshold = ThresholdCluster::with_splits(has).await;
+        let made = signature(&threshold.ask(1, message.clone()).await);
+        assert_eq!(made, threshold.whole.sign(&message));
     }
-    let shared = Shared::with_splits([&[0], &[1], &[]]).await;
-    let Reply::Failed(failed @ Failed::CannotSign { .. }) = shared.ask(1, message).await else {
+    let threshold = ThresholdCluster::with_splits([&[0], &[1], &[]]).await;
+    let Reply::Failed(failed @ Failed::CannotSign { .. }) = threshold.ask(1, message).await else {
         panic!("one share of each split has signed");
     };
     let text = failed.to_string();
@@ -248,9 +261,9 @@ async fn nodes_sign_with_a_split_that_two_of_them_have() {
 }
 
 /// A node that answers immediately, with this part.
-struct Liar(Parts);
+struct ByzantineNode(Parts);
 
-impl KeyHolder for Liar {
+impl KeyHolder for ByzantineNode {
     fn sign(self: Arc<Self>, _: SignerRequest, _: Option<Forwarded>) -> BoxFuture<'static, Reply> {
         std::future::pending().boxed()
     }
@@ -274,29 +287,32 @@ impl KeyHolder for Liar {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_part_is_left_out() {
-    let shared = Shared::start().await;
-    let (leader, liar) = (shared.world.leader().await, shared.world.follower().await);
-    let id = shared.splits[0][&liar].sharing().id();
+async fn an_invalid_partial_signature_is_discarded() {
+    let threshold = ThresholdCluster::start().await;
+    let (leader, byzantine) = (
+        threshold.world.leader().await,
+        threshold.world.follower().await,
+    );
+    let id = threshold.splits[0][&byzantine].sharing().id();
     let no_point = Signature::from_raw(Curve::Bls12_381, &[0xff; 96]).unwrap();
     let wrong = [
-        shared.whole.sign(b"another message"),
+        threshold.whole.sign(b"another message"),
         no_point,
-        shared.baker.sign(b""),
+        threshold.baker.sign(b""),
     ];
     for (level, part) in (10..).zip(wrong) {
-        let cluster = &shared.world.nodes[&liar].node.cluster;
-        cluster.set_key_holder(Arc::new(Liar([(id, part)].into())));
+        let cluster = &threshold.world.nodes[&byzantine].node.cluster;
+        cluster.set_key_holder(Arc::new(ByzantineNode([(id, part)].into())));
         let message = bls_attestation(level, 1);
         assert_eq!(
-            signature(&shared.ask(leader, message.clone()).await),
-            shared.whole.sign(&message)
+            signature(&threshold.ask(leader, message.clone()).await),
+            threshold.whole.sign(&message)
         );
     }
 }
 
 /// Returns the median time of a signature. Only the network and the disks take time here.
-async fn time(world: &World, request: impl Fn(Vec<u8>) -> SignerRequest) -> Duration {
+async fn median_latency(world: &World, request: impl Fn(Vec<u8>) -> SignerRequest) -> Duration {
     let leader = world.leader().await;
     let mut times = Vec::new();
     for level in 10..20 {
@@ -309,11 +325,11 @@ async fn time(world: &World, request: impl Fn(Vec<u8>) -> SignerRequest) -> Dura
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_key_needs_one_more_round_trip() {
-    let shared = Shared::start().await;
-    let request = |bytes| SignerRequest::Sign(shared.request(Some(&shared.baker), bytes));
-    let took = time(&shared.world, request).await;
+async fn a_threshold_key_adds_one_round_trip() {
+    let threshold = ThresholdCluster::start().await;
+    let request = |bytes| SignerRequest::Sign(threshold.request(Some(&threshold.baker), bytes));
+    let took = median_latency(&threshold.world, request).await;
     let (world, signer) = cluster(3, Curve::Bls12_381).await;
-    let whole = time(&world, |bytes| sign_request(&signer.key(), bytes)).await;
+    let whole = median_latency(&world, |bytes| sign_request(&signer.key(), bytes)).await;
     assert_eq!(took, whole * 2);
 }

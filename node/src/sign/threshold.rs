@@ -1,7 +1,7 @@
 //! Signs with a key that no node has. The leader asks all other holders for their parts at the same time, and adds up
 //! the first valid ones.
 //!
-//! **Invariant:** every part comes from [`make_parts`], also that of the leader. Otherwise, a hacked follower could
+//! **Invariant:** every part comes from [`sign_with_shares`], also that of the leader. Otherwise, a hacked follower could
 //! forward its own request to an honest leader, and add the second part itself.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignRequest, SignerRequest};
 
 /// A request of the baker for a shared key.
-pub(super) struct SharedRequest<'request> {
+pub(super) struct ThresholdRequest<'request> {
     request: &'request SignRequest,
     checked: BakerRequest,
     shares: Vec<Arc<Share>>,
@@ -33,7 +33,7 @@ pub(super) struct SharedRequest<'request> {
 
 /// The parts that have come, and why others are missing.
 #[derive(Default)]
-struct Collected {
+struct PartialSignatures {
     /// By split and holder.
     parts: BTreeMap<Digest, BTreeMap<u64, Signature>>,
     missing: BTreeMap<u64, String>,
@@ -47,7 +47,7 @@ impl SignPath {
 
     /// Returns whether a request asks a shared key for something that it never signs. Its own proof of possession
     /// was made when it was split.
-    pub(super) fn needs_whole_key(&self, request: &SignerRequest) -> bool {
+    pub(super) fn needs_full_key(&self, request: &SignerRequest) -> bool {
         let key = request.key();
         let is_other = match request {
             SignerRequest::Sign(_) => request.label() == "operation",
@@ -61,7 +61,7 @@ impl SignPath {
     pub(super) fn check_shared<'request>(
         &self,
         context: &RequestContext<'request>,
-    ) -> Result<Option<SharedRequest<'request>>, Reply> {
+    ) -> Result<Option<ThresholdRequest<'request>>, Reply> {
         let request = match context.request {
             SignerRequest::Sign(request) if self.keyring.is_shared(&request.key) => request,
             SignerRequest::Sign(_) | SignerRequest::Prove(_) | SignerRequest::Stop(_) => {
@@ -73,7 +73,7 @@ impl SignPath {
             .shares(&request.key)
             .map_err(|error| self.cannot_sign(&error, context))?;
         let checked = self.check_baker(&shares, request);
-        Ok(Some(SharedRequest {
+        Ok(Some(ThresholdRequest {
             request,
             checked: checked.map_err(|refusal| context.refuse(refusal))?,
             shares,
@@ -84,7 +84,7 @@ impl SignPath {
     pub(super) async fn sign_shared(
         &self,
         mut grant: Grant,
-        shared: SharedRequest<'_>,
+        shared: ThresholdRequest<'_>,
         context: &RequestContext<'_>,
     ) -> Result<Signed, Reply> {
         let (me, shares) = (self.replica.node_id(), shared.shares);
@@ -93,9 +93,9 @@ impl SignPath {
             .replica
             .grant_part(shared.checked, me)
             .map_err(refuse)?;
-        let mut others = self.ask_holders(&shares, shared.request, grant.entry().index);
-        let mut collected = Collected::default();
-        collected.add(me, Ok(make_parts(&shares, &own)));
+        let mut others = self.request_partials(&shares, shared.request, grant.entry().index);
+        let mut collected = PartialSignatures::default();
+        collected.add(me, Ok(sign_with_shares(&shares, &own)));
         while let Some(ended) = others.join_next().await {
             let Ok((node, parts)) = ended else { continue };
             collected.add(node, parts);
@@ -120,7 +120,7 @@ impl SignPath {
     }
 
     /// Sends a request to the other holders of these shares. Dropping the result stops waiting for them.
-    fn ask_holders(
+    fn request_partials(
         &self,
         shares: &[Arc<Share>],
         request: &SignRequest,
@@ -149,7 +149,7 @@ impl SignPath {
 
     /// Makes this node's parts for another node, or says why not. The checks are in the order of
     /// `docs/dev/shared-keys.md`.
-    pub(super) async fn give_parts(
+    pub(super) async fn sign_for_peer(
         &self,
         from: u64,
         asked: PartRequest,
@@ -185,7 +185,7 @@ impl SignPath {
             .replica
             .grant_part(request, from)
             .map_err(|refusal| refusal.to_string())?;
-        Ok(make_parts(&shares, &grant))
+        Ok(sign_with_shares(&shares, &grant))
     }
 
     fn check_baker(
@@ -208,12 +208,12 @@ impl SignPath {
 }
 
 /// Signs with each share. There are two while the nodes get new ones.
-fn make_parts(shares: &[Arc<Share>], grant: &PartGrant) -> Parts {
+fn sign_with_shares(shares: &[Arc<Share>], grant: &PartGrant) -> Parts {
     let part = |share: &Arc<Share>| Some((share.sharing().id(), share.sign(grant)?));
     run_blocking(|| shares.iter().filter_map(part).collect())
 }
 
-impl Collected {
+impl PartialSignatures {
     fn add(&mut self, node: u64, parts: Result<Parts, String>) {
         match parts {
             Ok(parts) => {
