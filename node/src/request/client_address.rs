@@ -1,33 +1,28 @@
-//! The address of a client, for the log and the status.
+//! Identifies the client behind a request, for logs and the status page.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use hyper::Request;
+use hyper::{HeaderMap, Request};
 
-/// The address of a client.
+/// Where a request came from, either directly or through a load balancer.
 ///
-/// **Invariant:** nothing is decided by it, because every client can write the header.
+/// **Invariant:** no signing decision depends on this, because any client can forge the
+/// `X-Forwarded-For` header.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ClientAddress {
-    /// The other end of the connection.
+    /// The remote address of the TCP connection.
     connection: Option<IpAddr>,
-    /// The client that the other end reports, if that is a load balancer.
+    /// The address in `X-Forwarded-For`.
     reported: Option<IpAddr>,
 }
 
 impl ClientAddress {
-    /// Reads the address of the connection, which the HTTP server adds, and `X-Forwarded-For`.
+    /// Reads `X-Forwarded-For` and the socket address that the HTTP server attaches to a request.
     pub fn of<B>(request: &Request<B>) -> Self {
-        // Each load balancer adds the address that it sees at the end.
-        let headers = request.headers().get_all("x-forwarded-for");
-        let last = headers
-            .iter()
-            .next_back()
-            .and_then(|value| value.to_str().ok()?.rsplit(',').next());
         Self {
             connection: request.extensions().get().map(SocketAddr::ip),
-            reported: last.and_then(|text| parse(text.trim())),
+            reported: forwarded_for(request.headers()),
         }
     }
 
@@ -36,16 +31,22 @@ impl ClientAddress {
         self.connection.map(|address| address.to_canonical())
     }
 
-    /// Returns whether there is anything to show.
     pub(crate) const fn is_known(self) -> bool {
         self.connection.is_some() || self.reported.is_some()
     }
 }
 
-/// Parses an address. Some load balancers add the port.
-fn parse(text: &str) -> Option<IpAddr> {
-    let with_port = || text.parse().ok().as_ref().map(SocketAddr::ip);
-    text.parse().ok().or_else(with_port)
+/// Returns the last address in `X-Forwarded-For`, which is the one that the nearest proxy appended.
+fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    let header = headers.get_all("x-forwarded-for").iter().next_back()?;
+    let text = header.to_str().ok()?.rsplit(',').next()?.trim();
+    if let Ok(address) = text.parse() {
+        return Some(address);
+    }
+
+    // Some load balancers include the port.
+    let address: SocketAddr = text.parse().ok()?;
+    Some(address.ip())
 }
 
 impl fmt::Display for ClientAddress {
@@ -65,7 +66,7 @@ impl fmt::Display for ClientAddress {
 mod tests {
     use super::*;
 
-    fn shown(connection: Option<&str>, headers: &[&str]) -> String {
+    fn displayed(connection: Option<&str>, headers: &[&str]) -> String {
         let mut request = Request::builder();
         for header in headers {
             request = request.header("X-Forwarded-For", *header);
@@ -81,7 +82,7 @@ mod tests {
     #[test]
     fn the_client_is_the_last_address_in_x_forwarded_for() {
         let balancer = Some("10.0.0.9:40000");
-        assert_eq!(shown(balancer, &[]), "10.0.0.9");
+        assert_eq!(displayed(balancer, &[]), "10.0.0.9");
         for headers in [
             &["10.0.0.7"][..],
             &["1.2.3.4, 10.0.0.7"],
@@ -89,13 +90,13 @@ mod tests {
             &["10.0.0.7:5000"],
         ] {
             let expected = "10.0.0.7 (reported by the balancer at 10.0.0.9)";
-            assert_eq!(shown(balancer, headers), expected, "{headers:?}");
+            assert_eq!(displayed(balancer, headers), expected, "{headers:?}");
         }
         for header in ["", "unknown", "10.0.0.7\t<script>", "10.0.0.7,"] {
-            assert_eq!(shown(balancer, &[header]), "10.0.0.9", "{header:?}");
+            assert_eq!(displayed(balancer, &[header]), "10.0.0.9", "{header:?}");
         }
         let reported = "fd00::7 (reported by the balancer)";
-        assert_eq!(shown(None, &["fd00::7"]), reported);
-        assert_eq!(shown(None, &[]), "an unknown address");
+        assert_eq!(displayed(None, &["fd00::7"]), reported);
+        assert_eq!(displayed(None, &[]), "an unknown address");
     }
 }

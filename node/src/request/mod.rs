@@ -1,4 +1,7 @@
-//! Requests to the signer. A follower forwards them to the leader unchanged.
+//! The requests that the signer serves, and their replies.
+//!
+//! Followers forward requests to the leader unchanged, so these types are part of the peer
+//! protocol. The order of their variants and fields must not change.
 
 mod client_address;
 pub mod reply;
@@ -12,49 +15,48 @@ use rules::policy::{ProveRequest, StopRequest};
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKeyHash, Signature};
 
-/// A request to the signer.
+/// Anything that a key can be asked to sign.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SignerRequest {
     /// `POST /keys/<pkh>`
     Sign(SignRequest),
     /// `GET /bls_prove_possession/<pkh>`
     Prove(ProveRequest),
-    /// The order that stops a lost cluster. Only nodes ask for it.
+    /// A fencing order for a cluster that was replaced by a recovery. Only nodes request these.
     Stop(StopRequest),
 }
 
 /// A request to sign a message.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignRequest {
-    /// The key that is to sign.
     pub key: PublicKeyHash,
-    /// The whole message.
+    /// The undecoded message, starting with its magic byte.
     pub bytes: Vec<u8>,
-    /// The `authentication` parameter.
+    /// The `authentication` query parameter: the client's signature over the key and the message.
     pub authentication: Option<String>,
-    /// The `version` parameter.
+    /// The `version` query parameter: the signature version that the client expects.
     pub version: Option<u8>,
-    /// Whether the listener serves only keys that have authorized keys. The leader checks it,
-    /// because a follower may not know the latest ones.
+    /// Whether the request arrived on a listener that serves only keys with request authentication.
+    /// The leader enforces this, because a follower's copy of the policy may be stale.
     pub authorized_only: bool,
 }
 
-/// A leader's request for another node's part of a signature.
+/// A leader's request for a shareholder's partial signatures with a threshold key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartRequest {
-    /// What the baker has sent.
+    /// The baker's original request, which the shareholder authenticates for itself.
     pub request: SignRequest,
-    /// The index of the entry that granted it.
+    /// The index of the log entry that granted the message.
     pub entry: u64,
-    /// The splits of the key that the leader has a share of.
+    /// The IDs of the splits from which the leader holds a share. Shares from different splits of a
+    /// key can't be combined.
     pub splits: BTreeSet<Digest>,
 }
 
-/// The parts of one node, by the id of their split.
+/// One node's partial signatures, keyed by split ID.
 pub type Parts = BTreeMap<Digest, Signature>;
 
 impl SignerRequest {
-    /// Returns the key that is to sign.
     pub const fn key(&self) -> PublicKeyHash {
         match self {
             Self::Sign(sign) => sign.key,
@@ -63,7 +65,7 @@ impl SignerRequest {
         }
     }
 
-    /// Returns the kind of the message by its first byte, for logs and metrics.
+    /// Returns the request type for logs and metrics, judging a message only by its magic byte.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Prove(_) => "possession",
@@ -78,7 +80,7 @@ impl SignerRequest {
         }
     }
 
-    /// Returns the bytes of a message of Tezos; none for the others.
+    /// Returns the Tezos message to sign, or an empty slice for other request types.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Sign(sign) => &sign.bytes,
@@ -87,7 +89,7 @@ impl SignerRequest {
     }
 }
 
-/// Leaves out the message, since this may be logged.
+// Omits the message and its authentication, which must never reach the log.
 impl fmt::Debug for SignRequest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("SignRequest")

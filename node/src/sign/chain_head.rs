@@ -1,9 +1,13 @@
-//! Refuses levels that the chain has not reached, if this node knows an octez-node.
+//! Refuses messages far above the chain's head, if the node is configured with an octez-node.
 //!
-//! **Invariant:** the head of the chain only refuses, and never allows anything. Without a current
-//! head, the node signs as if it knew no octez-node.
+//! A watermark is never lowered, so signing one such message would block the key until the chain
+//! caught up.
+//!
+//! **Invariant:** the head can cause a refusal, but never authorizes a signature. While the head is
+//! unknown, the node signs as if no octez-node were configured.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use rules::command::Refusal;
@@ -14,55 +18,56 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::config::Times;
-use crate::metrics::Faults;
-use crate::metrics::Metrics;
+use crate::metrics::{Faults, Metrics};
 use crate::octez_node::OctezNode;
 
-/// How far above the head a message may be. A synced octez-node is up to 90 seconds behind, which is 90
-/// levels on the fastest test networks.
+/// How far above the head a message can be. An octez-node that reports itself as synced can be up
+/// to 90 seconds behind, which is 90 levels on the fastest test networks.
 const LEVELS_AHEAD_MAX: u32 = 100;
 
-/// The other ten levels may pass between two requests.
+/// How far the chain should advance between polls: the remainder of [`LEVELS_AHEAD_MAX`].
 const LEVELS_PER_POLL: u32 = 10;
 
-/// The head of the chain, as far as this node knows it. At first it knows nothing, and refuses
-/// nothing. Cheap to clone.
+/// The last known head of the chain. Clones share the same value, which is initially unknown.
 #[derive(Clone, Debug, Default)]
 pub struct ChainHead(watch::Sender<Option<(ChainId, Level)>>);
 
 impl ChainHead {
-    /// Keeps asking an octez-node: at most once in a `witness_interval`, and once a minute on Mainnet. Runs until it is
-    /// aborted.
+    /// Polls `node` for the head until the future is dropped.
     pub async fn watch(self, node: OctezNode, times: Times, metrics: Arc<Metrics>, faults: Faults) {
-        let interval = times.witness_interval;
-        let mut pause = interval;
-        let level = Gauge::<i64>::default();
-        let help = "Level of the chain's head, 0 if the octez-node does not respond or is behind";
-        metrics.register_one("chain_head_level", help, &level);
+        let gauge = Gauge::<i64>::default();
+        metrics.register_one(
+            "chain_head_level",
+            "Level of the chain's head, 0 if the octez-node does not respond or is behind",
+            &gauge,
+        );
+
+        let mut interval = times.witness_interval;
         loop {
-            let read = node.head().await;
-            faults.set_source("octez_node", read.as_ref().err().map(ToString::to_string));
-            let head = read.ok();
-            level.set(head.map_or(0, |(_, level)| level.get().into()));
-            let before = self.0.send_replace(head);
-            let rise = head.zip(before).map_or(0, |((_, now), (_, then))| {
-                now.get().saturating_sub(then.get())
-            });
-            let next = pause.saturating_mul(LEVELS_PER_POLL).checked_div(rise);
-            // It only doubles, because a short pause says little about the speed of the chain.
-            let longest = pause.saturating_mul(2).min(times.minute());
-            pause = next.map_or(interval, |next| next.clamp(interval, longest));
-            sleep(pause).await;
+            let result = node.head().await;
+            faults.set_source("octez_node", result.as_ref().err().map(ToString::to_string));
+
+            let head = result.ok();
+            gauge.set(head.map_or(0, |(_, level)| level.get().into()));
+            let previous_head = self.0.send_replace(head);
+
+            let levels_passed = match (previous_head, head) {
+                (Some((_, previous)), Some((_, current))) => {
+                    current.get().saturating_sub(previous.get())
+                }
+                _ => 0,
+            };
+            interval = next_poll_interval(interval, levels_passed, &times);
+            sleep(interval).await;
         }
     }
 
-    /// Returns the level, if the octez-node was synced and on the right chain when it was last asked.
+    /// Returns the head's level, if the last poll found octez-node synced and on the right chain.
     pub(crate) fn level(&self) -> Option<Level> {
         self.0.borrow().map(|(_, level)| level)
     }
 
-    /// Returns a refusal if the message is for a level that the chain reaches much later. If the key has
-    /// signed such a level already, the head is wrong.
+    /// Returns a refusal if `message` is implausibly far above the head.
     #[must_use]
     pub fn refuses(
         &self,
@@ -70,16 +75,40 @@ impl ChainHead {
         key: Option<&EnrolledKey>,
     ) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
+        let level_max = head.get().saturating_add(LEVELS_AHEAD_MAX);
+        let is_too_high = |level_round: LevelRound| level_round.level.get() > level_max;
+
         let requested = message.level_round();
-        let is_above =
-            |at: LevelRound| at.level.get() > head.get().saturating_add(LEVELS_AHEAD_MAX);
-        let watermarks = Kind::ALL
+        if message.chain() != chain || !is_too_high(requested) {
+            return None;
+        }
+
+        // If the key has already signed that far ahead, assume that it's the head that is wrong.
+        let has_signed_ahead = Kind::ALL
             .iter()
-            .filter_map(|kind| key?.watermarks.get(&(chain, *kind)));
-        let mut granted = watermarks.filter(|watermark| watermark.granted().0.is_some());
-        let is_refused = message.chain() == chain
-            && is_above(requested)
-            && !granted.any(|watermark| is_above(watermark.level_round));
-        is_refused.then_some(Refusal::AboveHead { requested, head })
+            .filter_map(|kind| key?.watermarks.get(&(chain, *kind)))
+            .filter(|watermark| watermark.granted().0.is_some())
+            .any(|watermark| is_too_high(watermark.level_round));
+        if has_signed_ahead {
+            return None;
+        }
+
+        Some(Refusal::AboveHead { requested, head })
+    }
+}
+
+/// Adapts the polling interval to the chain's speed, aiming for [`LEVELS_PER_POLL`]. On Mainnet, it
+/// settles at one minute.
+fn next_poll_interval(current: Duration, levels_passed: u32, times: &Times) -> Duration {
+    let shortest = times.witness_interval;
+    // Grow gradually, because a short interval gives a poor estimate of the chain's speed.
+    let longest = current.saturating_mul(2).min(times.minute());
+
+    match current
+        .saturating_mul(LEVELS_PER_POLL)
+        .checked_div(levels_passed)
+    {
+        Some(ideal) => ideal.clamp(shortest, longest),
+        None => shortest,
     }
 }

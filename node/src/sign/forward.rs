@@ -1,8 +1,9 @@
 //! Finds the leader and forwards requests to it.
 //!
-//! An election takes less time than a request may wait for a leader, so a request that comes during
-//! one is still signed. Without a majority, every request would wait in vain. So after one full
-//! wait, requests fail immediately until this node hears of a leader.
+//! A request waits for a leader long enough to outlast an election, so that a failover doesn't cost
+//! a signature. Without a quorum, though, that wait would only delay every failure. Once one
+//! request has waited in vain, later ones therefore fail immediately until this node learns of a
+//! leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,26 +21,31 @@ use crate::cluster::{Cluster, View};
 use crate::peers::FORWARDED_MAX;
 use crate::request::reply::{Failed, Reply};
 
-/// The way from this node to the leader.
+/// How long to wait before trying the same leader again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
 #[derive(Debug)]
 pub(super) struct Forwarder {
     cluster: Cluster,
+    /// Limits the number of forwarded requests in flight.
     permits: Semaphore,
-    /// How long a request may wait for a leader.
+    /// How long a request can wait for a leader, excluding network latency.
     wait_max: Duration,
-    /// Whether a request has waited that long and this node has not heard of a leader since.
+    /// Set when a request has waited that long, and cleared when this node learns of a leader.
     leaderless: Arc<AtomicBool>,
+    /// Aborts [`watch_for_leader`] when the forwarder is dropped.
     _watcher: JoinSet<()>,
 }
-
-/// How long to wait before trying the same leader again.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Forwarder {
     pub(super) fn new(cluster: Cluster, wait_max: Duration) -> Self {
         let leaderless = Arc::new(AtomicBool::new(false));
         let mut watcher = JoinSet::new();
-        watcher.spawn(within(watch(cluster.clone(), Arc::clone(&leaderless))));
+        watcher.spawn(within(watch_for_leader(
+            cluster.clone(),
+            Arc::clone(&leaderless),
+        )));
+
         Self {
             cluster,
             permits: Semaphore::new(FORWARDED_MAX),
@@ -49,121 +55,137 @@ impl Forwarder {
         }
     }
 
-    /// Returns the leader, and waits for one if there is none. The leader may be gone already.
+    /// Returns the last known leader, which may since have failed. Waits for one if none is known.
     pub(super) async fn leader(&self, context: &mut RequestContext<'_>) -> Result<u64, Failed> {
-        let known = self.cluster.view().borrow().leader;
-        if let Some(leader) = known {
+        let known_leader = self.cluster.view().borrow().leader;
+        if let Some(leader) = known_leader {
             return Ok(leader);
         }
-        let leader = self
-            .cluster
-            .wait_for_leader(self.wait_deadline(context))
-            .await;
-        leader.ok_or_else(|| self.no_leader(context))
+
+        let deadline = self.start_waiting(context);
+        match self.cluster.wait_for_leader(deadline).await {
+            Some(leader) => Ok(leader),
+            None => Err(self.give_up(context)),
+        }
     }
 
-    /// Waits for a moment, until another node leads, or until the leader trusts this node after its start. Call
-    /// it when `leader` did not reply, does not lead, or cannot sign now.
-    pub(super) async fn retry(
+    /// Pauses after a failed attempt with `leader`, or fails if the request has waited long enough.
+    pub(super) async fn wait_before_retry(
         &self,
         leader: u64,
         context: &mut RequestContext<'_>,
     ) -> Result<(), Failed> {
-        let (now, ends) = (Instant::now(), self.wait_deadline(context));
-        if now >= ends {
-            return Err(self.no_leader(context));
+        let now = Instant::now();
+        let deadline = self.start_waiting(context);
+        if now >= deadline {
+            return Err(self.give_up(context));
         }
-        let retry = now.checked_add(RETRY_DELAY).unwrap_or(ends).min(ends);
-        let answered = |view: &View| view.peers.get(&leader).and_then(|peer| peer.answered);
-        let before = answered(&self.cluster.view().borrow());
-        let is_new =
-            |view: &View| view.leader.is_some_and(|now| now != leader) || answered(view) != before;
-        timeout_at(retry, wait_for_view(&self.cluster, is_new))
-            .await
-            .ok();
+
+        // Cut the pause short if another node takes over, or if the leader starts to trust this
+        // node. After a restart, it rejects our requests until we have exchanged status messages.
+        let mutual_trust = |view: &View| view.peers.get(&leader).and_then(|peer| peer.answered);
+        let initial_trust = mutual_trust(&self.cluster.view().borrow());
+        let changed = wait_for_view(&self.cluster, |view| {
+            has_other_leader(view, leader) || mutual_trust(view) != initial_trust
+        });
+
+        let retry_at = now.checked_add(RETRY_DELAY).unwrap_or(deadline);
+        timeout_at(retry_at.min(deadline), changed).await.ok();
         Ok(())
     }
 
-    /// Forwards the request to `leader`. Gives up as soon as another node leads.
+    /// Forwards the request to `leader`, giving up as soon as another node takes over.
     pub(super) async fn forward(&self, leader: u64, context: &RequestContext<'_>) -> Reply {
-        let forwarded = async {
-            // It waits for a permit, because octez does not repeat a request that fails as
-            // overload.
+        let forwarding = async {
+            // Queue for a permit, so that a burst of requests is delayed rather than rejected.
             let _permit = self.permits.acquire().await;
             let remaining = context.deadline.saturating_duration_since(Instant::now());
             self.cluster
                 .forward(leader, context.request, remaining)
                 .await
         };
+        let replaced = wait_for_view(&self.cluster, |view| has_other_leader(view, leader));
+
         tokio::select! {
-            // A reply that is already there must not be dropped.
+            // Prefer a reply that has already arrived, even if the leader has changed since.
             biased;
-            forwarded = forwarded => forwarded.unwrap_or_else(|error| {
+            result = forwarding => result.unwrap_or_else(|error| {
                 tracing::debug!(%error, "could not forward a request");
                 Failed::NotLeader { leader: Some(leader) }.into()
             }),
-            leader = self.another_leader(leader) => Failed::NotLeader { leader }.into(),
+            leader = replaced => Failed::NotLeader { leader }.into(),
         }
     }
 
-    /// Lets requests wait for a leader again, because one has just replied.
+    /// Lets requests wait for a leader again. Call this when a leader has just replied.
     pub(super) fn reset_leaderless(&self) {
         self.leaderless.store(false, Ordering::Relaxed);
     }
 
-    /// Waits for a commit of this node, until another node leads. A node whose disk hangs would never learn the result.
+    /// Waits for a local commit, unless another node takes over first. A deposed leader whose disk
+    /// hangs would otherwise never learn the outcome, and couldn't pass the request on.
     pub(super) async fn while_leading<T>(
         &self,
         commit: impl Future<Output = Result<T, CommitError>>,
     ) -> Result<T, CommitError> {
-        let is_replaced = |view: &View| view.leader.is_some() && !view.is_leader;
+        let replaced = wait_for_view(&self.cluster, |view| {
+            view.leader.is_some() && !view.is_leader
+        });
+
         tokio::select! {
             biased;
             result = commit => result,
-            leader = wait_for_view(&self.cluster, is_replaced), if !mutant::active(Mutant::FollowerSigns) => {
+            leader = replaced, if !mutant::active(Mutant::FollowerSigns) => {
                 Err(CommitError::LostLeadership { leader })
             }
         }
     }
 
-    /// Returns how long a request may wait for a leader. An election and its first entry need four round trips.
+    /// Returns how long a request can wait for a leader, allowing four round trips for an election
+    /// and the new leader's first entry.
     fn wait_max(&self) -> Duration {
         self.cluster.plus_round_trips(self.wait_max, 4)
     }
 
-    async fn another_leader(&self, than: u64) -> Option<u64> {
-        let another = |view: &View| view.leader.is_some_and(|leader| leader != than);
-        wait_for_view(&self.cluster, another).await
-    }
-
-    /// Returns when this request stops waiting for a leader. The time starts when it first finds
-    /// none. So if a leader fails late, the request can still wait for the next one.
-    fn wait_deadline(&self, context: &mut RequestContext<'_>) -> Instant {
+    /// Starts the request's wait for a leader, unless it has already begun, and returns when it
+    /// ends.
+    ///
+    /// The wait isn't measured from the request's arrival, so that a request whose leader fails
+    /// partway through still has time for an election.
+    fn start_waiting(&self, context: &mut RequestContext<'_>) -> Instant {
         let since = *context.waiting_since.get_or_insert_with(Instant::now);
-        let wait = match self.leaderless.load(Ordering::Relaxed) {
-            true => Duration::ZERO,
-            false => self.wait_max(),
+        let wait = if self.leaderless.load(Ordering::Relaxed) {
+            Duration::ZERO
+        } else {
+            self.wait_max()
         };
-        let ends = since.checked_add(wait).unwrap_or(since);
-        ends.min(context.deadline)
+
+        since
+            .checked_add(wait)
+            .unwrap_or(since)
+            .min(context.deadline)
     }
 
-    fn no_leader(&self, context: &RequestContext<'_>) -> Failed {
-        let waited = context
-            .waiting_since
-            .map_or(Duration::ZERO, |since| since.elapsed());
-        // A request with less time than that does not show that an election has failed.
+    /// Ends an unsuccessful wait for a leader, and returns the failure to report.
+    fn give_up(&self, context: &RequestContext<'_>) -> Failed {
+        let waited = match context.waiting_since {
+            Some(since) => since.elapsed(),
+            None => Duration::ZERO,
+        };
+
+        // A wait that was cut short by the request's deadline doesn't show that an election failed.
         if waited >= self.wait_max() {
             self.leaderless.store(true, Ordering::Relaxed);
         }
+
         Failed::NoLeader {
             waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
         }
     }
 }
 
-/// Lets requests wait again as soon as this node knows a leader, even if no request is waiting.
-async fn watch(cluster: Cluster, leaderless: Arc<AtomicBool>) {
+/// Clears `leaderless` whenever a new leader appears, even if no request is there to notice.
+async fn watch_for_leader(cluster: Cluster, leaderless: Arc<AtomicBool>) {
     loop {
         let leader = wait_for_view(&cluster, |view| view.leader.is_some()).await;
         leaderless.store(false, Ordering::Relaxed);
@@ -171,13 +193,17 @@ async fn watch(cluster: Cluster, leaderless: Arc<AtomicBool>) {
     }
 }
 
-/// Waits until `fits` returns true, and returns the known leader. Waits forever
-/// once the cluster has ended.
-async fn wait_for_view(cluster: &Cluster, fits: impl Fn(&View) -> bool) -> Option<u64> {
-    let mut view = cluster.view();
-    let fitting = view.wait_for(fits).await;
-    match fitting.map(|view| view.leader) {
+/// Waits until the view satisfies `condition`, and returns the leader in that view. Never returns
+/// if the cluster shuts down first.
+async fn wait_for_view(cluster: &Cluster, condition: impl Fn(&View) -> bool) -> Option<u64> {
+    let mut views = cluster.view();
+    let leader = views.wait_for(condition).await.map(|view| view.leader);
+    match leader {
         Ok(leader) => leader,
-        Err(_ended) => std::future::pending().await,
+        Err(_closed) => std::future::pending().await,
     }
+}
+
+fn has_other_leader(view: &View, previous: u64) -> bool {
+    view.leader.is_some_and(|leader| leader != previous)
 }

@@ -1,4 +1,5 @@
-//! Lets the cluster use the sign path: for the requests that peers forward, and for its own.
+//! Exposes the sign path to the cluster layer, which uses it to serve forwarded requests and to
+//! sign fencing orders. That layer can't import this module, so it calls through [`KeyHolder`].
 
 use std::sync::Arc;
 
@@ -20,10 +21,13 @@ impl KeyHolder for SignPath {
         request: SignerRequest,
         forwarded: Option<Forwarded>,
     ) -> BoxFuture<'static, Reply> {
-        let sender = forwarded.map_or_else(Origin::default, |it| Origin::Node(it.from));
-        let limit = self.cluster.deadline();
-        let within = forwarded.map_or(limit, |it| it.remaining.min(limit));
-        async move { self.run(request, sender, within).await }.boxed()
+        let timeout_max = self.cluster.deadline();
+        let (origin, timeout) = match forwarded {
+            Some(Forwarded { from, remaining }) => (Origin::Node(from), remaining.min(timeout_max)),
+            None => (Origin::default(), timeout_max),
+        };
+
+        async move { self.run(request, origin, timeout).await }.boxed()
     }
 
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus> {
@@ -36,7 +40,7 @@ impl KeyHolder for SignPath {
         request: PartRequest,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Parts, String>> {
-        async move { self.sign_for_peer(from, request, deadline).await }.boxed()
+        async move { self.threshold.sign_for_peer(from, request, deadline).await }.boxed()
     }
 
     fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares> {

@@ -1,27 +1,33 @@
-//! Signs requests: from the arrival of a request at this node to the reply, from top to bottom.
+//! Takes a signing request through every step from its arrival to its reply.
 //!
-//! | step                                                              | returns            |
-//! |-------------------------------------------------------------------|--------------------|
-//! | `route`: decide here if this node leads, else forward the request |                    |
-//! | `decide`: decode the whole message                                | `SignableMessage`  |
-//! | check the policy of the key                                       | `AllowedConsensus` |
-//! | `sign_consensus`: raise the watermark on disk of a majority       | `Grant`            |
-//! | sign the message that the grant owns, or add up its parts         | `Signed`           |
-//! | release the signature; if it must be recorded, commit it first    | `Released`         |
-//! | `finish`: count the reply, log it                                 | `Reply`            |
+//! A follower forwards the request to the leader, which handles a consensus message as follows:
 //!
-//! Each step takes the type that the previous one returns, so none can be skipped.
+//! | Step                                                          | Produces           |
+//! |---------------------------------------------------------------|--------------------|
+//! | Decode the entire message                                     | `SignableMessage`  |
+//! | Check the key's policy                                        | `AllowedConsensus` |
+//! | Commit the new high watermark to a quorum                     | `Grant`            |
+//! | Sign the granted message, or combine partial signatures       | `Signed`           |
+//! | Release the signature, committing it first if it is recorded  | `Released`         |
+//! | Write the audit event                                         | `Reply`            |
 //!
-//! **Invariant:** nothing here decides whether a level and round may be signed. The permission is a
-//! committed entry, which the replica turns into a grant. Leadership only says which node to ask.
+//! Each step requires the value that the previous one produces, so none can be skipped. Labels such
+//! as R23 refer to `docs/dev/requirements.md`, and those such as P3 to the guarantees in the
+//! README.
+//!
+//! **Invariant:** nothing in this module authorizes signing at a level and round. Permission comes
+//! only from a committed log entry, which the replica turns into a grant. Leadership merely
+//! determines which node handles the request.
 
 pub mod chain_head;
 mod context;
+mod decision_log;
 mod forward;
 mod key_holder;
 mod origin;
 mod recorder;
 mod signers;
+mod statistics;
 mod threshold;
 
 #[cfg(test)]
@@ -30,7 +36,7 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::replica::{GrantDecision, PermitDecision, ReleaseDecision, Replica};
+use raft_store::replica::{Grant, GrantDecision, PermitDecision, ReleaseDecision, Replica, Signed};
 use raft_store::runtime;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
@@ -38,43 +44,42 @@ use rules::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
 use rules::state::State;
 use tezos::PublicKeyHash;
 use tezos::message::SignableMessage;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use self::chain_head::ChainHead;
+use self::context::RequestContext;
+use self::forward::Forwarder;
+use self::origin::Origin;
+use self::recorder::Recorder;
+use self::signers::Signers;
+use self::threshold::{ThresholdRequest, ThresholdSigner};
 use crate::admission::Admission;
 use crate::cluster::{Cluster, LastSigned, StateCheck};
 use crate::config::{Limits, Times};
 use crate::keys::Keyring;
 use crate::metrics::{Metrics, Stage, Via};
-use crate::peers::FORWARDED_MAX;
-use crate::request::ClientAddress;
-use crate::request::SignerRequest;
 use crate::request::reply::{Failed, Reply};
-use crate::sign::chain_head::ChainHead;
-use context::RequestContext;
-use forward::Forwarder;
-use origin::Origin;
-use recorder::Recorder;
+use crate::request::{ClientAddress, SignRequest, SignerRequest};
 
-/// The part of a node that replies to signing requests.
+/// Serves signing requests, both from this node's clients and from its peers.
 #[derive(Debug)]
 pub struct SignPath {
     cluster: Cluster,
     replica: Replica,
     keyring: Arc<Keyring>,
+    signers: Signers,
+    threshold: ThresholdSigner,
     admission: Admission<PublicKeyHash>,
     forwarder: Forwarder,
     recorder: Recorder,
-    sign_timeout: Duration,
-    /// Limits the requests for parts that wait for their entry.
-    waiting_parts: Semaphore,
     metrics: Arc<Metrics>,
     head: ChainHead,
 }
 
 impl SignPath {
-    /// Creates the sign path of a node that is in a cluster. From then on, it handles the requests
-    /// that peers forward. Needs a running tokio runtime.
+    /// Creates the sign path and registers it with `cluster` as the handler for forwarded requests.
+    /// Must be called within a tokio runtime.
     pub fn new(
         cluster: Cluster,
         replica: Replica,
@@ -85,39 +90,45 @@ impl SignPath {
         head: ChainHead,
     ) -> Arc<Self> {
         keyring.set_node(replica.node_id());
+
         let path = Arc::new(Self {
             forwarder: Forwarder::new(cluster.clone(), times.leader_wait),
             recorder: Recorder::new(replica.clone()),
+            signers: Signers::new(&cluster, &replica, &keyring),
+            threshold: ThresholdSigner::new(&cluster, &replica, &keyring, times.sign_timeout),
             cluster,
             replica,
             keyring,
             admission: Admission::new(limits.in_flight_max, limits.in_flight_per_key_max),
-            sign_timeout: times.sign_timeout,
-            waiting_parts: Semaphore::new(FORWARDED_MAX),
             metrics,
             head,
         });
+
         path.cluster.set_key_holder(Arc::<Self>::clone(&path));
         path.metrics.register_conflicts(path.replica.clone());
         path
     }
 
-    /// Returns this node's replica of the agreed state.
     pub const fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// Returns the admission control, which counts the requests in progress.
+    /// Returns the limiter that tracks the requests in progress.
     pub const fn admission(&self) -> &Admission<PublicKeyHash> {
         &self.admission
     }
 
-    /// Replies to a request that came to this node.
+    /// Returns whether this node knows `key` to be a threshold key.
+    pub(crate) fn is_shared(&self, key: &PublicKeyHash) -> bool {
+        self.keyring.knows_as_shared(key)
+    }
+
+    /// Handles a request that has no client address.
     pub async fn request(self: &Arc<Self>, request: SignerRequest) -> Reply {
         self.request_of(ClientAddress::default(), request).await
     }
 
-    /// Replies to a request of this client.
+    /// Handles a request that `client` sent to this node's signer API.
     pub async fn request_of(
         self: &Arc<Self>,
         client: ClientAddress,
@@ -127,87 +138,104 @@ impl SignPath {
             .await
     }
 
-    /// Runs the request in its own task, so that neither a baker that hangs up nor the deadline
-    /// stops it between the grant and the signature (R23). It counts as in progress until the task
-    /// ends.
+    /// Admits and starts a request, and waits up to `timeout` for its reply.
     async fn run(
         self: &Arc<Self>,
         request: SignerRequest,
-        sender: Origin,
-        within: Duration,
+        origin: Origin,
+        timeout: Duration,
     ) -> Reply {
         let now = Instant::now();
-        let deadline = now.checked_add(within).unwrap_or(now);
+        let deadline = now.checked_add(timeout).unwrap_or(now);
+
         let admitted = match self.admission.admit(request.key()) {
             Ok(admitted) => admitted,
-            Err(full) => {
-                let mut context = RequestContext::new(&request, sender, deadline);
-                let reply = self.finish(&mut context, Failed::Overloaded(full).into());
-                context.log(&reply, self.replica.node_id());
+            Err(error) => {
+                let mut context = RequestContext::new(&request, origin, deadline);
+                let reply = self.finish(&mut context, Failed::Overloaded(error).into());
+                decision_log::write(&context, &reply, self.replica.node_id());
                 return reply;
             }
         };
+
+        // The request runs in its own task so that neither a disconnect nor the timeout below can
+        // cancel it between the grant and the signature (R23). The task also owns the admission
+        // slot, so abandoned requests still count toward the limit.
         let path = Arc::clone(self);
-        let (replied, reply) = oneshot::channel();
+        let (reply_sender, reply_receiver) = oneshot::channel();
         runtime::spawn(async move {
-            let mut context = RequestContext::new(&request, sender, deadline);
-            let reply = match sender {
+            let mut context = RequestContext::new(&request, origin, deadline);
+            let reply = match origin {
                 Origin::Client(_) => path.route(&mut context).await,
+                // A request is forwarded at most one hop (R21).
                 Origin::Node(_) => path.decide_and_finish(&mut context).await,
             };
-            drop(admitted); // first, because the baker may send its next request immediately
-            replied.send(reply.clone()).ok();
-            // The line takes time, so the task of the connection first writes the reply.
+
+            // Free the slot first, because the baker may send its next request immediately.
+            drop(admitted);
+            reply_sender.send(reply.clone()).ok();
+
+            // Yield so that the connection task can send the reply before we spend time logging.
             tokio::task::yield_now().await;
-            context.log(&reply, path.replica.node_id());
-            if let (SignerRequest::Sign(request), Reply::Signed { signature, .. }) =
-                (request, reply)
+            decision_log::write(&context, &reply, path.replica.node_id());
+
+            // The latest signature proves to a competing cluster that this one is using the key.
+            if let SignerRequest::Sign(request) = request
+                && let Reply::Signed { signature, .. } = reply
             {
-                let (key, bytes) = (request.key, request.bytes);
                 path.cluster.note_signed(LastSigned {
-                    key,
-                    bytes,
+                    key: request.key,
+                    bytes: request.bytes,
                     signature,
                 });
             }
         });
-        match timeout_at(deadline, reply).await {
+
+        match timeout_at(deadline, reply_receiver).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(_dropped)) => {
                 tracing::error!("the task of a request ended without a reply");
-                let place = "the sign path".to_owned();
-                Failed::Internal { place }.into()
+                Reply::Failed(Failed::Internal {
+                    place: "the sign path".to_owned(),
+                })
             }
             Err(_elapsed) => Failed::TimedOut.into(),
         }
     }
 
-    /// Decides the request if this node leads, else forwards it. Tries one leader after the other
-    /// until the deadline. That is safe, because the same message gets the same signature (P3).
+    /// Hands a client's request to the leader, which may be this node, and retries after transient
+    /// failures. Retrying is safe because the same message always yields the same signature (P3).
     async fn route(&self, context: &mut RequestContext<'_>) -> Reply {
         loop {
             let leader = match self.forwarder.leader(context).await {
                 Ok(leader) => leader,
                 Err(no_leader) => return self.finish(context, no_leader.into()),
             };
-            let leads = leader == self.replica.node_id() || mutant::active(Mutant::FollowerSigns);
-            let reply = if leads {
+
+            let is_leader =
+                leader == self.replica.node_id() || mutant::active(Mutant::FollowerSigns);
+            let reply = if is_leader {
                 self.decide_and_finish(context).await
             } else {
                 self.forward(leader, context).await
             };
+
             if !should_retry(&reply) {
+                // A timeout is no evidence that the cluster has a working leader.
                 if reply != Reply::Failed(Failed::TimedOut) {
                     self.forwarder.reset_leaderless();
                 }
                 return reply;
             }
-            // The same message gets another grant: from the next leader, or from this one when its
-            // token works again (R30, R31).
-            if let Err(no_leader) = self.forwarder.retry(leader, context).await {
+
+            // The same message can be granted again, either by the next leader or by this one once
+            // its HSM has recovered (R30, R31).
+            if let Err(no_leader) = self.forwarder.wait_before_retry(leader, context).await {
                 if let Reply::Failed(Failed::NotLeader { .. }) = reply {
                     return self.finish(context, no_leader.into());
                 }
+
+                // There is a leader, but it can't sign. Its own error is the more useful one.
                 self.forwarder.reset_leaderless();
                 return self.finish(context, reply);
             }
@@ -216,6 +244,8 @@ impl SignPath {
 
     async fn forward(&self, leader: u64, context: &RequestContext<'_>) -> Reply {
         let reply = self.forwarder.forward(leader, context).await;
+
+        // The leader audits and logs its own decision, so this node only counts it.
         if !should_retry(&reply) {
             self.count(context, &reply, Via::Leader);
         }
@@ -224,65 +254,60 @@ impl SignPath {
 
     async fn decide_and_finish(&self, context: &mut RequestContext<'_>) -> Reply {
         let mut reply = self.decide(context).await.unwrap_or_else(Reply::Failed);
+
+        // If a competing cluster serves this key, fail instead of refusing. A load balancer tries
+        // another node only after a failure.
         if let Reply::Refused(refused) = &reply
-            && let Some(failed) = self.cluster.signed_elsewhere(refused)
+            && let Some(failure) = self.cluster.signed_elsewhere(refused)
         {
-            reply = failed.into();
+            reply = failure.into();
         }
+
+        // This check comes last so that a node that was fenced or removed during the request
+        // withholds the signature.
         if self.cluster.has_retired() {
-            let reason = "it can never sign again".to_owned();
-            reply = Failed::Stopped { reason }.into();
+            reply = Reply::Failed(Failed::Stopped {
+                reason: "it can never sign again".to_owned(),
+            });
         }
-        match should_retry(&reply) {
-            // The node that got the request from the baker finishes it.
-            true => reply,
-            false => self.finish(context, reply),
+
+        // Only the last attempt counts, and only the node that is retrying knows which one that is.
+        if should_retry(&reply) {
+            return reply;
         }
+        self.finish(context, reply)
     }
 
-    /// Decides the request on this node.
+    /// Checks a request against its key's policy, and signs it if the cluster authorizes it.
     async fn decide(&self, context: &mut RequestContext<'_>) -> Result<Reply, Failed> {
         if let StateCheck::Unclear { node, entry } = self.cluster.view().borrow().state_check {
             return Err(Failed::StatesDiffer { node, entry });
         }
-        if self.needs_full_key(context.request) {
+        if self.threshold.needs_full_key(context.request) {
             return Ok(context.refuse(Refusal::SharedKey));
         }
+
+        let deadline = context.deadline;
         let decision = match context.request {
             SignerRequest::Sign(request) => {
-                let decoded = SignableMessage::decode(request.key.curve(), request.bytes.clone());
-                let message = match decoded {
-                    Ok(message) => message,
-                    Err(error) => {
-                        let hint = if error.may_be_new() {
-                            "; new protocol? install a new version of Quorate"
-                        } else {
-                            ""
-                        };
-                        let reason = format!("{error}{hint}");
-                        return Ok(context.refuse(Refusal::Malformed { reason }));
-                    }
+                let request = match decode(request) {
+                    Ok(request) => request,
+                    Err(refusal) => return Ok(context.refuse(refusal)),
                 };
-                context.set_message(&message);
-                let request = policy::Request {
-                    key: request.key,
-                    message,
-                    authentication: request.authentication.clone(),
-                    version: request.version,
-                    authorized_only: request.authorized_only,
-                };
-                let allow = |state: &State| policy::allow(state, &request);
-                self.check_policy(allow, context.deadline).await?
+                context.set_message(&request.message);
+                self.check_policy(|state| policy::allow(state, &request), deadline)
+                    .await?
             }
             SignerRequest::Prove(request) => {
-                let allow = |state: &State| policy::allow_possession(state, request);
-                self.check_policy(allow, context.deadline).await?
+                self.check_policy(|state| policy::allow_possession(state, request), deadline)
+                    .await?
             }
             SignerRequest::Stop(request) => {
-                let allow = |state: &State| policy::allow_stop_order(state, request);
-                self.check_policy(allow, context.deadline).await?
+                self.check_policy(|state| policy::allow_stop_order(state, request), deadline)
+                    .await?
             }
         };
+
         match decision {
             PolicyDecision::Consensus(allowed) => self.sign_consensus(allowed, context).await,
             PolicyDecision::Other(allowed) => self.sign_other(allowed, context).await,
@@ -290,154 +315,196 @@ impl SignPath {
         }
     }
 
-    /// Checks the policy of the key. A refusal counts only if a majority has confirmed the state
-    /// that it rests on: a leader that was deposed, or has just been elected, may have an older
-    /// state (R13, R20, P4). An allowed request needs no confirmation, since the rules check it
-    /// again.
+    /// Evaluates a policy check, making sure that a refusal isn't based on stale state.
     async fn check_policy(
         &self,
-        allow: impl Fn(&State) -> PolicyDecision + Sync,
+        evaluate: impl Fn(&State) -> PolicyDecision + Sync,
         deadline: Instant,
     ) -> Result<PolicyDecision, Failed> {
-        let decision = allow(&self.replica.state());
+        // Local state is enough to let a request proceed, because the rules check it again when its
+        // log entry is applied.
+        let decision = evaluate(&self.replica.state());
         if !matches!(decision, PolicyDecision::Refused(_)) {
             return Ok(decision);
         }
+
+        // A refusal is final, but a deposed or newly elected leader may be behind. Confirm with a
+        // quorum that the state is current, and evaluate again (R13, R20, P4).
         self.forwarder
             .while_leading(self.replica.confirm(deadline))
             .await?;
-        Ok(allow(&self.replica.state()))
+        Ok(evaluate(&self.replica.state()))
     }
 
+    /// Signs a block, preattestation or attestation, after committing its high watermark.
     async fn sign_consensus(
         &self,
         allowed: AllowedConsensus,
         context: &mut RequestContext<'_>,
     ) -> Result<Reply, Failed> {
-        let (message, key) = (allowed.consensus(), context.request.key());
+        let message = allowed.consensus();
+        let key = context.request.key();
+
+        // A watermark can never be lowered, so look for reasons not to sign before raising it.
         let refusal = self
             .head
             .refuses(message, self.replica.state().keys.get(&key));
         if let Some(refusal) = refusal {
             return Ok(context.refuse(refusal));
         }
-        let role = self
-            .replica
-            .state()
-            .keys
-            .get(&key)
-            .map(|enrolled| enrolled.policy.role);
-        if let Some(role) = role {
-            self.cluster.record_request(
-                key,
-                role,
-                context
-                    .sender
-                    .node()
-                    .unwrap_or_else(|| self.replica.node_id()),
-            );
-        }
+
+        self.record_demand(key, context.origin);
         self.cluster.wait_for_rivals(key, message).await?;
-        let shared = match self.check_shared(context) {
-            Ok(shared) => shared,
+
+        let threshold_request = match self.threshold.prepare(context) {
+            Ok(request) => request,
             Err(reply) => return Ok(reply),
         };
-        if let Some(decision) = self
-            .forwarder
-            .while_leading(self.recorder.take_over(context))
-            .await?
-        {
+        let is_threshold_key = threshold_request.is_some();
+
+        // An earlier attempt may have timed out while its signature was being committed. Waiting
+        // for that commit needs no keystore, so it comes before the keystore check.
+        let earlier_attempt = self.recorder.take_over(context);
+        if let Some(decision) = self.forwarder.while_leading(earlier_attempt).await? {
             return Ok(self.reply_with(decision, context));
         }
-        if shared.is_none() {
-            self.check_can_sign(allowed.consensus(), context)?;
+        if !is_threshold_key {
+            self.signers.check_can_sign(key, message)?;
         }
-        let mode = self.proposed_mode(&key);
-        let advance = self.forwarder.while_leading(self.replica.advance_proposing(
+
+        // Commit the watermark. This is the step that prevents double signing.
+        let mode = self.signers.proposed_mode(&key);
+        let commit = self.forwarder.while_leading(self.replica.advance_proposing(
             allowed,
             mode,
             context.deadline,
         ));
-        let grant = match self.metrics.time(Stage::Commit, advance).await? {
+        let grant = match self.metrics.time(Stage::Commit, commit).await? {
             GrantDecision::Grant(grant) => grant,
             GrantDecision::Replay(released) => {
-                return Ok(context.release(&released, true, self.replica.auditor()));
+                return Ok(context.replay(&released, self.replica.auditor()));
             }
-            // With a shared key, one hacked node could sign the requests of both bakers. That must page.
+            // Disagreement between redundant bakers is normally harmless. With a threshold key,
+            // however, one compromised node could get both requests signed, so report a conflict,
+            // which alerts the operator.
             GrantDecision::Refused(Refusal::OtherBaker {
                 level_round,
                 is_same_round: true,
-            }) if shared.is_some() => {
+            }) if is_threshold_key => {
                 return Ok(context.refuse(Refusal::Conflict { level_round }));
             }
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
-        let granted = grant.entry();
-        context.entry = Some(granted);
-        let signing = async {
-            if let Some(shared) = shared {
-                return self.sign_shared(grant, shared, context).await;
-            }
-            let signed = self
-                .signer(grant.signature_mode(), context)?
-                .sign(grant)
-                .await;
-            signed.map_err(|error| self.cannot_sign(&error, context).into())
-        };
+        let grant_entry = grant.entry();
+        context.entry = Some(grant_entry);
+
+        // From here on, a failure leaves the level and round reserved for this message.
+        let signing = self.sign_grant(grant, threshold_request, context);
         let signed = match self.metrics.time(Stage::Sign, signing).await {
             Ok(signed) => signed,
             Err(reply) => return Ok(reply),
         };
-        let release = self
-            .forwarder
-            .while_leading(self.recorder.release(signed, granted, context));
+
+        let release =
+            self.forwarder
+                .while_leading(self.recorder.release(signed, grant_entry, context));
         let decision = self.metrics.time(Stage::Release, release).await?;
         Ok(self.reply_with(decision, context))
+    }
+
+    /// Tells the leadership policy that `key` is in use, and which node receives its requests.
+    fn record_demand(&self, key: PublicKeyHash, origin: Origin) {
+        let role = match self.replica.state().keys.get(&key) {
+            Some(enrolled) => enrolled.policy.role,
+            None => return,
+        };
+
+        let entry_node = origin.node().unwrap_or_else(|| self.replica.node_id());
+        self.cluster.record_request(key, role, entry_node);
+    }
+
+    async fn sign_grant(
+        &self,
+        grant: Grant,
+        threshold_request: Option<ThresholdRequest<'_>>,
+        context: &RequestContext<'_>,
+    ) -> Result<Signed, Reply> {
+        match threshold_request {
+            Some(request) => self.threshold.sign(grant, request, context).await,
+            None => Ok(self
+                .signers
+                .sign_grant(context.request.key(), grant)
+                .await?),
+        }
     }
 
     fn reply_with(&self, decision: ReleaseDecision, context: &mut RequestContext<'_>) -> Reply {
         match decision {
             ReleaseDecision::Released(released) => {
-                context.release(&released, false, self.replica.auditor())
+                context.release(&released, self.replica.auditor())
             }
             ReleaseDecision::Refused(refusal) => context.refuse(refusal),
         }
     }
 
-    /// Signs an operation or a proof of possession. These have no watermark.
+    /// Signs a generic operation, a proof of possession or a fencing order. These have no
+    /// watermark, but still require a committed entry.
     async fn sign_other(
         &self,
         allowed: AllowedOther,
         context: &mut RequestContext<'_>,
     ) -> Result<Reply, Failed> {
         context.digest = Some(allowed.subject().digest());
-        let permit = self
+
+        let commit = self
             .forwarder
             .while_leading(self.replica.permit(allowed, context.deadline));
-        let permit = match self.metrics.time(Stage::Commit, permit).await? {
+        let permit = match self.metrics.time(Stage::Commit, commit).await? {
             PermitDecision::Permit(permit) => permit,
             PermitDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
         context.entry = Some(permit.entry());
-        let signing = self.sign_permit(permit, context);
+
+        let signing = self.signers.sign_permit(context.request.key(), permit);
         let released = self.metrics.time(Stage::Sign, signing).await?;
-        Ok(context.release(&released, false, self.replica.auditor()))
+        Ok(context.release(&released, self.replica.auditor()))
     }
 
-    /// Counts the reply of this node, and audits it if it is a refusal. It is logged later.
+    /// Records `reply` as this node's final answer in the metrics and, if it is a refusal, in the
+    /// audit log. The log line is left to [`Self::run`], which keeps it off the critical path.
     fn finish(&self, context: &mut RequestContext<'_>, reply: Reply) -> Reply {
-        self.count(context, &reply, context.sender.via());
+        self.count(context, &reply, context.origin.via());
         context.audit_refusal(&reply, self.replica.auditor());
         context.is_finished = true;
         reply
     }
 
     fn count(&self, context: &RequestContext<'_>, reply: &Reply, via: Via) {
-        context.count(reply, via, &self.replica.state(), &self.metrics);
+        statistics::record(context, reply, via, &self.replica.state(), &self.metrics);
     }
 }
 
-/// Returns whether the node that got the request from the baker tries again after this reply.
+/// Decodes a request's message for the policy check, refusing anything that isn't fully understood.
+fn decode(request: &SignRequest) -> Result<policy::Request, Refusal> {
+    match SignableMessage::decode(request.key.curve(), request.bytes.clone()) {
+        Ok(message) => Ok(policy::Request {
+            key: request.key,
+            message,
+            authentication: request.authentication.clone(),
+            version: request.version,
+            authorized_only: request.authorized_only,
+        }),
+        Err(error) => {
+            let mut reason = error.to_string();
+            if error.may_be_new() {
+                reason.push_str("; new protocol? install a new version of Quorate");
+            }
+            Err(Refusal::Malformed { reason })
+        }
+    }
+}
+
+/// Returns whether `reply` is a transient failure that the client's node should retry.
 const fn should_retry(reply: &Reply) -> bool {
     matches!(
         reply,

@@ -1,14 +1,13 @@
-//! The sender of a request, for the log and the status.
+//! Where a request came from, which determines whether it can be forwarded and how it is reported.
 
 use crate::metrics::Via;
 use crate::request::ClientAddress;
 
-/// The sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     /// A client of the signer API on this node.
     Client(ClientAddress),
-    /// The node that forwarded it, and knows the client.
+    /// A peer that forwarded the request. The client's address isn't forwarded with it.
     Node(u64),
 }
 
@@ -19,7 +18,7 @@ impl Default for Origin {
 }
 
 impl Origin {
-    /// Returns the path of a request that this node decides.
+    /// Returns the metrics label to use if this node decides the request.
     pub(super) const fn via(self) -> Via {
         match self {
             Self::Client(_) => Via::Here,
@@ -35,7 +34,7 @@ impl Origin {
         }
     }
 
-    /// Returns the client, if this node knows it.
+    /// Returns the client's address, if this node knows it.
     pub(super) const fn client(self) -> Option<ClientAddress> {
         match self {
             Self::Client(client) if client.is_known() => Some(client),

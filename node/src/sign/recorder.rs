@@ -1,10 +1,11 @@
 //! Commits recorded signatures, and lets a retry take over a commit that outlasts its request.
 //!
-//! On slow disks, a request can time out just before its signature is committed. Starting over would queue another
-//! commit behind that one, and the extra work would make the following requests late too.
+//! On slow disks, a request can time out just before its signature is committed. Starting over
+//! would queue another commit behind that one, and the extra work would make the following requests
+//! late too.
 //!
-//! **Invariant:** only an identical request can take over a commit, and only while the commit is in progress. The
-//! result is therefore what the baker would have received by waiting longer.
+//! **Invariant:** only an identical request can take over a commit, and only while the commit is in
+//! progress. The result is therefore what the baker would have received by waiting longer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use tokio::time::timeout_at;
 use super::context::RequestContext;
 use crate::request::SignerRequest;
 
-/// A request stops waiting this long before its deadline, so that its retry can't arrive before the handover.
+/// A request stops waiting this long before its deadline, so that its retry can't arrive before the
+/// handover.
 const HANDOVER_MARGIN: Duration = Duration::from_millis(10);
 
 /// How long a commit continues after its request's deadline.
@@ -31,7 +33,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Recorder {
     replica: Replica,
-    /// By the log index of the grant.
+    /// The commits that have outlasted their requests, keyed by the log index of their grant.
     overdue: Arc<Mutex<BTreeMap<u64, OverdueCommit>>>,
 }
 
@@ -50,7 +52,8 @@ impl Recorder {
         }
     }
 
-    /// Releases the signature for the grant in entry `granted`, after committing it if its key requires that.
+    /// Releases the signature for the grant in entry `granted`, after committing it if its key
+    /// requires that.
     pub(super) async fn release(
         &self,
         signed: Signed,
@@ -72,6 +75,8 @@ impl Recorder {
             return result;
         }
 
+        // The request is out of time. Register the commit before moving it to the background, so
+        // that the task always finds the entry that it has to remove.
         let (retry, decision) = oneshot::channel();
         self.overdue.lock().insert(
             granted.index,
@@ -81,6 +86,7 @@ impl Recorder {
                 decision,
             },
         );
+
         let overdue = Arc::clone(&self.overdue);
         runtime::spawn(async move {
             let result = commit.await;
@@ -89,32 +95,35 @@ impl Recorder {
                 retry.send(decision).ok();
             }
         });
+
         Err(CommitError::TimedOut)
     }
 
-    /// Waits for the commit of an earlier attempt at this request. Returns `None` if there is none, or if it fails.
+    /// Waits for the commit of an earlier attempt at this request. Returns `None` if there is none,
+    /// or if it fails.
     pub(super) async fn take_over(
         &self,
         context: &mut RequestContext<'_>,
     ) -> Result<Option<ReleaseDecision>, CommitError> {
-        let Some(commit) = self
-            .remove(context.request)
-            .filter(|_| !mutant::active(Mutant::RetryStartsOver))
-        else {
+        let Some(commit) = self.remove(context.request) else {
             return Ok(None);
         };
+        if mutant::active(Mutant::RetryStartsOver) {
+            return Ok(None);
+        }
+
         context.entry = Some(commit.granted);
-        let decision = timeout_at(context.deadline, commit.decision).await;
-        decision
-            .map(Result::ok)
-            .map_err(|_elapsed| CommitError::TimedOut)
+        match timeout_at(context.deadline, commit.decision).await {
+            Ok(decision) => Ok(decision.ok()),
+            Err(_elapsed) => Err(CommitError::TimedOut),
+        }
     }
 
     fn remove(&self, request: &SignerRequest) -> Option<OverdueCommit> {
         let mut overdue = self.overdue.lock();
-        let granted = overdue
+        let (&index, _) = overdue
             .iter()
-            .find_map(|(granted, commit)| (commit.request == *request).then_some(*granted))?;
-        overdue.remove(&granted)
+            .find(|(_, commit)| commit.request == *request)?;
+        overdue.remove(&index)
     }
 }

@@ -1,50 +1,70 @@
-//! Finds the signer for a request, or says why this node cannot sign.
+//! Signs with this node's keystores, and decides whether a keystore failure is worth retrying.
 
 use std::sync::Arc;
 
-use raft_store::replica::{Permit, Released};
+use raft_store::replica::{Grant, Permit, Released, Replica, Signed};
 use rules::mutant::{self, Mutant};
 use rules::state::SignatureMode;
 use tezos::PublicKeyHash;
 use tezos::message::ConsensusMessage;
 
-use super::SignPath;
-use super::context::RequestContext;
-use crate::keys::{SignError, Signer};
+use crate::cluster::Cluster;
+use crate::keys::{Keyring, SignError, Signer};
 use crate::request::reply::Failed;
 
-impl SignPath {
-    /// Checks that this node can sign `message`, before the watermark is raised in vain. A recorded
-    /// signature needs no secret key.
-    pub(super) fn check_can_sign(
-        &self,
-        message: &ConsensusMessage,
-        context: &RequestContext<'_>,
-    ) -> Result<(), Failed> {
-        let mode = {
-            let state = self.replica.state();
-            let Some(key) = state.keys.get(&context.request.key()) else {
-                return Ok(());
-            };
-            let watermark = key.watermarks.get(&(message.chain(), message.kind()));
-            let recorded = watermark.and_then(|watermark| {
-                watermark.signature_for(message.level_round(), message.digest())
-            });
-            if recorded.is_some() {
-                return Ok(());
-            }
-            key.policy.signatures
-        };
-        self.signer(mode, context).map(drop)
+/// Selects a signer from the keyring, taking into account what the other nodes can sign with.
+#[derive(Debug)]
+pub(super) struct Signers {
+    cluster: Cluster,
+    replica: Replica,
+    keyring: Arc<Keyring>,
+}
+
+impl Signers {
+    pub(super) fn new(cluster: &Cluster, replica: &Replica, keyring: &Arc<Keyring>) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            replica: replica.clone(),
+            keyring: Arc::clone(keyring),
+        }
     }
 
-    /// Returns the mode to propose for the next message of an automatic key. Safety doesn't depend
-    /// on this choice: outdated information can only cost the message in flight.
+    /// Checks that this node could sign `message`, so that the watermark isn't raised for nothing.
+    pub(super) fn check_can_sign(
+        &self,
+        key: PublicKeyHash,
+        message: &ConsensusMessage,
+    ) -> Result<(), Failed> {
+        // The state must be unlocked before `signer` reads it again.
+        let mode = {
+            let state = self.replica.state();
+            let Some(enrolled) = state.keys.get(&key) else {
+                return Ok(());
+            };
+
+            // Replaying a recorded signature doesn't need the secret key.
+            if let Some(watermark) = enrolled.watermarks.get(&(message.chain(), message.kind()))
+                && watermark
+                    .signature_for(message.level_round(), message.digest())
+                    .is_some()
+            {
+                return Ok(());
+            }
+            enrolled.policy.signatures
+        };
+
+        self.signer(key, mode)?;
+        Ok(())
+    }
+
+    /// Returns the signature mode to propose for the next message of a key in `auto` mode. Safety
+    /// doesn't depend on this choice: outdated information can only cost the message in flight.
     pub(super) fn proposed_mode(&self, key: &PublicKeyHash) -> SignatureMode {
         let is_deterministic = self.is_automatic(key)
             && self.keyring.is_deterministic(key)
             && (self.cluster.peers_are_deterministic(key)
                 || mutant::active(Mutant::KeystoreDecidesMode));
+
         if is_deterministic {
             SignatureMode::Deterministic
         } else {
@@ -52,25 +72,61 @@ impl SignPath {
         }
     }
 
-    fn is_automatic(&self, key: &PublicKeyHash) -> bool {
-        self.replica
-            .state()
-            .keys
-            .get(key)
-            .is_some_and(|key| key.policy.signatures == SignatureMode::Auto)
+    pub(super) async fn sign_grant(
+        &self,
+        key: PublicKeyHash,
+        grant: Grant,
+    ) -> Result<Signed, Failed> {
+        let result = self.signer(key, grant.signature_mode())?.sign(grant).await;
+        result.map_err(|error| self.cannot_sign(key, &error))
     }
 
-    pub(super) fn signer(
+    pub(super) async fn sign_permit(
         &self,
-        mode: SignatureMode,
-        context: &RequestContext<'_>,
-    ) -> Result<Arc<dyn Signer>, Failed> {
-        let key = context.request.key();
-        let signer = self
-            .defers_to_peer(&key)
-            .map_or_else(|| self.keyring.signer(&key, mode), Err);
-        signer.map_err(|mut error| {
-            // The keyring's advice to edit the key doesn't apply to an automatic one.
+        key: PublicKeyHash,
+        permit: Permit,
+    ) -> Result<Released, Failed> {
+        if self.keyring.is_shared(&key) {
+            return self.release_stored_proof(key, permit);
+        }
+
+        // Nothing is recorded for a permit. `Recorded` is just the mode that accepts any keystore.
+        let result = self
+            .signer(key, SignatureMode::Recorded)?
+            .permit(permit)
+            .await;
+        result.map_err(|error| {
+            if self.keyring.device_keys().contains_key(&key) {
+                // An operation that has reached one device doesn't fail over to another.
+                self.failure(key, &error, error.restarting)
+            } else {
+                self.cannot_sign(key, &error)
+            }
+        })
+    }
+
+    /// Fulfills a permit for a threshold key. Shares can't sign permits, but each one includes the
+    /// proof of possession that was created when the key was split.
+    fn release_stored_proof(&self, key: PublicKeyHash, permit: Permit) -> Result<Released, Failed> {
+        let newest_share = self
+            .keyring
+            .shares(&key)
+            .map_err(|error| self.cannot_sign(key, &error))?
+            .pop();
+
+        newest_share
+            .and_then(|share| permit.into_released(share.possession().clone()).ok())
+            .ok_or_else(|| self.cannot_sign(key, &SignError::wrong_signature()))
+    }
+
+    fn signer(&self, key: PublicKeyHash, mode: SignatureMode) -> Result<Arc<dyn Signer>, Failed> {
+        let result = match self.failure_deferred_to_peer(&key) {
+            Some(error) => Err(error),
+            None => self.keyring.signer(&key, mode),
+        };
+
+        result.map_err(|mut error| {
+            // The keyring would advise changing the key's mode, which is wrong for an `auto` key.
             if mode == SignatureMode::Deterministic
                 && self.is_automatic(&key)
                 && self.keyring.signer(&key, SignatureMode::Recorded).is_ok()
@@ -78,73 +134,56 @@ impl SignPath {
                 error.what =
                     "the key moved to an HSM or a device after this message was granted".to_owned();
             }
-            self.cannot_sign(&error, context)
+            self.cannot_sign(key, &error)
         })
     }
 
-    /// Returns the failure of the device with this key, if that of another node is asked first.
-    fn defers_to_peer(&self, key: &PublicKeyHash) -> Option<SignError> {
+    fn is_automatic(&self, key: &PublicKeyHash) -> bool {
+        self.replica
+            .state()
+            .keys
+            .get(key)
+            .is_some_and(|enrolled| enrolled.policy.signatures == SignatureMode::Auto)
+    }
+
+    /// Returns the last failure of the local hardware signer for `key`, if another node's device
+    /// should be tried before this one is used again.
+    fn failure_deferred_to_peer(&self, key: &PublicKeyHash) -> Option<SignError> {
         let failure = self.keyring.device_failure(key)?;
-        // The failure may be newer than the capabilities.
-        let mut own = self.cluster.capabilities();
-        own.add_devices(&self.keyring);
-        if own.trial_keys.contains(key) {
+
+        // The cluster's copy of our capabilities may predate the failure.
+        let mut capabilities = self.cluster.capabilities();
+        capabilities.add_devices(&self.keyring);
+
+        let is_due_for_trial = capabilities.trial_keys.contains(key);
+        if is_due_for_trial || !self.cluster.leaves_failed_keys(&capabilities) {
             return None;
         }
-        self.cluster.leaves_failed_keys(&own).then_some(SignError {
+        Some(SignError {
             restarting: true,
             ..failure
         })
     }
 
-    /// Signs what a permit owns. A share cannot, but it has the proof of possession of its key.
-    pub(super) async fn sign_permit(
-        &self,
-        permit: Permit,
-        context: &RequestContext<'_>,
-    ) -> Result<Released, Failed> {
-        let key = context.request.key();
-        if !self.keyring.is_shared(&key) {
-            // Its signature is not recorded, and the signer need not be deterministic either.
-            let released = self
-                .signer(SignatureMode::Recorded, context)?
-                .permit(permit)
-                .await;
-            return released.map_err(
-                |error| match self.keyring.device_keys().contains_key(&key) {
-                    // No other device is asked for an operation that one has got.
-                    true => self.failed(key, &error, error.restarting),
-                    false => self.cannot_sign(&error, context),
-                },
-            );
-        }
-        let share = self
-            .keyring
-            .shares(&key)
-            .map_err(|error| self.cannot_sign(&error, context))?
-            .pop();
-        let proof = share.and_then(|share| permit.into_released(share.possession().clone()).ok());
-        proof.ok_or_else(|| self.cannot_sign(&SignError::wrong_signature(), context))
-    }
-
-    pub(super) fn cannot_sign(&self, error: &SignError, context: &RequestContext<'_>) -> Failed {
-        let key = context.request.key();
-        // A healthy device that rightly refuses a message causes no transfer, so a retry wouldn't help.
+    /// Converts a keystore error to a failure, which is transient if the keystore is restarting or
+    /// another node is about to take over.
+    pub(super) fn cannot_sign(&self, key: PublicKeyHash, error: &SignError) -> Failed {
+        // A healthy device that rightly refuses a message causes no leadership transfer, so a retry
+        // wouldn't help.
         let may_transfer =
             !self.keyring.has_healthy_device(&key) && self.cluster.would_transfer(&key);
-        self.failed(
-            key,
-            error,
-            error.restarting || may_transfer || self.defers_to_peer(&key).is_some(),
-        )
+        let is_transient =
+            error.restarting || may_transfer || self.failure_deferred_to_peer(&key).is_some();
+
+        self.failure(key, error, is_transient)
     }
 
-    fn failed(&self, key: PublicKeyHash, error: &SignError, soon: bool) -> Failed {
+    fn failure(&self, key: PublicKeyHash, error: &SignError, is_transient: bool) -> Failed {
         Failed::CannotSign {
             key,
             node: self.replica.node_id(),
             reason: error.to_string(),
-            soon,
+            soon: is_transient,
         }
     }
 }

@@ -1,250 +1,363 @@
-//! Signs with a key that no node has. The leader asks all other holders for their parts at the same time, and adds up
-//! the first valid ones.
+//! Signs with a threshold key, of which each node holds only a share.
 //!
-//! **Invariant:** every part comes from [`sign_with_shares`], also that of the leader. Otherwise, a hacked follower could
-//! forward its own request to an honest leader, and add the second part itself.
+//! The leader requests partial signatures from the other shareholders in parallel, and combines the
+//! first valid ones with its own. Only shares from the same *split* of the key can be combined. A
+//! node holds shares from two splits while the shares are being replaced, and signs with both.
+//!
+//! **Invariant:** every partial signature, including the leader's, comes from [`sign_with_shares`]
+//! and so requires a [`PartGrant`]. Otherwise, a compromised follower could forward a forged
+//! request to an honest leader, and supply the second partial signature itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use raft_store::replica::{BakerRequest, Grant, PartGrant, Signed};
+use raft_store::replica::{BakerRequest, Grant, PartGrant, Replica, Signed};
 use raft_store::runtime::within;
 use raft_store::state_machine::run_blocking;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
-use tezos::{Digest, PublicKeyHash, Sharing, Signature};
+use tezos::{Digest, Sharing, Signature};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::SignPath;
 use super::context::RequestContext;
-use crate::cluster::after;
-use crate::keys::SignError;
+use super::signers::Signers;
+use crate::cluster::{Cluster, after};
 use crate::keys::share::Share;
+use crate::keys::{Keyring, SignError};
+use crate::peers::FORWARDED_MAX;
 use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignRequest, SignerRequest};
 
-/// A request of the baker for a shared key.
+/// Implements both the leader's and the shareholder's side of threshold signing.
+#[derive(Debug)]
+pub(super) struct ThresholdSigner {
+    cluster: Cluster,
+    replica: Replica,
+    keyring: Arc<Keyring>,
+    /// Classifies failures the same way as for full keys.
+    signers: Signers,
+    sign_timeout: Duration,
+    /// Limits how many of the leader's requests can be waiting for their log entry to be applied.
+    waiting_requests: Semaphore,
+}
+
+/// An authenticated request for a threshold key, with this node's shares of that key.
 pub(super) struct ThresholdRequest<'request> {
-    request: &'request SignRequest,
-    checked: BakerRequest,
+    /// The request as the baker sent it, which each shareholder authenticates for itself.
+    original: &'request SignRequest,
+    authenticated: BakerRequest,
     shares: Vec<Arc<Share>>,
 }
 
-/// The parts that have come, and why others are missing.
-#[derive(Default)]
-struct PartialSignatures {
-    /// By split and holder.
-    parts: BTreeMap<Digest, BTreeMap<u64, Signature>>,
-    missing: BTreeMap<u64, String>,
-}
-
-impl SignPath {
-    /// Returns whether this node knows a key as shared.
-    pub(crate) fn is_shared(&self, key: &PublicKeyHash) -> bool {
-        self.keyring.knows_as_shared(key)
+impl ThresholdSigner {
+    pub(super) fn new(
+        cluster: &Cluster,
+        replica: &Replica,
+        keyring: &Arc<Keyring>,
+        sign_timeout: Duration,
+    ) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            replica: replica.clone(),
+            keyring: Arc::clone(keyring),
+            signers: Signers::new(cluster, replica, keyring),
+            sign_timeout,
+            waiting_requests: Semaphore::new(FORWARDED_MAX),
+        }
     }
 
-    /// Returns whether a request asks a shared key for something that it never signs. Its own proof of possession
-    /// was made when it was split.
+    /// Returns whether `request` asks an enrolled threshold key for something that shares never
+    /// sign.
     pub(super) fn needs_full_key(&self, request: &SignerRequest) -> bool {
         let key = request.key();
-        let is_other = match request {
+        let is_unsupported = match request {
             SignerRequest::Sign(_) => request.label() == "operation",
-            SignerRequest::Prove(prove) => prove.bls_pk.as_ref().is_some_and(|it| it.hash() != key),
+            // The key's own proof of possession is stored with its shares.
+            SignerRequest::Prove(prove) => prove
+                .bls_pk
+                .as_ref()
+                .is_some_and(|public_key| public_key.hash() != key),
             SignerRequest::Stop(_) => true,
         };
-        is_other && self.keyring.is_shared(&key) && self.replica.state().keys.contains_key(&key)
+
+        is_unsupported
+            && self.keyring.is_shared(&key)
+            && self.replica.state().keys.contains_key(&key)
     }
 
-    /// Checks a request for a shared key, before the watermark is raised in vain. Returns `None` for other keys.
-    pub(super) fn check_shared<'request>(
+    /// Loads the shares and authenticates the baker, or returns `None` if the key isn't a threshold
+    /// key. Call this before raising the watermark, so that a forged request can't use up a level.
+    pub(super) fn prepare<'request>(
         &self,
         context: &RequestContext<'request>,
     ) -> Result<Option<ThresholdRequest<'request>>, Reply> {
-        let request = match context.request {
-            SignerRequest::Sign(request) if self.keyring.is_shared(&request.key) => request,
-            SignerRequest::Sign(_) | SignerRequest::Prove(_) | SignerRequest::Stop(_) => {
-                return Ok(None);
-            }
+        let SignerRequest::Sign(request) = context.request else {
+            return Ok(None);
         };
+        if !self.keyring.is_shared(&request.key) {
+            return Ok(None);
+        }
+
         let shares = self
             .keyring
             .shares(&request.key)
-            .map_err(|error| self.cannot_sign(&error, context))?;
-        let checked = self.check_baker(&shares, request);
+            .map_err(|error| self.signers.cannot_sign(request.key, &error))?;
+        let authenticated = self
+            .authenticate(&shares, request)
+            .map_err(|refusal| context.refuse(refusal))?;
+
         Ok(Some(ThresholdRequest {
-            request,
-            checked: checked.map_err(|refusal| context.refuse(refusal))?,
+            original: request,
+            authenticated,
             shares,
         }))
     }
 
-    /// Collects the parts for a grant, in one round trip.
-    pub(super) async fn sign_shared(
+    /// Signs a grant as the leader, collecting the partial signatures in one round trip.
+    pub(super) async fn sign(
         &self,
         mut grant: Grant,
-        shared: ThresholdRequest<'_>,
+        request: ThresholdRequest<'_>,
         context: &RequestContext<'_>,
     ) -> Result<Signed, Reply> {
-        let (me, shares) = (self.replica.node_id(), shared.shares);
-        let refuse = |refusal| context.refuse(refusal);
-        let own = self
+        let own_id = self.replica.node_id();
+        let shares = request.shares;
+        let own_grant = self
             .replica
-            .grant_part(shared.checked, me)
-            .map_err(refuse)?;
-        let mut others = self.request_partials(&shares, shared.request, grant.entry().index);
-        let mut collected = PartialSignatures::default();
-        collected.add(me, Ok(sign_with_shares(&shares, &own)));
-        while let Some(ended) = others.join_next().await {
-            let Ok((node, parts)) = ended else { continue };
-            collected.add(node, parts);
+            .grant_part(request.authenticated, own_id)
+            .map_err(|refusal| context.refuse(refusal))?;
+
+        // Start the requests first, so that our own computation overlaps with the round trip.
+        let mut responses = self.request_partials(&shares, request.original, grant.entry().index);
+        let mut partials = PartialSignatures::default();
+        partials.add(own_id, Ok(sign_with_shares(&shares, &own_grant)));
+
+        while let Some(joined) = responses.join_next().await {
+            let Ok((node, response)) = joined else {
+                continue;
+            };
+            partials.add(node, response);
+
             for share in &shares {
-                match collected.combine(grant, share.sharing()) {
+                match partials.combine(grant, share.sharing()) {
                     Ok(signed) => return Ok(signed),
-                    Err(unused) => grant = *unused,
+                    Err(unused_grant) => grant = *unused_grant,
                 }
             }
         }
-        // The others refuse a message that a later one has overtaken. Only this node's own state makes that a refusal.
-        self.replica.check_granted(&grant).map_err(refuse)?;
-        let missing = collected.missing.iter();
-        let missing: Vec<_> = missing
-            .map(|(node, why)| format!("node {node}: {why}"))
-            .collect();
-        let error = SignError {
-            what: format!("too few nodes made their part ({})", missing.join("; ")),
-            restarting: true,
-        };
-        Err(self.cannot_sign(&error, context).into())
+
+        // Shareholders decline a message once a later one has been granted. We don't take their
+        // word for it, and report a refusal only if our own state agrees.
+        self.replica
+            .check_granted(&grant)
+            .map_err(|refusal| context.refuse(refusal))?;
+
+        let error = partials.shortfall_error();
+        Err(self
+            .signers
+            .cannot_sign(context.request.key(), &error)
+            .into())
     }
 
-    /// Sends a request to the other holders of these shares. Dropping the result stops waiting for them.
+    /// Requests partial signatures from the other shareholders. Dropping the result cancels the
+    /// calls that are still pending.
     fn request_partials(
         &self,
         shares: &[Arc<Share>],
         request: &SignRequest,
         entry: u64,
     ) -> JoinSet<(u64, Result<Parts, String>)> {
+        // They can't sign until they have applied the entry, so tell them now that it is committed.
         self.cluster.announce(entry);
-        let sharings = shares.iter().map(|share| share.sharing());
+
         let request = PartRequest {
             request: request.clone(),
             entry,
-            splits: sharings.clone().map(Sharing::id).collect(),
+            splits: shares.iter().map(|share| share.sharing().id()).collect(),
         };
-        let mut holders: BTreeSet<u64> = sharings.flat_map(Sharing::holders).copied().collect();
+        let mut holders: BTreeSet<u64> = shares
+            .iter()
+            .flat_map(|share| share.sharing().holders())
+            .copied()
+            .collect();
         holders.remove(&self.replica.node_id());
-        let (mut asked, timeout) = (
-            JoinSet::new(),
-            self.cluster.plus_round_trips(self.sign_timeout, 3),
-        );
+
+        let mut responses = JoinSet::new();
+        let timeout = self.cluster.plus_round_trips(self.sign_timeout, 3);
         for node in holders {
-            let (cluster, request) = (self.cluster.clone(), request.clone());
-            let ask = async move { (node, cluster.parts(node, request, timeout).await) };
-            asked.spawn(within(ask));
+            let cluster = self.cluster.clone();
+            let request = request.clone();
+            responses.spawn(within(async move {
+                (node, cluster.parts(node, request, timeout).await)
+            }));
         }
-        asked
+        responses
     }
 
-    /// Makes this node's parts for another node, or says why not. The checks are in the order of
-    /// `docs/dev/shared-keys.md`.
+    /// Produces this node's partial signatures for `peer`, or explains why it won't.
+    ///
+    /// The peer may be compromised, so this node checks everything itself, in the order that
+    /// `docs/dev/shared-keys.md` specifies.
     pub(super) async fn sign_for_peer(
         &self,
-        from: u64,
-        asked: PartRequest,
+        peer: u64,
+        request: PartRequest,
         deadline: Instant,
     ) -> Result<Parts, String> {
+        let PartRequest {
+            request,
+            entry,
+            splits,
+        } = request;
+
         let mut shares = self
             .keyring
-            .shares(&asked.request.key)
+            .shares(&request.key)
             .map_err(|error| error.what)?;
-        shares.retain(|share| asked.splits.contains(&share.sharing().id()));
+        shares.retain(|share| splits.contains(&share.sharing().id()));
         if shares.is_empty() {
             return Err("its share is of another split".to_owned());
         }
-        let request = self
-            .check_baker(&shares, &asked.request)
+
+        let authenticated = self
+            .authenticate(&shares, &request)
             .map_err(|refusal| refusal.to_string())?;
-        // The entries come through the same connection, so waiting requests must not fill it.
-        let waiting = self
-            .waiting_parts
-            .try_acquire()
-            .map_err(|_full| "it is behind, or overloaded")?;
-        let deadline = deadline.min(after(self.cluster.plus_round_trips(self.sign_timeout, 2)));
-        if !mutant::active(Mutant::PartBeforeApplied)
-            && !self.replica.applied(asked.entry, deadline).await
-        {
-            return Err(format!("it has not applied entry {} yet", asked.entry));
-        }
-        drop(waiting);
+
+        self.wait_until_applied(entry, deadline).await?;
         if self.cluster.has_retired() {
             return Err("it can never sign again".to_owned());
         }
+
         let grant = self
             .replica
-            .grant_part(request, from)
+            .grant_part(authenticated, peer)
             .map_err(|refusal| refusal.to_string())?;
         Ok(sign_with_shares(&shares, &grant))
     }
 
-    fn check_baker(
+    async fn wait_until_applied(&self, entry: u64, deadline: Instant) -> Result<(), String> {
+        // A connection serves a limited number of requests at once. If this node falls behind, the
+        // waiting ones must leave room for the leader's other requests.
+        let _permit = self
+            .waiting_requests
+            .try_acquire()
+            .map_err(|_full| "it is behind, or overloaded")?;
+
+        let deadline = deadline.min(after(self.cluster.plus_round_trips(self.sign_timeout, 2)));
+        if mutant::active(Mutant::PartBeforeApplied) {
+            return Ok(());
+        }
+
+        let is_applied = self.replica.applied(entry, deadline).await;
+        if !is_applied {
+            return Err(format!("it has not applied entry {entry} yet"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the request was signed by an authorized key that this node trusts locally. The
+    /// replicated policy isn't enough, because a compromised leader could edit it.
+    fn authenticate(
         &self,
         shares: &[Arc<Share>],
         request: &SignRequest,
     ) -> Result<BakerRequest, Refusal> {
-        let key = shares
-            .first()
-            .ok_or(Refusal::UnknownKey)?
-            .sharing()
-            .public_key();
-        let (bakers, authentication) = (
-            self.keyring.bakers(&request.key),
+        let share = shares.first().ok_or(Refusal::UnknownKey)?;
+        let trusted_bakers = self.keyring.bakers(&request.key);
+
+        self.replica.check_baker(
+            &trusted_bakers,
+            share.sharing().public_key(),
+            &request.bytes,
             request.authentication.as_deref(),
-        );
-        self.replica
-            .check_baker(&bakers, key, &request.bytes, authentication)
+        )
     }
 }
 
-/// Signs with each share. There are two while the nodes get new ones.
 fn sign_with_shares(shares: &[Arc<Share>], grant: &PartGrant) -> Parts {
-    let part = |share: &Arc<Share>| Some((share.sharing().id(), share.sign(grant)?));
-    run_blocking(|| shares.iter().filter_map(part).collect())
+    run_blocking(|| {
+        shares
+            .iter()
+            .filter_map(|share| Some((share.sharing().id(), share.sign(grant)?)))
+            .collect()
+    })
+}
+
+/// The responses that the leader has collected for one message.
+#[derive(Default)]
+struct PartialSignatures {
+    /// Keyed by split ID, and then by shareholder.
+    by_split: BTreeMap<Digest, BTreeMap<u64, Signature>>,
+    /// Why a node failed to contribute.
+    errors: BTreeMap<u64, String>,
 }
 
 impl PartialSignatures {
-    fn add(&mut self, node: u64, parts: Result<Parts, String>) {
-        match parts {
-            Ok(parts) => {
-                for (id, part) in parts {
-                    self.parts.entry(id).or_default().insert(node, part);
+    fn add(&mut self, node: u64, response: Result<Parts, String>) {
+        match response {
+            Ok(partials) => {
+                for (split, partial) in partials {
+                    self.by_split
+                        .entry(split)
+                        .or_default()
+                        .insert(node, partial);
                 }
             }
-            Err(why) => drop(self.missing.insert(node, why)),
+            Err(error) => {
+                self.errors.insert(node, error);
+            }
         }
     }
 
-    /// Makes the signature, if there are enough valid parts of this split. Single parts are verified only if their
-    /// sum is wrong, which saves a millisecond for each.
+    /// Combines the partial signatures of one split. Hands the grant back if there are too few, or
+    /// if the result is invalid.
     fn combine(&mut self, grant: Grant, sharing: &Sharing) -> Result<Signed, Box<Grant>> {
-        let parts = self.parts.entry(sharing.id()).or_default();
-        parts.retain(|node, _| sharing.holders().contains(node));
-        if parts.len() < sharing.threshold() {
+        let partials = self.by_split.entry(sharing.id()).or_default();
+        partials.retain(|node, _| sharing.holders().contains(node));
+        if partials.len() < sharing.threshold() {
             return Err(Box::new(grant));
         }
+
         run_blocking(|| {
-            grant.combine(sharing, parts).inspect_err(|grant| {
-                parts.retain(|node, part| {
-                    let share = sharing.public_share(*node);
-                    let is_valid = share.is_some_and(|key| key.verify(grant.message(), part).is_ok());
-                    if !is_valid {
-                        tracing::error!(node, key = %grant.key().hash(), "a node sent a wrong part of a signature; it may be hacked");
-                        self.missing.insert(*node, "its part is wrong".to_owned());
-                    }
-                    is_valid
-                });
-            })
+            let grant = match grant.combine(sharing, partials) {
+                Ok(signed) => return Ok(signed),
+                Err(grant) => grant,
+            };
+
+            // Verifying a partial signature takes about a millisecond, so we look for the culprit
+            // only after the combined signature has turned out to be invalid.
+            let invalid = partials.extract_if(.., |node, partial| {
+                sharing
+                    .public_share(*node)
+                    .is_none_or(|key| key.verify(grant.message(), partial).is_err())
+            });
+            for (node, _) in invalid {
+                tracing::error!(
+                    node,
+                    key = %grant.key().hash(),
+                    "a node sent a wrong part of a signature; it may be hacked"
+                );
+                self.errors.insert(node, "its part is wrong".to_owned());
+            }
+            Err(grant)
         })
+    }
+
+    /// Explains why the threshold wasn't reached.
+    fn shortfall_error(&self) -> SignError {
+        let details = self
+            .errors
+            .iter()
+            .map(|(node, error)| format!("node {node}: {error}"))
+            .collect::<Vec<_>>()
+            .join("; ");
+
+        SignError {
+            what: format!("too few nodes made their part ({details})"),
+            restarting: true,
+        }
     }
 }

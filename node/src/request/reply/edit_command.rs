@@ -1,108 +1,119 @@
-//! The `quorate key edit` command that would allow a refused request. Its options replace whole lists,
-//! so the command repeats what is allowed already.
+//! Suggests the `quorate key edit` command that would allow a refused request.
+//!
+//! The options used here replace an entire list, so each command repeats what is already allowed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use rules::state::{Chains, EnrolledKey};
+use rules::state::{Chains, Policy};
 use status::words::authorizing;
-use tezos::{Ballot, ChainId, Kind, OperationName, PublicKeyHash};
+use tezos::{Ballot, ChainId, Kind, OperationName, PublicKey, PublicKeyHash};
 
-/// Writes commands for one key.
+/// Formats commands for one key, in backticks, for use in an error message.
 pub(super) struct EditCommand<'key> {
     pub(super) key: PublicKeyHash,
-    /// Its policy, if this node knows the key.
-    pub(super) enrolled: Option<&'key EnrolledKey>,
+    /// The key's current policy, if this node knows it.
+    pub(super) policy: Option<&'key Policy>,
 }
 
 impl EditCommand<'_> {
-    /// Adds a chain. The operator must fill in its first level.
-    pub(super) fn chain(&self, chain: ChainId) -> String {
-        let listed = match self.enrolled.map(|enrolled| &enrolled.policy.chains) {
-            Some(Chains::Listed(chains)) => chains.clone(),
-            Some(Chains::Any { .. }) | None => BTreeMap::new(),
-        };
-        let others = listed.iter().filter(|(other, _)| **other != chain);
-        let others = others.map(|(other, level)| format!("--chain {other}={level} "));
-        let others: String = others.collect();
-        self.with(&format!("{others}--chain {chain}=LEVEL"))
-    }
-
-    pub(super) fn kind(&self, kind: Kind) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.kinds);
-        self.with(&option("kind", allowed, [kind]))
-    }
-
-    /// Adds an operation. A ballot also needs the votes that are allowed.
-    pub(super) fn operation(&self, name: OperationName) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.operations);
-        let operations = option("operation", allowed, [name]);
-        let has_ballots = self
-            .enrolled
-            .is_some_and(|enrolled| !enrolled.policy.ballots.is_empty());
-        if name != OperationName::Ballot || has_ballots {
-            return self.with(&operations);
+    /// Adds a chain, with a placeholder for its first level.
+    pub(super) fn allow_chain(&self, chain: ChainId) -> String {
+        let mut options = Vec::new();
+        if let Some(policy) = self.policy
+            && let Chains::Listed(chains) = &policy.chains
+        {
+            for (listed, first_level) in chains {
+                if *listed != chain {
+                    options.push(format!("--chain {listed}={first_level}"));
+                }
+            }
         }
-        let ballots = option("ballot", None, [Ballot::Yay, Ballot::Nay, Ballot::Pass]);
-        self.with(&format!("{operations} {ballots}"))
+
+        options.push(format!("--chain {chain}=LEVEL"));
+        self.with_options(&options.join(" "))
     }
 
-    pub(super) fn ballot(&self, ballot: Ballot) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.ballots);
-        self.with(&option("ballot", allowed, [ballot]))
+    pub(super) fn allow_kind(&self, kind: Kind) -> String {
+        let allowed = self.policy.map(|policy| &policy.kinds);
+        self.with_options(&list_option("kind", allowed, [kind]))
     }
 
-    /// Adds an authorized key, which the operator must fill in.
-    pub(super) fn authorized_key(&self) -> String {
-        let allowed = self
-            .enrolled
-            .map(|enrolled| &enrolled.policy.authorized_keys)
-            .into_iter()
-            .flatten();
-        let allowed: String = allowed
+    pub(super) fn allow_operation(&self, name: OperationName) -> String {
+        let allowed = self.policy.map(|policy| &policy.operations);
+        let operations = list_option("operation", allowed, [name]);
+
+        let has_ballots = self.policy.is_some_and(|policy| !policy.ballots.is_empty());
+        if name != OperationName::Ballot || has_ballots {
+            return self.with_options(&operations);
+        }
+
+        // Allowing ballot operations has no effect unless some votes are allowed too.
+        let ballots = list_option("ballot", None, [Ballot::Yay, Ballot::Nay, Ballot::Pass]);
+        self.with_options(&format!("{operations} {ballots}"))
+    }
+
+    pub(super) fn allow_ballot(&self, ballot: Ballot) -> String {
+        let allowed = self.policy.map(|policy| &policy.ballots);
+        self.with_options(&list_option("ballot", allowed, [ballot]))
+    }
+
+    /// Adds a placeholder for another authorized key.
+    pub(super) fn add_authorized_key(&self) -> String {
+        let existing: String = self
+            .authorized_keys()
             .map(|key| format!("--authorized-key {key} "))
             .collect();
-        self.with(&format!("{allowed}--authorized-key PUBLIC_KEY"))
+        self.with_options(&format!("{existing}--authorized-key PUBLIC_KEY"))
     }
 
-    pub(super) fn without_baker(&self, baker: PublicKeyHash) -> String {
-        let allowed = self
-            .enrolled
-            .into_iter()
-            .flat_map(|enrolled| &enrolled.policy.authorized_keys);
-        self.with(&authorizing(allowed.filter(|key| key.hash() != baker)))
+    pub(super) fn remove_authorized_key(&self, removed: PublicKeyHash) -> String {
+        let remaining = self.authorized_keys().filter(|key| key.hash() != removed);
+        self.with_options(&authorizing(remaining))
     }
 
-    pub(super) fn with(&self, options: &str) -> String {
-        // Without the policy, a list would lack what is allowed already.
-        let options = self.enrolled.map_or("--help", |_| options);
+    pub(super) fn with_options(&self, options: &str) -> String {
+        // Without the policy, a list would be incomplete and would revoke existing permissions.
+        let options = if self.policy.is_some() {
+            options
+        } else {
+            "--help"
+        };
         format!("`quorate key edit {} {options}`", self.key)
+    }
+
+    fn authorized_keys(&self) -> impl Iterator<Item = &PublicKey> {
+        self.policy
+            .into_iter()
+            .flat_map(|policy| &policy.authorized_keys)
     }
 }
 
-fn option<T: Clone + Display + Ord, const N: usize>(
+/// Formats `--name a,b,c` with the union of `allowed` and `added`.
+fn list_option<T: Clone + Display + Ord>(
     name: &str,
     allowed: Option<&BTreeSet<T>>,
-    wanted: [T; N],
+    added: impl IntoIterator<Item = T>,
 ) -> String {
     let mut items = allowed.cloned().unwrap_or_default();
-    items.extend(wanted);
-    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
-    format!("--{name} {}", items.join(","))
+    items.extend(added);
+
+    let values: Vec<String> = items.iter().map(ToString::to_string).collect();
+    format!("--{name} {}", values.join(","))
 }
 
 #[cfg(test)]
 mod tests {
-    use rules::command::Refusal;
-    use rules::state::{KeyRole, SignatureMode};
-    use tezos::{Curve, Level, PublicKey, SecretKey};
+    use std::collections::BTreeMap;
 
-    use rules::state::Policy;
+    use rules::command::Refusal;
+    use rules::state::{EnrolledKey, KeyRole, SignatureMode};
+    use tezos::{Curve, Level, SecretKey};
 
     use super::*;
     use crate::request::reply::{Known, Refused};
 
-    /// Returns a key that may sign a little on one chain.
+    /// Returns a key whose policy has exactly one item in each list.
     fn enrolled_key(client: &PublicKey) -> EnrolledKey {
         EnrolledKey {
             public_key: client.clone(),
@@ -125,7 +136,8 @@ mod tests {
 
     #[test]
     fn the_suggested_command_preserves_existing_permissions() {
-        let (chain, other) = (ChainId(*b"main"), ChainId(*b"test"));
+        let chain = ChainId(*b"main");
+        let other = ChainId(*b"test");
         let client = SecretKey::generate(Curve::P256)
             .unwrap()
             .public_key()
@@ -138,21 +150,27 @@ mod tests {
             },
             ..enrolled.clone()
         };
-        let (name, stake) = (OperationName::Ballot, OperationName::Stake);
+
         for (key, refusal, options) in [
             (
                 &enrolled,
-                Refusal::OperationNotAllowed { name: stake },
+                Refusal::OperationNotAllowed {
+                    name: OperationName::Stake,
+                },
                 "--operation transaction,stake".to_owned(),
             ),
             (
                 &enrolled,
-                Refusal::OperationNotAllowed { name },
+                Refusal::OperationNotAllowed {
+                    name: OperationName::Ballot,
+                },
                 "--operation transaction,ballot".to_owned(),
             ),
             (
                 &no_ballots,
-                Refusal::OperationNotAllowed { name },
+                Refusal::OperationNotAllowed {
+                    name: OperationName::Ballot,
+                },
                 "--operation transaction,ballot --ballot yay,nay,pass".to_owned(),
             ),
             (

@@ -1,5 +1,6 @@
-//! Failures: the status, label and text of each. No text says that a message was not signed,
-//! because the outcome may be unknown (R15).
+//! The ways in which a request can fail without being refused.
+//!
+//! No message here claims that nothing was signed, because the outcome may be unknown (R15).
 
 use hyper::StatusCode;
 use raft_store::replica::CommitError;
@@ -8,38 +9,36 @@ use status::Reason;
 use tezos::PublicKeyHash;
 use tezos::printed::read_line;
 
+use super::description::ErrorDescription;
 use crate::admission::AdmissionError;
 
-/// Why there is no decision, or no signature for one.
+/// Why the cluster couldn't decide a request, or couldn't sign one that it had authorized.
+///
+/// Failures also arrive from peers, so free text is reduced to one printable line when decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Failed {
     /// This node knows of no leader.
     #[error(
         "no leader{}; try again, and check the nodes with `quorate cluster status`",
-        after(*waited_ms)
+        describe_wait(*waited_ms)
     )]
     NoLeader {
-        /// How long the request waited for one, in milliseconds. It is 0 if an earlier request has
-        /// already waited as long as an election takes.
+        /// Zero if the request failed immediately, because an earlier one had already waited longer
+        /// than an election takes.
         waited_ms: u64,
     },
-    /// The node that was to decide is not the leader. The node that got the request tries the next
-    /// one.
-    #[error("{}; try again", not_leader(*leader))]
-    NotLeader {
-        /// The leader, if the node knows one.
-        leader: Option<u64>,
-    },
+    /// The request didn't reach the current leader. The client's node retries it.
+    #[error("{}; try again", describe_leader(*leader))]
+    NotLeader { leader: Option<u64> },
     /// The deadline passed.
     #[error(
-        "timed out waiting for a majority, so it is unknown whether the message was signed; it is safe to send it \
-         again"
+        "timed out waiting for a majority, so it is unknown whether the message was signed; it is \
+         safe to send it again"
     )]
     TimedOut,
     /// This node has left consensus permanently.
     #[error("this node has stopped: {reason}; use another node")]
     Stopped {
-        /// Why.
         #[serde(deserialize_with = "read_line")]
         reason: String,
     },
@@ -49,15 +48,14 @@ pub enum Failed {
         if *soon { "try again" } else { "run `quorate key check`" }
     )]
     CannotSign {
-        /// The key.
         key: PublicKeyHash,
         /// The leader.
         node: u64,
-        /// Why not; never a secret.
+        /// The keystore's error, which never contains a secret.
         #[serde(deserialize_with = "read_line")]
         reason: String,
-        /// Whether the same request may soon succeed: a node that can sign is about to become the
-        /// leader, or the token of this one may be restarting.
+        /// Whether a retry may succeed soon, because the leader's HSM is restarting or a node that
+        /// can sign is about to take over.
         soon: bool,
     },
     /// The number of requests in progress is at its limit.
@@ -67,10 +65,11 @@ pub enum Failed {
         if .0.for_one { " for this key" } else { "" }
     )]
     Overloaded(AdmissionError),
-    /// Another voter has a different state than the leader, and no majority shows which is right.
+    /// A voter's state has diverged from the leader's, and too few nodes are available to tell
+    /// which one is correct.
     #[error(
-        "node {node} has another state than the leader at entry {entry}; start the other nodes, which show which \
-         one is right"
+        "node {node} has another state than the leader at entry {entry}; start the other nodes, \
+         which show which one is right"
     )]
     StatesDiffer {
         /// The other voter.
@@ -78,31 +77,29 @@ pub enum Failed {
         /// The entry at which the states differ.
         entry: u64,
     },
-    /// A task of this node ended without a reply, because of a bug.
+    /// A task exited without a reply, because of a bug.
     #[error(
-        "internal error in {place}, so it is unknown whether the message was signed; it is safe to send it again"
+        "internal error in {place}, so it is unknown whether the message was signed; it is safe to \
+         send it again"
     )]
     Internal {
-        /// Where.
+        /// The component that failed.
         #[serde(deserialize_with = "read_line")]
         place: String,
     },
-    /// Another cluster may sign the same levels.
+    /// A competing cluster may be signing with the same key.
     #[error("{reason}")]
     LostClusterSigns {
-        /// Which nodes, and what to do.
+        /// The complete message, which names the other nodes and says what to do.
         #[serde(deserialize_with = "read_line")]
         reason: String,
     },
 }
 
 impl Failed {
-    /// Returns the status, the label for logs and metrics, and the text for the baker's log.
-    ///
-    /// Octez repeats a request only after 502. So that is the status whenever another node, or this
-    /// one a little later, may reply.
-    pub(super) fn describe(&self) -> (StatusCode, Reason, String) {
-        let (status, label) = match self {
+    pub(super) fn describe(&self) -> ErrorDescription {
+        // Octez retries only after a 502, so use that status whenever a retry could succeed.
+        let (status, reason) = match self {
             Self::NoLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NoLeader),
             Self::NotLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NotLeader),
             Self::TimedOut => (StatusCode::BAD_GATEWAY, Reason::Timeout),
@@ -114,29 +111,34 @@ impl Failed {
             Self::LostClusterSigns { .. } => (StatusCode::BAD_GATEWAY, Reason::LostClusterSigns),
             Self::Internal { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Reason::InternalError),
         };
-        (status, label, self.to_string())
+
+        ErrorDescription {
+            status,
+            reason,
+            text: self.to_string(),
+        }
     }
 }
 
-fn after(waited_ms: u64) -> String {
+fn describe_wait(waited_ms: u64) -> String {
     match waited_ms {
         0 => String::new(),
         _ => format!(" after {waited_ms} ms"),
     }
 }
 
-fn not_leader(leader: Option<u64>) -> String {
+fn describe_leader(leader: Option<u64>) -> String {
     match leader {
         Some(leader) => format!("node {leader} is the leader, not this one"),
         None => "this node is not the leader and knows none".to_owned(),
     }
 }
 
-/// A deposed leader does not know whether the entry was committed. The next leader decides about
-/// the same message again, which is safe (P3).
 impl From<CommitError> for Failed {
     fn from(error: CommitError) -> Self {
         match error {
+            // A deposed leader doesn't know whether its entry was committed. Either way, it is safe
+            // for the next leader to decide the same message again (P3).
             CommitError::NotLeader { leader } | CommitError::LostLeadership { leader } => {
                 Self::NotLeader { leader }
             }

@@ -1,12 +1,14 @@
-//! The reply to a signing request, and its only translation to HTTP.
+//! The reply to a signing request, and its conversion to an HTTP response.
 //!
-//! A refusal is a decision, a failure is the lack of one. They have different types, HTTP statuses
-//! and metrics (P4). Octez prints the text of each in the baker's log, so these texts are the user
-//! interface.
+//! A *refusal* means that Quorate decided not to sign, whereas a *failure* means that it couldn't
+//! reach or carry out a decision. The two have separate types, HTTP statuses and metrics (P4).
+//! Octez prints the text of either in the baker's log, so the texts are written for operators.
 
+mod description;
 mod edit_command;
 mod failed;
 mod refused;
+mod response;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -15,77 +17,57 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
-use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use status::Reason;
 use tezos::Signature;
 
-use crate::request::ClientAddress;
+pub(crate) use self::description::ErrorDescription;
+pub use self::description::Known;
+pub use self::failed::Failed;
+pub use self::refused::{Refused, UNKNOWN_KEY_MARK};
+pub(crate) use self::response::{empty, json, text, trace, trace_body};
 
-pub use failed::Failed;
-pub use refused::{Refused, UNKNOWN_KEY_MARK};
-
-/// The reply to one request. Nodes forward it unchanged, so a refusal stays a refusal (R21).
+/// The outcome of a request. Followers relay it unchanged, so a refusal stays a refusal (R21).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// A signature.
     Signed {
-        /// The signature.
         signature: Signature,
-        /// Whether it was recorded for an earlier request.
+        /// Whether the signature was recorded for an earlier request.
         replayed: bool,
     },
-    /// A proof of possession.
+    /// A proof of possession, or the signature of a fencing order.
     Proven {
-        /// The proof.
         proof: Signature,
     },
-    /// A decision not to sign.
     Refused(Box<Refused>),
-    /// No decision, or no signature for one.
     Failed(Failed),
 }
 
-/// What this node knows of a request, for the text of its reply.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Known<'a> {
-    /// Its key, if that is enrolled. Then the commands in the text are complete.
-    pub enrolled: Option<&'a EnrolledKey>,
-    /// Its client.
-    pub client: ClientAddress,
-    /// Whether it asks for a proof of possession.
-    pub proves: bool,
-    /// Whether its key is shared.
-    pub is_shared: bool,
-}
-
 impl Reply {
-    /// Returns the HTTP response without what only this node knows.
+    /// Returns the HTTP response, with generic advice in case of a refusal.
     pub fn http(&self) -> Response<Full<Bytes>> {
         self.http_with(Known::default())
     }
 
-    /// Returns the HTTP response.
+    /// Returns the HTTP response, using `known` to tailor the advice in a refusal.
     pub fn http_with(&self, known: Known<'_>) -> Response<Full<Bytes>> {
-        let signed = |field: &str, signature: &Signature| {
-            json(StatusCode::OK, &json!({ field: signature.to_string() }))
-        };
-        let (status, _, text) = match self {
-            Self::Signed { signature, .. } => return signed("signature", signature),
-            Self::Proven { proof } => return signed("bls_prove_possession", proof),
+        let error = match self {
+            Self::Signed { signature, .. } => return signature_response("signature", signature),
+            Self::Proven { proof } => return signature_response("bls_prove_possession", proof),
             Self::Refused(refused) => refused.describe(known),
             Self::Failed(failed) => failed.describe(),
         };
-        let mut response = trace(status, &text);
+
+        let mut response = trace(error.status, &error.text);
         if matches!(self, Self::Failed(Failed::Overloaded(_))) {
-            let headers = response.headers_mut();
-            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            response
+                .headers_mut()
+                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
     }
 
-    /// Returns the label of the result, for logs and metrics.
+    /// Returns the outcome as a label for logs and metrics.
     pub const fn outcome(&self) -> &'static str {
         match self {
             Self::Signed {
@@ -99,14 +81,14 @@ impl Reply {
         }
     }
 
-    /// Returns the label of a refusal or failure, for logs and metrics.
+    /// Returns the reason for a refusal or failure as a label for logs and metrics.
     pub fn reason(&self) -> Option<&'static str> {
-        self.unsigned(Known::default())
-            .map(|(_, reason, _)| reason.name())
+        let error = self.describe_error(Known::default())?;
+        Some(error.reason.name())
     }
 
-    /// Returns the status, the label and the text of a refusal or failure.
-    pub(crate) fn unsigned(&self, known: Known<'_>) -> Option<(StatusCode, Reason, String)> {
+    /// Describes a refusal or failure, or returns `None` if the request succeeded.
+    pub(crate) fn describe_error(&self, known: Known<'_>) -> Option<ErrorDescription> {
         match self {
             Self::Signed { .. } | Self::Proven { .. } => None,
             Self::Refused(refused) => Some(refused.describe(known)),
@@ -127,40 +109,6 @@ impl From<Failed> for Reply {
     }
 }
 
-/// Creates a response with an error trace, as octez reads it.
-pub(crate) fn trace(status: StatusCode, message: &str) -> Response<Full<Bytes>> {
-    json(status, &trace_body(message))
-}
-
-/// Creates the body of an error trace.
-pub(crate) fn trace_body(message: &str) -> serde_json::Value {
-    json!([{ "kind": "temporary", "id": "failure", "msg": message }])
-}
-
-/// Creates a response with minified JSON and a line feed, as octez-signer writes it. The length is
-/// known, so head and body leave in one write.
-pub(crate) fn json(status: StatusCode, value: &serde_json::Value) -> Response<Full<Bytes>> {
-    text(status, "application/json", format!("{value}\n"))
-}
-
-/// Creates a response with a text of this type.
-pub(crate) fn text(
-    status: StatusCode,
-    content_type: &'static str,
-    text: String,
-) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(text)));
-    *response.status_mut() = status;
-    let content_type = HeaderValue::from_static(content_type);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, content_type);
-    response
-}
-
-/// Creates a response without a body.
-pub(crate) fn empty(status: StatusCode) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::new()));
-    *response.status_mut() = status;
-    response
+fn signature_response(field: &str, signature: &Signature) -> Response<Full<Bytes>> {
+    json(StatusCode::OK, &json!({ field: signature.to_string() }))
 }

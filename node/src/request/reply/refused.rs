@@ -1,4 +1,4 @@
-//! Refusals: the status, label and text of each.
+//! Maps each refusal to an HTTP status, a metrics label and a message for the baker's log.
 
 use hyper::StatusCode;
 use rules::command::Refusal;
@@ -6,29 +6,26 @@ use serde::{Deserialize, Serialize};
 use status::Reason;
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 
-use super::Known;
+use super::description::{ErrorDescription, Known};
 use super::edit_command::EditCommand;
 
-/// Every version has this in its reply for an unknown key. Commands recognize Quorate by it, through any load balancer.
+/// Text that every version includes in its reply for an unknown key. The CLI looks for it to tell
+/// Quorate from other signers, even through a load balancer.
 pub const UNKNOWN_KEY_MARK: &str = "`quorate key";
 
 /// A decision not to sign, and the request that it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
-    /// The key that was to sign.
     pub key: PublicKeyHash,
-    /// What it was to sign, if that is a consensus message.
+    /// Set if the request was decoded as a consensus message.
     pub consensus: Option<(ChainId, Kind, LevelRound)>,
-    /// The reason.
     pub refusal: Refusal,
 }
 
 impl Refused {
-    /// Returns the status, the label for logs and metrics, and the text for the baker's log.
-    ///
-    /// Octez does not repeat a request after any of these statuses.
-    pub(super) fn describe(&self, known: Known<'_>) -> (StatusCode, Reason, String) {
-        let (status, label) = match &self.refusal {
+    pub(super) fn describe(&self, known: Known<'_>) -> ErrorDescription {
+        // A refusal is final, and Octez retries none of these statuses.
+        let (status, reason) = match &self.refusal {
             Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, Reason::Malformed),
             Refusal::UnknownKey => (StatusCode::NOT_FOUND, Reason::UnknownKey),
             Refusal::VersionNotSupported { .. } => {
@@ -61,7 +58,7 @@ impl Refused {
             Refusal::TooFarAhead { .. } => (StatusCode::CONFLICT, Reason::TooFarAhead),
             Refusal::AboveHead { .. } => (StatusCode::CONFLICT, Reason::AboveHead),
             Refusal::NeverGranted { .. } => (StatusCode::CONFLICT, Reason::NeverGranted),
-            // Only commands of operators are refused for these reasons.
+            // Only operator commands are refused for these reasons.
             Refusal::Generation { .. }
             | Refusal::AlreadyEnrolled
             | Refusal::ImportIntoEnabled
@@ -75,42 +72,53 @@ impl Refused {
             | Refusal::ClusterSize { .. }
             | Refusal::FormatNotAgreed { .. } => (StatusCode::CONFLICT, Reason::CommandRefused),
         };
-        (status, label, self.text(known))
+
+        ErrorDescription {
+            status,
+            reason,
+            text: self.text(known),
+        }
     }
 
-    /// Returns the text. It starts with octez-signer's own words if it has some, since bakers look for them.
+    /// Explains the refusal and how to resolve it.
+    ///
+    /// Where octez-signer has an equivalent error, the text must start with the same words, because
+    /// operators and their tools search for them.
     #[expect(
-        clippy::too_many_lines,
         clippy::wildcard_enum_match_arm,
-        reason = "one row for each refusal that says more than its own text"
+        reason = "the remaining refusals need nothing beyond their `Display` text"
     )]
     pub fn text(&self, known: Known<'_>) -> String {
         let key = self.key;
         let edit = EditCommand {
             key,
-            enrolled: known.enrolled,
+            policy: known.enrolled.map(|enrolled| &enrolled.policy),
         };
-        let (chain, kind) = self.consensus.map_or_else(
-            || ("this chain".to_owned(), "message"),
-            |(chain, kind, _)| (chain.to_string(), kind.name()),
-        );
+        let (chain, kind) = match self.consensus {
+            Some((chain, kind, _)) => (chain.to_string(), kind.name()),
+            None => ("this chain".to_owned(), "message"),
+        };
+
         match &self.refusal {
             Refusal::Malformed { reason } => reason.clone(),
             Refusal::UnknownKey => format!(
                 "no keys for the source contract {key}: it is not enrolled; see {UNKNOWN_KEY_MARK} \
                  list`, or enroll it with `quorate key enroll`"
             ),
-            Refusal::VersionNotSupported { version } => format!(
-                "signature version {version} is not supported for {key}: tz4 needs version 2 or 3; {}",
-                match version {
+            Refusal::VersionNotSupported { version } => {
+                let advice = match version {
                     0 | 1 => "use an Octez release for protocol 023 or later",
                     2.. => "install a newer version of Quorate",
-                }
-            ),
+                };
+                format!(
+                    "signature version {version} is not supported for {key}: tz4 needs version 2 \
+                     or 3; {advice}"
+                )
+            }
             Refusal::NotAuthenticated if known.proves => format!(
-                "missing authentication signature field: octez-client sends none for a proof of possession. Run \
-                 `quorate key prove-possession {key}` on a node, and pass its output to octez-client with \
-                 --consensus-key-pop or --companion-key-pop"
+                "missing authentication signature field: octez-client sends none for a proof of \
+                 possession. Run `quorate key prove-possession {key}` on a node, and pass its \
+                 output to octez-client with --consensus-key-pop or --companion-key-pop"
             ),
             Refusal::NotAuthenticated => format!(
                 "missing authentication signature field: key {key} accepts only requests \
@@ -120,38 +128,38 @@ impl Refused {
             Refusal::BadAuthentication => format!(
                 "invalid authentication signature: not by an authorized key of {key}, or not \
                  for this message; add a key with {}",
-                edit.authorized_key()
+                edit.add_authorized_key()
             ),
             Refusal::NotFromBaker => format!(
-                "invalid authentication signature: key {key} is shared, and signs only for the keys that each \
-                 node trusts; run `quorate key check`"
+                "invalid authentication signature: key {key} is shared, and signs only for the \
+                 keys that each node trusts; run `quorate key check`"
             ),
             Refusal::SharedKey => format!(
-                "not allowed: key {key} is shared, and signs only blocks, preattestations and attestations; sign \
-                 operations with your manager key"
+                "not allowed: key {key} is shared, and signs only blocks, preattestations and \
+                 attestations; sign operations with your manager key"
             ),
             Refusal::NoAuthorizedKeys => format!(
                 "key {key} has no authorized keys, so it is not served over plain HTTP; add \
                  one with {}, or configure `[signer.tls]`",
-                edit.authorized_key()
+                edit.add_authorized_key()
             ),
             Refusal::Disabled => format!(
                 "key {key} is disabled; run `quorate key enable {key}` to sign with it again"
             ),
             Refusal::ChainNotAllowed { chain } => format!(
-                "chain {chain} not allowed for key {key}; allow it, from a level above all that were \
-                 signed there, with {}",
-                edit.chain(*chain)
+                "chain {chain} not allowed for key {key}; allow it, from a level above all that \
+                 were signed there, with {}",
+                edit.allow_chain(*chain)
             ),
             Refusal::NoFirstLevel { chain } => format!(
                 "chain {chain} not allowed for key {key}: it has no first level; set the first \
                  level that the key may sign with {}",
-                edit.chain(*chain)
+                edit.allow_chain(*chain)
             ),
             Refusal::TooManyChains { limit } => format!(
                 "chain not allowed for key {key}: it has watermarks on {limit} chains already, \
                  the maximum; list the chains that it needs with {}",
-                edit.with("--chain CHAIN=LEVEL")
+                edit.with_options("--chain CHAIN=LEVEL")
             ),
             Refusal::KindNotAllowed { kind } => {
                 let magic_byte = match kind {
@@ -162,23 +170,23 @@ impl Refused {
                 format!(
                     "magic byte {magic_byte} not allowed: key {key} may not sign {kind}s; \
                      allow it with {}",
-                    edit.kind(*kind)
+                    edit.allow_kind(*kind)
                 )
             }
             Refusal::CompanionKey => format!(
                 "not allowed: {key} is a companion key and signs only tz4 attestations; change \
                  its role with {}",
-                edit.with("--role consensus")
+                edit.with_options("--role consensus")
             ),
             Refusal::OperationNotAllowed { name } => format!(
                 "magic byte 0x03 not allowed: key {key} may not sign {name} operations; allow \
                  it with {}",
-                edit.operation(*name)
+                edit.allow_operation(*name)
             ),
             Refusal::BallotNotAllowed { ballot } => format!(
                 "magic byte 0x03 not allowed: key {key} may not cast a {ballot} ballot; allow \
                  it with {}",
-                edit.ballot(*ballot)
+                edit.allow_ballot(*ballot)
             ),
             Refusal::NotBlsKey => {
                 format!("Request to prove possession is not allowed: key {key} is not a BLS key")
@@ -187,8 +195,9 @@ impl Refused {
                 requested,
                 first_level,
             } => format!(
-                "{kind} level {} below high watermark {first_level}: key {key} signs on {chain} from \
-                 level {first_level} on, since another signer may have signed below; wait for that level",
+                "{kind} level {} below high watermark {first_level}: key {key} signs on {chain} \
+                 from level {first_level} on, since another signer may have signed below; wait for \
+                 that level",
                 requested.level
             ),
             Refusal::BelowWatermark {
@@ -207,39 +216,35 @@ impl Refused {
                  being signed",
                 not_above(kind, *requested, *watermark)
             ),
-            Refusal::Conflict { level_round } => format!(
-                "{kind} level {} and round {} already signed with different data for key {key} \
-                 on {chain}; another baker uses this key, or this one {}{}",
-                level_round.level,
-                level_round.round,
-                match known.is_shared {
-                    true =>
-                        "has lost its files. With a shared key, one hacked node can now sign both; see `quorate check`",
-                    false => "restarted and built a new message",
-                },
-                match known.client.is_known() {
-                    true => format!(". This request came from {}", known.client),
-                    false => String::new(),
-                }
+            Refusal::Conflict {
+                level_round: LevelRound { level, round },
+            } => format!(
+                "{kind} level {level} and round {round} already signed with different data for key \
+                 {key} on {chain}; {}",
+                explain_conflict(known)
             ),
             Refusal::OtherBaker {
                 level_round: LevelRound { level, round },
-                is_same_round,
+                is_same_round: true,
             } => format!(
-                "{kind} level {level} and round {round} of key {key} {}",
-                match is_same_round {
-                    true => "went to your other baker; nothing to do",
-                    false =>
-                        "is too late: your other baker is further; if this repeats, check this baker's octez-node",
-                }
+                "{kind} level {level} and round {round} of key {key} went to your other baker; \
+                 nothing to do"
+            ),
+            Refusal::OtherBaker {
+                level_round: LevelRound { level, round },
+                is_same_round: false,
+            } => format!(
+                "{kind} level {level} and round {round} of key {key} is too late: your other baker \
+                 is further; if this repeats, check this baker's octez-node"
             ),
             Refusal::WaitsForBaker {
                 level_round: LevelRound { level, round },
                 baker,
             } => format!(
-                "{kind} level {level} and round {round} of key {key} waits for baker {baker}, which may be locked, \
-                 and gets it if it asks too. Only if that one cannot be started and the chain stands still, remove it with {}",
-                edit.without_baker(*baker)
+                "{kind} level {level} and round {round} of key {key} waits for baker {baker}, \
+                 which may be locked, and gets it if it asks too. Only if that one cannot be \
+                 started and the chain stands still, remove it with {}",
+                edit.remove_authorized_key(*baker)
             ),
             Refusal::Closed { level_round } => format!(
                 "{} for key {key} on {chain}: this level and round are closed, another signer \
@@ -251,18 +256,34 @@ impl Refused {
                 watermark,
                 limit,
             } => format!(
-                "{kind} level {} too far above high watermark {watermark} for key {key} on {chain}: \
-                 at most {limit} levels at a time; if the chain really is there, see `quorate \
-                 watermarks raise --help`",
+                "{kind} level {} too far above high watermark {watermark} for key {key} on \
+                 {chain}: at most {limit} levels at a time; if the chain really is there, see \
+                 `quorate watermarks raise --help`",
                 requested.level
             ),
             Refusal::AboveHead { requested, head } => format!(
-                "{kind} level {} is far above the head of {chain}, {head}, so key {key} does not sign it; check \
-                 your baker, and `octez_node` in node.toml",
+                "{kind} level {} is far above the head of {chain}, {head}, so key {key} does not \
+                 sign it; check your baker, and `octez_node` in node.toml",
                 requested.level
             ),
             _ => format!("key {key}: {}", self.refusal),
         }
+    }
+}
+
+/// Lists the likely causes of two different messages for the same level and round.
+fn explain_conflict(known: Known<'_>) -> String {
+    let causes = if known.is_shared {
+        "another baker uses this key, or this one has lost its files. With a shared key, one \
+         hacked node can now sign both; see `quorate check`"
+    } else {
+        "another baker uses this key, or this one restarted and built a new message"
+    };
+
+    if known.client.is_known() {
+        format!("{causes}. This request came from {}", known.client)
+    } else {
+        causes.to_owned()
     }
 }
 

@@ -1,12 +1,13 @@
-//! Who gets a signature, and for what.
+//! Tests message validation, request authentication and key policies through the sign path.
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_message_is_refused() {
-    let (world, signer) = cluster(1, Curve::Ed25519).await;
+    let (world, signer) = start_cluster(1, Curve::Ed25519).await;
     let mut longer = attestation(10, 1);
     longer.push(0);
+
     for bytes in [
         longer,
         vec![0x04, 1],
@@ -14,29 +15,32 @@ async fn an_undecodable_message_is_refused() {
         vec![0xff; 50],
         Vec::new(),
     ] {
-        let reply = world.ask(1, sign_request(&signer.key(), bytes)).await;
+        let reply = world.send(1, sign_request(&signer.key(), bytes)).await;
         assert_eq!(reply.http().status(), 400, "{reply:?}");
     }
+
     assert_eq!(signer.signed(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn unknown_keys_and_plain_http_are_refused() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
     let stranger = TestSigner::deterministic(Curve::Ed25519).key();
+
     for node in 1..=3 {
         let reply = world
-            .ask(node, sign_request(&stranger, attestation(10, 1)))
+            .send(node, sign_request(&stranger, attestation(10, 1)))
             .await;
         assert_eq!(refusal(&reply), Refusal::UnknownKey);
         assert_eq!(reply.http().status(), 404);
     }
+
     let mut plain = sign_request(&signer.key(), attestation(10, 1));
     let SignerRequest::Sign(sign) = &mut plain else {
         panic!()
     };
     sign.authorized_only = true;
-    let reply = world.ask(2, plain).await;
+    let reply = world.send(2, plain).await;
     assert_eq!(
         (reply.http().status().as_u16(), reply.reason()),
         (403, Some("plain_http"))
@@ -56,55 +60,41 @@ async fn only_authorized_clients_get_a_signature() {
         .await;
 
     let message = attestation(10, 1);
-    let authenticated = |by: &tezos::SecretKey, over: &[u8]| {
-        let signed = tezos::authentication::authentication_message(&signer.key().hash(), over);
+    let authenticated = |client: &tezos::SecretKey, bytes: &[u8]| {
+        let signed = tezos::authentication::authentication_message(&signer.key().hash(), bytes);
         let SignerRequest::Sign(mut sign) = sign_request(&signer.key(), message.clone()) else {
             panic!()
         };
-        sign.authentication = Some(by.sign(&signed).to_string());
+        sign.authentication = Some(client.sign(&signed).to_string());
         sign.authorized_only = true;
         SignerRequest::Sign(sign)
     };
-    let status = |reply: Reply| reply.http().status().as_u16();
-    assert_eq!(
-        status(
-            world
-                .ask(1, sign_request(&signer.key(), message.clone()))
-                .await
-        ),
-        401
-    );
+
     let stranger = tezos::SecretKey::generate(Curve::Secp256k1).unwrap();
-    assert_eq!(
-        status(world.ask(2, authenticated(&stranger, &message)).await),
-        403
-    );
-    assert_eq!(
-        status(
-            world
-                .ask(3, authenticated(&client, &attestation(11, 1)))
-                .await
-        ),
-        403
-    );
+    for (node, request, status) in [
+        (1, sign_request(&signer.key(), message.clone()), 401),
+        (2, authenticated(&stranger, &message), 403),
+        (3, authenticated(&client, &attestation(11, 1)), 403),
+    ] {
+        assert_eq!(world.send(node, request).await.http().status(), status);
+    }
+
     assert_eq!(signer.signed(), 0);
-    assert_eq!(
-        status(world.ask(2, authenticated(&client, &message)).await),
-        200
-    );
+
+    let reply = world.send(2, authenticated(&client, &message)).await;
+    assert_eq!(reply.http().status(), 200);
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_node_refuses_a_disabled_key() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
     let key = signer.key().hash();
     world
         .command(OperatorCommand::Disable { key, generation: 1 })
         .await;
+
     for node in 1..=3 {
-        let reply = world
-            .ask(node, sign_request(&signer.key(), attestation(10, 1)))
-            .await;
+        let reply = world.sign(node, &signer, attestation(10, 1)).await;
         assert_eq!(refusal(&reply), Refusal::Disabled);
         assert_eq!(reply.http().status(), 409);
     }
@@ -129,17 +119,19 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
             authorized_only,
         })
     };
-    let Reply::Proven { proof } = world.ask(follower, prove(&bls.key(), false)).await else {
+
+    let Reply::Proven { proof } = world.send(follower, prove(&bls.key(), false)).await else {
         panic!("no proof")
     };
     let possession = tezos::possession::ProofOfPossession::new(&bls.key(), None).unwrap();
     let message = possession.bytes();
     bls.key().verify_possession(message, &proof).unwrap();
+
     for (key, authorized_only, reason) in
         [(&other, false, "not_bls_key"), (&bls, true, "plain_http")]
     {
         let reply = world
-            .ask(follower, prove(&key.key(), authorized_only))
+            .send(follower, prove(&key.key(), authorized_only))
             .await;
         assert_eq!(
             (reply.http().status().as_u16(), reply.reason()),
@@ -162,13 +154,14 @@ async fn a_follower_forwards_the_authentication_of_a_proof() {
 
     let key = bls.key().hash();
     let signed = tezos::authentication::possession_authentication_message(&key, None);
+
     for (authentication, status) in [(None, 401), (Some(client.sign(&signed).to_string()), 200)] {
-        let ask = SignerRequest::Prove(ProveRequest {
+        let request = SignerRequest::Prove(ProveRequest {
             key,
             bls_pk: None,
             requester: Requester::Client { authentication },
             authorized_only: true,
         });
-        assert_eq!(world.ask(follower, ask).await.http().status(), status);
+        assert_eq!(world.send(follower, request).await.http().status(), status);
     }
 }

@@ -1,4 +1,4 @@
-//! Grants and permits: when a node gets one, and which signatures it may release with it.
+//! Tests when a node obtains a grant or a permit, and which signatures it can then release.
 
 use futures_util::future::select_all;
 use raft_store::replica::{CommitError, Grant, Permit, Released, Signed};
@@ -8,7 +8,7 @@ use super::*;
 use crate::keys::memory::MemorySigner;
 use crate::keys::{SignError, Signer as _};
 
-fn soon() -> Instant {
+fn deadline() -> Instant {
     world::deadline_in_secs(5)
 }
 
@@ -32,7 +32,7 @@ fn noop() -> Vec<u8> {
     bytes
 }
 
-/// Returns what the policy decides on a node that has the key.
+/// Evaluates the key's policy against the replica's state.
 fn allow(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> PolicyDecision {
     let request = policy::Request {
         key: key.hash(),
@@ -46,14 +46,14 @@ fn allow(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> PolicyDecision {
 
 fn allowed_consensus(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> AllowedConsensus {
     let PolicyDecision::Consensus(allowed) = allow(replica, key, bytes) else {
-        panic!("no allowed consensus message")
+        panic!("expected an allowed consensus message")
     };
     allowed
 }
 
 fn allowed_other(decision: PolicyDecision) -> AllowedOther {
     let PolicyDecision::Other(allowed) = decision else {
-        panic!("no other allowed message")
+        panic!("expected an allowed operation or proof")
     };
     allowed
 }
@@ -64,7 +64,7 @@ async fn advance(
     bytes: Vec<u8>,
 ) -> Result<GrantDecision, CommitError> {
     let allowed = allowed_consensus(replica, key, bytes);
-    replica.advance(allowed, soon()).await
+    replica.advance(allowed, deadline()).await
 }
 
 async fn grant(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> Grant {
@@ -75,14 +75,14 @@ async fn grant(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> Grant {
 }
 
 async fn permit(replica: &Replica, allowed: PolicyDecision) -> Permit {
-    match replica.permit(allowed_other(allowed), soon()).await {
+    match replica.permit(allowed_other(allowed), deadline()).await {
         Ok(PermitDecision::Permit(permit)) => permit,
         other => panic!("{other:?}"),
     }
 }
 
 async fn release(replica: &Replica, signed: Signed) -> Released {
-    match replica.release(signed, soon()).await {
+    match replica.release(signed, deadline()).await {
         Ok(ReleaseDecision::Released(released)) => released,
         other => panic!("{other:?}"),
     }
@@ -91,12 +91,15 @@ async fn release(replica: &Replica, signed: Signed) -> Released {
 #[tokio::test(start_paused = true)]
 async fn a_grant_owns_its_message_and_yields_one_signature() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Deterministic).await;
-    let (replica, key) = (world.nodes[&1].path.replica(), secret.public_key());
+    let replica = world.nodes[&1].path.replica();
+    let key = secret.public_key();
     let message = attestation(10, 1);
+
     let grant = grant(replica, key, message.clone()).await;
     let entry = grant.entry();
     assert_eq!((grant.message(), grant.key()), (message.as_slice(), key));
     assert_eq!(grant.signature_mode(), SignatureMode::Deterministic);
+
     let signature = secret.sign(&message);
     let signed = grant.into_signed(signature.clone()).unwrap();
     let released = release(replica, signed).await;
@@ -110,8 +113,10 @@ async fn a_grant_owns_its_message_and_yields_one_signature() {
 async fn only_the_granted_message_is_granted_again() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Deterministic).await;
     let leader = world.leader().await;
-    let (replica, key) = (world.nodes[&leader].path.replica(), secret.public_key());
+    let replica = world.nodes[&leader].path.replica();
+    let key = secret.public_key();
     drop(grant(replica, key, attestation(10, 1)).await);
+
     let level_round = LevelRound::new(Level::new(10).unwrap(), Round::ZERO);
     match advance(replica, key, attestation(10, 2)).await {
         Ok(GrantDecision::Refused(refusal)) => {
@@ -125,10 +130,12 @@ async fn only_the_granted_message_is_granted_again() {
 #[tokio::test(start_paused = true)]
 async fn a_wrong_signature_is_refused_r29() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Deterministic).await;
-    let (replica, key) = (world.nodes[&1].path.replica(), secret.public_key());
+    let replica = world.nodes[&1].path.replica();
+    let key = secret.public_key();
     let message = attestation(10, 1);
-    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
-    for wrong in [stranger.sign(&message), secret.sign(&attestation(10, 2))] {
+    let other_key = SecretKey::generate(Curve::Ed25519).unwrap();
+
+    for wrong in [other_key.sign(&message), secret.sign(&attestation(10, 2))] {
         let grant = grant(replica, key, message.clone()).await;
         assert_eq!(grant.into_signed(wrong).unwrap_err().key, key.hash());
     }
@@ -139,7 +146,9 @@ async fn a_wrong_signature_is_refused_r29() {
 async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Recorded).await;
     let leader = world.leader().await;
-    let (replica, key) = (world.nodes[&leader].path.replica(), secret.public_key());
+    let replica = world.nodes[&leader].path.replica();
+    let key = secret.public_key();
+
     let granted = grant(replica, key, attestation(10, 1)).await;
     let next = allowed_consensus(replica, key, attestation(11, 1));
     let operation = allowed_other(allow(replica, key, noop()));
@@ -148,19 +157,22 @@ async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
         generation: 1,
     };
     world.command(disable).await;
+
     let signature = secret.sign(granted.message());
     let signed = granted.into_signed(signature).unwrap();
-    let released = replica.release(signed, soon()).await.unwrap();
+    let released = replica.release(signed, deadline()).await.unwrap();
     assert!(
         matches!(released, ReleaseDecision::Refused(Refusal::Disabled)),
         "{released:?}"
     );
-    let granted = replica.advance(next, soon()).await.unwrap();
+
+    let granted = replica.advance(next, deadline()).await.unwrap();
     assert!(
         matches!(granted, GrantDecision::Refused(Refusal::Disabled)),
         "{granted:?}"
     );
-    let permitted = replica.permit(operation, soon()).await.unwrap();
+
+    let permitted = replica.permit(operation, deadline()).await.unwrap();
     assert!(
         matches!(permitted, PermitDecision::Refused(Refusal::Disabled)),
         "{permitted:?}"
@@ -170,15 +182,19 @@ async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
 #[tokio::test(start_paused = true)]
 async fn a_permit_needs_a_signature_by_the_enrolled_key() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Recorded).await;
-    let (replica, key) = (world.nodes[&1].path.replica(), secret.public_key());
+    let replica = world.nodes[&1].path.replica();
+    let key = secret.public_key();
+
     let first = permit(replica, allow(replica, key, noop())).await;
     assert_eq!((first.message(), first.is_possession()), (&*noop(), false));
+
     let signature = secret.sign(first.message());
     let released = first.into_released(signature.clone()).unwrap();
     assert_eq!(released.signature(), &signature);
+
     let second = permit(replica, allow(replica, key, noop())).await;
-    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
-    second.into_released(stranger.sign(&noop())).unwrap_err();
+    let other_key = SecretKey::generate(Curve::Ed25519).unwrap();
+    second.into_released(other_key.sign(&noop())).unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]
@@ -193,26 +209,32 @@ async fn an_ordinary_signature_is_rejected_as_a_proof_of_possession() {
     };
     let allow = || policy::allow_possession(&replica.state(), &request);
     let allowed = allow();
+
     let proof = permit(replica, allowed).await;
     assert!(proof.is_possession());
+
     let signature = secret.prove_possession(proof.message()).unwrap();
     let released = proof.into_released(signature.clone()).unwrap();
     assert_eq!(released.signature(), &signature);
+
     let allowed = allow();
     let proof = permit(replica, allowed).await;
     let ordinary = secret.sign(proof.message());
     proof.into_released(ordinary).unwrap_err();
 }
 
-/// So an operator learns that no request from before a command is still in progress.
+/// This lets an operator's command wait until every earlier request has finished.
 #[tokio::test(start_paused = true)]
 async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
     let (world, secret) = start(1, Curve::Ed25519, SignatureMode::Recorded).await;
-    let (replica, key) = (world.nodes[&1].path.replica(), secret.public_key());
+    let replica = world.nodes[&1].path.replica();
+    let key = secret.public_key();
     assert_eq!(replica.outstanding(), None);
+
     let grant = grant(replica, key, attestation(10, 1)).await;
     let index = grant.entry().index;
     assert_eq!(replica.outstanding(), Some(index));
+
     let key = key.hash();
     for command in [
         OperatorCommand::Disable { key, generation: 1 },
@@ -220,15 +242,18 @@ async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
     ] {
         world.command(command).await;
     }
+
     let signature = secret.sign(grant.message());
     let signed = grant.into_signed(signature).unwrap();
     assert_eq!(replica.outstanding(), Some(index), "signed, not released");
+
     let released = release(replica, signed).await;
     assert!(
         released.entry().index > index,
         "recorded after the commands"
     );
     assert_eq!(replica.outstanding(), Some(index), "released, not sent");
+
     drop(released);
     assert_eq!(replica.outstanding(), None);
 }
@@ -239,14 +264,16 @@ async fn an_uncommitted_request_is_outstanding() {
     let node = &world.nodes[&1];
     let replica = node.path.replica();
     let applied = replica.state().applied().unwrap().index;
+
     node.disk.hold_syncs(true);
-    let asked = advance(replica, secret.public_key(), attestation(10, 1));
+    let pending = advance(replica, secret.public_key(), attestation(10, 1));
     let waiting = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert_eq!(replica.outstanding(), Some(applied + 1));
+
         node.disk.hold_syncs(false);
     };
-    let (decision, ()) = tokio::join!(asked, waiting);
+    let (decision, ()) = tokio::join!(pending, waiting);
     drop(decision.unwrap());
     assert_eq!(replica.outstanding(), None);
 }
@@ -255,10 +282,14 @@ async fn an_uncommitted_request_is_outstanding() {
 async fn a_follower_names_the_leader_and_decides_nothing_r20() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Deterministic).await;
     let leader = world.leader().await;
+
     for (_, node) in world.nodes.iter().filter(|(id, _)| **id != leader) {
-        let asked = advance(node.path.replica(), secret.public_key(), attestation(10, 1));
+        let pending = advance(node.path.replica(), secret.public_key(), attestation(10, 1));
         let leader = Some(leader);
-        assert_eq!(asked.await.unwrap_err(), CommitError::NotLeader { leader });
+        assert_eq!(
+            pending.await.unwrap_err(),
+            CommitError::NotLeader { leader }
+        );
     }
 }
 
@@ -266,19 +297,34 @@ async fn a_follower_names_the_leader_and_decides_nothing_r20() {
 async fn a_commit_timeout_never_allows_two_conflicting_grants_r15() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Deterministic).await;
     let leader = world.leader().await;
-    let (replica, key) = (world.nodes[&leader].path.replica(), secret.public_key());
+    let replica = world.nodes[&leader].path.replica();
+    let key = secret.public_key();
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
+
     // The leader still holds its lease, so it appends the entry.
-    followers.iter().for_each(|node| world.cut(*node));
-    let within = || Instant::now() + Duration::from_millis(300);
+    for node in &followers {
+        world.cut(*node);
+    }
+    let short_deadline = || Instant::now() + Duration::from_millis(300);
     let allowed = allowed_consensus(replica, key, attestation(10, 1));
-    let error = replica.advance(allowed, within()).await.unwrap_err();
+    let error = replica
+        .advance(allowed, short_deadline())
+        .await
+        .unwrap_err();
     assert_eq!(error, CommitError::TimedOut);
     assert_eq!(replica.outstanding(), None);
+
     let allowed = allowed_consensus(replica, key, attestation(10, 2));
-    let error = replica.advance(allowed, within()).await.unwrap_err();
+    let error = replica
+        .advance(allowed, short_deadline())
+        .await
+        .unwrap_err();
     assert!(!matches!(error, CommitError::Stopped { .. }), "{error:?}");
-    followers.iter().for_each(|node| world.reconnect(*node));
+
+    for node in &followers {
+        world.reconnect(*node);
+    }
+
     // At most one of the two was committed, and only that one is ever granted.
     let mut granted = 0;
     for payload in [2, 1] {
@@ -290,6 +336,7 @@ async fn a_commit_timeout_never_allows_two_conflicting_grants_r15() {
             other => panic!("{other:?}"),
         }
     }
+
     assert_eq!(granted, 1);
 }
 
@@ -297,16 +344,20 @@ async fn a_commit_timeout_never_allows_two_conflicting_grants_r15() {
 async fn a_request_waits_until_the_new_leader_can_commit() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Deterministic).await;
     let old = world.leader().await;
+
     world.cut(old);
     // Each remaining node asks as soon as it becomes the leader.
-    let others = world.nodes.iter().filter(|(id, _)| **id != old);
-    let asked = others.map(|(_, node)| {
-        Box::pin(async {
-            node.node.sees(|view| view.is_leader).await;
-            advance(node.path.replica(), secret.public_key(), attestation(10, 1)).await
-        })
-    });
-    let (decision, _, _) = select_all(asked).await;
+    let pending = world
+        .nodes
+        .iter()
+        .filter(|(id, _)| **id != old)
+        .map(|(_, node)| {
+            Box::pin(async {
+                node.node.sees(|view| view.is_leader).await;
+                advance(node.path.replica(), secret.public_key(), attestation(10, 1)).await
+            })
+        });
+    let (decision, _, _) = select_all(pending).await;
     assert!(
         matches!(decision, Ok(GrantDecision::Grant(_))),
         "{decision:?}"
@@ -333,12 +384,14 @@ async fn a_key_in_memory_signs_only_if_both_copies_match_the_enrolled_key() {
 
         let corrupted = signer.with_copy(SecretKey::generate(curve).unwrap());
         let other_key = MemorySigner::new(SecretKey::generate(curve).unwrap()).unwrap();
+
         for signer in [corrupted, other_key] {
             let result = signer
                 .sign(grant(replica, &key, message.clone()).await)
                 .await;
             assert_eq!(result.unwrap_err(), SignError::wrong_signature());
         }
+
         assert_eq!(replica.outstanding(), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The line that the log gets for each decision.
+//! Tests the log line that is written for each decision.
 
 use std::io;
 use std::sync::Mutex;
@@ -39,7 +39,7 @@ fn logged_fields(context: &RequestContext<'_>, reply: &Reply) -> serde_json::Val
         .with_writer(lines.clone());
     let subscriber = tracing_subscriber::registry().with(layer);
     tracing::subscriber::with_default(subscriber, || {
-        context.log(reply, 2);
+        decision_log::write(context, reply, 2);
     });
     let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
     assert_eq!(text.lines().count(), 1, "{text}");
@@ -94,6 +94,7 @@ fn refusals_and_failures_are_logged_with_their_reason() {
     let request = sign_request(&key, attestation(10, 1));
     let mut context = RequestContext::new(&request, Origin::default(), Instant::now());
     context.is_finished = true;
+
     for (reply, outcome, reason) in [
         (context.refuse(Refusal::Disabled), "refused", "disabled"),
         (Failed::TimedOut.into(), "failed", "timeout"),

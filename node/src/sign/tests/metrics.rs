@@ -1,37 +1,27 @@
-//! What the metrics show of requests and keys.
+//! Tests the metrics for requests and watermarks.
 
 use super::*;
+use crate::cluster::{Ticker, View};
+use crate::ops::health;
 
 #[tokio::test(start_paused = true)]
 async fn every_reply_is_counted_by_its_result_r45() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
-    let (leader, follower) = (world.leader().await, world.follower().await);
-    signature(
-        &world
-            .ask(follower, sign_request(&signer.key(), attestation(10, 1)))
-            .await,
-    );
-    signature(
-        &world
-            .ask(leader, sign_request(&signer.key(), attestation(10, 1)))
-            .await,
-    );
-    refusal(
-        &world
-            .ask(leader, sign_request(&signer.key(), attestation(10, 2)))
-            .await,
-    );
-    refusal(
-        &world
-            .ask(follower, sign_request(&signer.key(), attestation(10, 3)))
-            .await,
-    );
-    (1..=3).for_each(|node| world.cut(node));
-    world
-        .ask(follower, sign_request(&signer.key(), attestation(11, 1)))
-        .await;
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
+    let leader = world.leader().await;
+    let follower = world.follower().await;
 
-    let of = |node: u64| world.nodes[&node].metrics.text().unwrap();
+    assert_signed(&world.sign(follower, &signer, attestation(10, 1)).await);
+    assert_signed(&world.sign(leader, &signer, attestation(10, 1)).await);
+
+    refusal(&world.sign(leader, &signer, attestation(10, 2)).await);
+    refusal(&world.sign(follower, &signer, attestation(10, 3)).await);
+
+    for node in 1..=3 {
+        world.cut(node);
+    }
+    world.sign(follower, &signer, attestation(11, 1)).await;
+
+    let scrape = |node: u64| world.nodes[&node].metrics.text().unwrap();
     for (node, line) in [
         (
             leader,
@@ -57,60 +47,70 @@ async fn every_reply_is_counted_by_its_result_r45() {
         (follower, r#"quorate_failures_total{reason="no_leader"} 1"#),
     ] {
         assert!(
-            of(node).lines().any(|found| found == line),
+            scrape(node).lines().any(|found| found == line),
             "{line}\n{}",
-            of(node)
+            scrape(node)
         );
     }
+
     assert!(
-        of(follower).contains("quorate_refusals_total{reason=\"conflict\"} 0\n"),
-        "the leader counted them"
+        scrape(follower).contains("quorate_refusals_total{reason=\"conflict\"} 0\n"),
+        "the leader total them"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_retried_during_an_hsm_restart_is_counted_once_r45() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
-    let (leader, follower) = (world.leader().await, world.follower().await);
-    let counted = |text: &str| {
-        let texts = world
-            .nodes
-            .values()
-            .map(|node| node.metrics.text().unwrap());
-        let lines = texts.flat_map(|all| all.lines().map(str::to_owned).collect::<Vec<_>>());
-        let counts = lines.filter_map(|line| {
-            let (series, count) = line.rsplit_once(' ')?;
-            series.contains(text).then(|| count.parse::<u64>().unwrap())
-        });
-        counts.sum::<u64>()
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
+    let leader = world.leader().await;
+    let follower = world.follower().await;
+
+    // Sums the matching series across all nodes.
+    let total = |pattern: &str| {
+        let mut sum = 0;
+
+        for node in world.nodes.values() {
+            for line in node.metrics.text().unwrap().lines() {
+                if let Some((series, count)) = line.rsplit_once(' ')
+                    && series.contains(pattern)
+                {
+                    sum += count.parse::<u64>().unwrap();
+                }
+            }
+        }
+
+        sum
     };
+
     for (failures, level, node) in [(1, 10, leader), (2, 11, follower)] {
-        let asked = || world.ask(node, sign_request(&signer.key(), attestation(level, 1)));
-        let tries = signer.signed();
-        signer.restart(true);
-        assert_eq!(asked().await.reason(), Some("cannot_sign"));
-        assert!(signer.signed() > tries + 1, "it was not tried again");
-        assert_eq!(counted("failures_total{"), failures);
-        let back = async {
+        let send = || world.sign(node, &signer, attestation(level, 1));
+        let attempts = signer.signed();
+        signer.set_restarting(true);
+        assert_eq!(send().await.reason(), Some("cannot_sign"));
+        assert!(
+            signer.signed() > attempts + 1,
+            "the request was not retried"
+        );
+        assert_eq!(total("failures_total{"), failures);
+
+        let recover = async {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            signer.restart(false);
+            signer.set_restarting(false);
         };
-        signature(&tokio::join!(asked(), back).0);
-        assert_eq!(counted("failures_total{"), failures);
+        assert_signed(&tokio::join!(send(), recover).0);
+        assert_eq!(total("failures_total{"), failures);
     }
-    assert_eq!(counted(r#"result="failed""#), 2);
+
+    assert_eq!(total(r#"result="failed""#), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_metrics_show_each_high_watermark() {
-    let (world, signer) = cluster(1, Curve::Ed25519).await;
-    signature(
-        &world
-            .ask(1, sign_request(&signer.key(), attestation(10, 1)))
-            .await,
-    );
-    let source: crate::ops::health::Source = Arc::new(|| crate::ops::health::Facts {
-        view: crate::cluster::View {
+    let (world, signer) = start_cluster(1, Curve::Ed25519).await;
+    assert_signed(&world.sign(1, &signer, attestation(10, 1)).await);
+
+    let source: health::Source = Arc::new(|| health::Facts {
+        view: View {
             me: Some(1),
             leader: Some(1),
             is_leader: true,
@@ -119,20 +119,18 @@ async fn the_metrics_show_each_high_watermark() {
         },
         ..Default::default()
     });
-    let monitor = crate::ops::health::Monitor::start(
-        source,
-        &Times::default(),
-        crate::cluster::Ticker::start(),
-    );
+    let monitor = health::Monitor::start(source, &Times::default(), Ticker::start());
     let node = &world.nodes[&1];
     let replica = node.path.replica().clone();
     node.metrics
-        .register_collector(crate::ops::health::ClusterMetrics::new(replica, monitor));
+        .register_collector(health::ClusterMetrics::new(replica, monitor));
     let text = node.metrics.text().unwrap();
     let short: String = signer.key().hash().to_string().chars().take(12).collect();
     let watermark = format!(
-        "quorate_watermark_level{{key=\"{short}\",chain=\"NetXdQprcVkpaWU\",kind=\"attestation\"}} 10"
+        "quorate_watermark_level{{key=\"{short}\",chain=\"NetXdQprcVkpaWU\",\
+         kind=\"attestation\"}} 10"
     );
+
     for line in [
         watermark.as_str(),
         "quorate_raft_is_leader 1",

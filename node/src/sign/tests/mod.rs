@@ -1,4 +1,4 @@
-//! Signing requests in a simulated cluster, in virtual time.
+//! Tests the sign path in a simulated cluster with virtual time.
 
 pub(crate) mod signer;
 pub(crate) mod world;
@@ -14,6 +14,7 @@ mod threshold;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rules::command::{OperatorCommand, Refusal};
 use rules::policy::{ProveRequest, Requester};
 use rules::state::SignatureMode;
@@ -27,16 +28,18 @@ use crate::request::reply::Failed;
 use signer::TestSigner;
 use world::World;
 
-/// Returns an attestation or preattestation for mainnet. Two with different `payload` conflict.
+/// Returns an attestation or preattestation for Mainnet. Two messages that differ only in `payload`
+/// conflict.
 pub(crate) fn vote(kind: Kind, level: u32, round: u32, payload: u8) -> Vec<u8> {
     let (magic, tag) = match kind {
         Kind::Preattestation => (0x12, 20),
         Kind::Attestation => (0x13, 21),
-        Kind::Block => panic!("a block is no vote"),
+        Kind::Block => panic!("a block is not a vote"),
     };
+
     let mut bytes = vec![magic, 0x7a, 0x06, 0xa7, 0x70];
-    bytes.extend([7; 32]);
-    bytes.extend([tag, 0, 5]);
+    bytes.extend([7; 32]); // branch
+    bytes.extend([tag, 0, 5]); // operation tag and slot
     bytes.extend(level.to_be_bytes());
     bytes.extend(round.to_be_bytes());
     bytes.extend([payload; 32]);
@@ -48,14 +51,18 @@ pub(crate) fn attestation(level: u32, payload: u8) -> Vec<u8> {
 }
 
 pub(crate) fn sign_request(key: &PublicKey, bytes: Vec<u8>) -> SignerRequest {
-    let (authentication, version) = (None, Some(3));
     SignerRequest::Sign(SignRequest {
         key: key.hash(),
         bytes,
-        authentication,
-        version,
+        authentication: None,
+        version: Some(3),
         authorized_only: false,
     })
+}
+
+#[track_caller]
+fn assert_signed(reply: &Reply) {
+    assert!(matches!(reply, Reply::Signed { .. }), "{reply:?}");
 }
 
 pub(crate) fn signature(reply: &Reply) -> Signature {
@@ -72,7 +79,7 @@ pub(crate) fn refusal(reply: &Reply) -> Refusal {
     refused.refusal.clone()
 }
 
-async fn cluster(count: u64, curve: Curve) -> (World, TestSigner) {
+async fn start_cluster(count: u64, curve: Curve) -> (World, TestSigner) {
     let signer = TestSigner::deterministic(curve);
     let world = World::start(count, &[signer.shared()]).await;
     world
@@ -83,15 +90,17 @@ async fn cluster(count: u64, curve: Curve) -> (World, TestSigner) {
 
 #[tokio::test(start_paused = true)]
 async fn every_node_returns_the_same_signature_p3() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
     let message = attestation(10, 1);
     let mut signatures = Vec::new();
+
     for node in [1, 2, 3, 1] {
         let reply = world
-            .ask(node, sign_request(&signer.key(), message.clone()))
+            .send(node, sign_request(&signer.key(), message.clone()))
             .await;
         signatures.push(signature(&reply));
     }
+
     signer.key().verify(&message, &signatures[0]).unwrap();
     assert!(signatures.iter().all(|other| *other == signatures[0]));
     assert_eq!(
@@ -103,69 +112,62 @@ async fn every_node_returns_the_same_signature_p3() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forwarded_refusal_stays_a_refusal_r21() {
-    let (world, signer) = cluster(3, Curve::P256).await;
+    let (world, signer) = start_cluster(3, Curve::P256).await;
     let follower = world.follower().await;
-    let key = signer.key();
-    signature(
-        &world
-            .ask(follower, sign_request(&key, attestation(10, 1)))
-            .await,
-    );
-    let conflict = world
-        .ask(follower, sign_request(&key, attestation(10, 2)))
-        .await;
+    assert_signed(&world.sign(follower, &signer, attestation(10, 1)).await);
+
+    let conflict = world.sign(follower, &signer, attestation(10, 2)).await;
     assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
-    let below = world
-        .ask(follower, sign_request(&key, attestation(9, 1)))
-        .await;
+
+    let below = world.sign(follower, &signer, attestation(9, 1)).await;
     assert!(matches!(refusal(&below), Refusal::BelowWatermark { .. }));
     assert_eq!(signer.signed(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_of_many_conflicting_messages_is_signed_r3() {
-    let (world, signer) = cluster(3, Curve::Secp256k1).await;
+    let (world, signer) = start_cluster(3, Curve::Secp256k1).await;
     for level in 10..20 {
-        let asked = (0..30_u8).map(|n| {
+        let pending = (0..30_u8).map(|n| {
             let request = sign_request(&signer.key(), attestation(level, n));
-            world.ask(u64::from(n % 3) + 1, request)
+            world.send(u64::from(n % 3) + 1, request)
         });
-        let replies = futures_util::future::join_all(asked).await;
-        let signed = replies
+        let replies = join_all(pending).await;
+        let (signed, refused): (Vec<_>, Vec<_>) = replies
             .iter()
-            .filter(|reply| matches!(reply, Reply::Signed { .. }))
-            .count();
-        assert_eq!(signed, 1, "level {level}");
-        for reply in replies
-            .iter()
-            .filter(|reply| !matches!(reply, Reply::Signed { .. }))
-        {
+            .partition(|reply| matches!(reply, Reply::Signed { .. }));
+        assert_eq!(signed.len(), 1, "level {level}");
+
+        for reply in refused {
             assert!(
                 matches!(refusal(reply), Refusal::Conflict { .. }),
                 "{reply:?}"
             );
         }
     }
+
     assert_eq!(signer.signed(), 10);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_completes_after_the_baker_disconnects_r23() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
     let leader = world.leader().await;
     let follower = world.follower().await;
+
     for (level, node) in [(10, leader), (11, follower)] {
         signer.hang().await;
-        let asked = world.ask(node, sign_request(&signer.key(), attestation(level, 1)));
-        tokio::time::timeout(Duration::from_millis(500), asked)
+        let pending = world.sign(node, &signer, attestation(level, 1));
+        tokio::time::timeout(Duration::from_millis(500), pending)
             .await
             .unwrap_err();
         let path = &world.nodes[&leader].path;
         assert_eq!(
             *path.admission().in_progress().borrow(),
             1,
-            "the work goes on"
+            "the request must still be in progress"
         );
+
         let before = signer.signed();
         signer.resume();
         path.admission()
@@ -176,50 +178,48 @@ async fn a_request_completes_after_the_baker_disconnects_r23() {
         assert_eq!(
             signer.signed(),
             before + 1,
-            "the grant was signed though nobody waits"
+            "the grant must be signed even though nobody is waiting"
         );
-        let conflict = world
-            .ask(node, sign_request(&signer.key(), attestation(level, 2)))
-            .await;
+
+        let conflict = world.sign(node, &signer, attestation(level, 2)).await;
         assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_key_does_not_block_other_keys_r43() {
-    let (hung, well) = (
-        TestSigner::deterministic(Curve::Ed25519),
-        TestSigner::deterministic(Curve::P256),
-    );
+    let hung = TestSigner::deterministic(Curve::Ed25519);
+    let healthy = TestSigner::deterministic(Curve::P256);
     let limits = Limits {
         in_flight_max: 6,
         in_flight_per_key_max: 4,
         ..Limits::default()
     };
-    let signers = vec![hung.shared(), well.shared()];
+    let signers = vec![hung.shared(), healthy.shared()];
     let world = World::start_with(1, &limits, |_node| signers.clone()).await;
     world
         .enroll(&hung.key(), SignatureMode::Deterministic)
         .await;
     world
-        .enroll(&well.key(), SignatureMode::Deterministic)
+        .enroll(&healthy.key(), SignatureMode::Deterministic)
         .await;
+
     hung.hang().await;
 
-    let flood = (0..20).map(|_n| world.ask(1, sign_request(&hung.key(), attestation(10, 1))));
-    let replies = futures_util::future::join_all(flood).await;
-    let reasons = |reason| {
+    let flood = (0..20).map(|_| world.sign(1, &hung, attestation(10, 1)));
+    let replies = join_all(flood).await;
+    let count = |reason| {
         replies
             .iter()
             .filter(|reply| reply.reason() == Some(reason))
             .count()
     };
-    assert_eq!((reasons("overloaded"), reasons("timeout")), (16, 4));
+    assert_eq!(count("overloaded"), 16);
+    assert_eq!(count("timeout"), 4);
 
-    let reply = world
-        .ask(1, sign_request(&well.key(), attestation(10, 1)))
-        .await;
-    signature(&reply);
+    let reply = world.sign(1, &healthy, attestation(10, 1)).await;
+    assert_signed(&reply);
+
     hung.resume();
     world.nodes[&1]
         .path
@@ -228,11 +228,7 @@ async fn a_hung_key_does_not_block_other_keys_r43() {
         .wait_for(|count| *count == 0)
         .await
         .unwrap();
-    signature(
-        &world
-            .ask(1, sign_request(&hung.key(), attestation(10, 1)))
-            .await,
-    );
+    assert_signed(&world.sign(1, &hung, attestation(10, 1)).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,13 +238,13 @@ async fn a_node_without_the_key_raises_no_watermark() {
     world
         .enroll(&signer.key(), SignatureMode::Deterministic)
         .await;
-    let reply = world
-        .ask(1, sign_request(&signer.key(), attestation(10, 1)))
-        .await;
+
+    let reply = world.sign(1, &signer, attestation(10, 1)).await;
     assert!(
         matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
         "{reply:?}"
     );
+
     let state = world.nodes[&1].path.replica().state();
     assert!(state.keys[&signer.key().hash()].watermarks.is_empty());
 }
@@ -258,9 +254,8 @@ async fn a_randomized_signer_cannot_serve_a_deterministic_key() {
     let hsm = TestSigner::random();
     let world = World::start(1, &[hsm.shared()]).await;
     world.enroll(&hsm.key(), SignatureMode::Deterministic).await;
-    let reply = world
-        .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-        .await;
+
+    let reply = world.sign(1, &hsm, attestation(10, 1)).await;
     assert!(
         matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
         "{reply:?}"
@@ -270,8 +265,9 @@ async fn a_randomized_signer_cannot_serve_a_deterministic_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forwarded_request_times_out_at_its_deadline() {
-    let (world, signer) = cluster(3, Curve::Ed25519).await;
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
     let leader = world.leader().await;
+
     signer.hang().await;
     let started = Instant::now();
     let forwarded = Forwarded {
@@ -291,5 +287,6 @@ async fn a_forwarded_request_times_out_at_its_deadline() {
         "{:?}",
         started.elapsed()
     );
+
     signer.resume();
 }

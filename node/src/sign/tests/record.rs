@@ -1,12 +1,12 @@
-//! Recorded signatures: only the first one is released, whatever fails (P2, R14). The signer makes
-//! a different signature each time, as most HSMs do.
+//! Tests that only the first recorded signature of a message is ever released, whatever fails (P2,
+//! R14). Like most HSMs, the signer produces a different signature each time.
 
 use tezos::SecretKey;
 use tezos::authentication::authentication_message;
 
 use super::*;
 
-async fn hsm_cluster() -> (World, TestSigner) {
+async fn start_hsm_cluster() -> (World, TestSigner) {
     let hsm = TestSigner::random();
     let world = World::start(3, &[hsm.shared()]).await;
     world.enroll(&hsm.key(), SignatureMode::Recorded).await;
@@ -14,42 +14,35 @@ async fn hsm_cluster() -> (World, TestSigner) {
 }
 
 fn released(replies: &[Reply]) -> Vec<Signature> {
-    let signed = replies
+    replies
         .iter()
-        .filter(|reply| matches!(reply, Reply::Signed { .. }));
-    signed.map(signature).collect()
+        .filter(|reply| matches!(reply, Reply::Signed { .. }))
+        .map(signature)
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_random_test_signer_never_repeats_a_signature() {
-    let (world, hsm) = hsm_cluster().await;
-    let one = signature(
-        &world
-            .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-            .await,
-    );
+    let (world, hsm) = start_hsm_cluster().await;
+    let first = signature(&world.sign(1, &hsm, attestation(10, 1)).await);
     let other = TestSigner::deterministic(Curve::P256);
     world.enroll(&other.key(), SignatureMode::Recorded).await;
-    hsm.key().verify(&attestation(10, 1), &one).unwrap();
-    let two = signature(
-        &world
-            .ask(1, sign_request(&hsm.key(), attestation(11, 1)))
-            .await,
-    );
-    assert_ne!(one.as_raw()[..32], two.as_raw()[..32], "k repeats");
+    hsm.key().verify(&attestation(10, 1), &first).unwrap();
+    let second = signature(&world.sign(1, &hsm, attestation(11, 1)).await);
+    assert_ne!(first.as_raw()[..32], second.as_raw()[..32], "k repeats");
     assert_eq!(hsm.signed(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_identical_requests_receive_the_same_signature_p2() {
-    let (world, hsm) = hsm_cluster().await;
+    let (world, hsm) = start_hsm_cluster().await;
     for level in 10..20 {
-        let asked =
-            (0..24).map(|n| world.ask(n % 3 + 1, sign_request(&hsm.key(), attestation(level, 1))));
-        let replies = futures_util::future::join_all(asked).await;
+        let pending = (0..24).map(|n| world.sign(n % 3 + 1, &hsm, attestation(level, 1)));
+        let replies = join_all(pending).await;
         let signatures = released(&replies);
         assert_eq!(signatures.len(), 24, "{replies:?}");
         assert!(signatures.iter().all(|other| *other == signatures[0]));
+
         hsm.key()
             .verify(&attestation(level, 1), &signatures[0])
             .unwrap();
@@ -62,19 +55,14 @@ async fn concurrent_identical_requests_receive_the_same_signature_p2() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_receives_the_recorded_signature_after_a_failover_p3() {
-    let (world, hsm) = hsm_cluster().await;
-    let first = signature(
-        &world
-            .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-            .await,
-    );
+    let (world, hsm) = start_hsm_cluster().await;
+    let first = signature(&world.sign(1, &hsm, attestation(10, 1)).await);
     hsm.hang().await;
     let leader = world.leader().await;
     world.cut(leader);
+
     for node in (1..=3).filter(|node| *node != leader) {
-        let reply = world
-            .ask(node, sign_request(&hsm.key(), attestation(10, 1)))
-            .await;
+        let reply = world.sign(node, &hsm, attestation(10, 1)).await;
         assert_eq!(
             reply,
             Reply::Signed {
@@ -83,94 +71,92 @@ async fn a_retry_receives_the_recorded_signature_after_a_failover_p3() {
             }
         );
     }
+
     assert_eq!(hsm.signed(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn watermarks_and_signatures_survive_a_cluster_wide_power_cut() {
-    let (mut world, hsm) = hsm_cluster().await;
+    let (mut world, hsm) = start_hsm_cluster().await;
     let request = |payload| sign_request(&hsm.key(), attestation(10, payload));
-    let first = signature(&world.ask(1, request(1)).await);
+
+    let first = signature(&world.send(1, request(1)).await);
     world.cut_power(&[hsm.shared()]).await;
-    let conflict = refusal(&world.ask(1, request(2)).await);
+    let conflict = refusal(&world.send(1, request(2)).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
+
     let repeated = Reply::Signed {
         signature: first,
         replayed: true,
     };
-    assert_eq!(world.ask(1, request(1)).await, repeated);
+    assert_eq!(world.send(1, request(1)).await, repeated);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_signature_is_replaced_by_the_first_recorded_one_r14() {
-    let (world, hsm) = hsm_cluster().await;
-    hsm.fail(true);
-    let reply = world
-        .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-        .await;
+    let (world, hsm) = start_hsm_cluster().await;
+    hsm.set_failing(true);
+
+    let reply = world.sign(1, &hsm, attestation(10, 1)).await;
     assert_eq!(reply.reason(), Some("cannot_sign"));
     assert_eq!(hsm.signed(), 1, "signed, then lost");
-    hsm.fail(false);
-    let conflict = world
-        .ask(2, sign_request(&hsm.key(), attestation(10, 2)))
-        .await;
+
+    hsm.set_failing(false);
+    let conflict = world.sign(2, &hsm, attestation(10, 2)).await;
     assert!(
         matches!(refusal(&conflict), Refusal::Conflict { .. }),
-        "the level and round are not freed"
+        "the level and round must stay reserved"
     );
-    let winner = signature(
-        &world
-            .ask(2, sign_request(&hsm.key(), attestation(10, 1)))
-            .await,
-    );
+
+    let winner = signature(&world.sign(2, &hsm, attestation(10, 1)).await);
     assert_eq!(
-        signature(
-            &world
-                .ask(3, sign_request(&hsm.key(), attestation(10, 1)))
-                .await
-        ),
+        signature(&world.sign(3, &hsm, attestation(10, 1)).await),
         winner
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_leader_releases_no_other_signature_r13() {
-    let (world, hsm) = hsm_cluster().await;
+    let (world, hsm) = start_hsm_cluster().await;
     let leader = world.leader().await;
+
     hsm.hang().await;
     // The signer hangs after the grant. The leader is cut off, and only then signs.
     let request = sign_request(&hsm.key(), attestation(10, 1));
-    let asked = world.ask(leader, request.clone());
+    let pending = world.send(leader, request.clone());
     let cut = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         world.cut(leader);
         hsm.resume();
     };
-    let (unknown, ()) = tokio::join!(asked, cut);
+    let (unknown, ()) = tokio::join!(pending, cut);
     assert!(matches!(unknown, Reply::Failed(_)), "{unknown:?}");
     assert_eq!(hsm.signed(), 1);
 
     let other = [1, 2, 3].into_iter().find(|node| *node != leader).unwrap();
     let conflict = sign_request(&hsm.key(), attestation(10, 2));
-    let conflict = refusal(&world.ask(other, conflict).await);
+    let conflict = refusal(&world.send(other, conflict).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
-    let winner = signature(&world.ask(other, request.clone()).await);
+
+    let winner = signature(&world.send(other, request.clone()).await);
     world.reconnect(leader);
+
     for node in 1..=3 {
-        assert_eq!(signature(&world.ask(node, request.clone()).await), winner);
+        assert_eq!(signature(&world.send(node, request.clone()).await), winner);
     }
     assert_eq!(hsm.signed(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_overtaken_grant_releases_nothing() {
-    let (world, hsm) = hsm_cluster().await;
+    let (world, hsm) = start_hsm_cluster().await;
     let leader = world.leader().await;
+
     hsm.hang().await;
-    let earlier = world.ask(leader, sign_request(&hsm.key(), attestation(10, 1)));
+    let earlier = world.sign(leader, &hsm, attestation(10, 1));
     let later = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let later = world.ask(leader, sign_request(&hsm.key(), attestation(11, 1)));
+        let later = world.sign(leader, &hsm, attestation(11, 1));
         let resume = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
             hsm.resume();
@@ -183,14 +169,14 @@ async fn an_overtaken_grant_releases_nothing() {
         "{earlier:?}"
     );
     assert_eq!(earlier.http().status(), 409);
-    signature(&later);
+    assert_signed(&later);
 }
 
 /// Cuts off the leader at different steps of a request, and loses signatures. In the end, every
 /// node must return the same signature, and nobody may have seen another one.
 #[tokio::test(start_paused = true)]
 async fn no_fault_releases_a_second_signature_p2() {
-    let (world, hsm) = hsm_cluster().await;
+    let (world, hsm) = start_hsm_cluster().await;
     for round in 0..24_u64 {
         let level = 10 + u32::try_from(round).unwrap();
         let request = || sign_request(&hsm.key(), attestation(level, 1));
@@ -199,16 +185,17 @@ async fn no_fault_releases_a_second_signature_p2() {
             // Covers all steps, from before the new watermark to after the recorded signature.
             tokio::time::sleep(Duration::from_millis(round % 12)).await;
             if round % 2 == 0 {
-                hsm.fail(true);
+                hsm.set_failing(true);
             }
             world.cut(leader);
         };
-        let asked = (1..=3).map(|node| world.ask(node, request()));
-        let (mut replies, ()) = tokio::join!(futures_util::future::join_all(asked), fault);
-        hsm.fail(false);
+        let pending = (1..=3).map(|node| world.send(node, request()));
+        let (mut replies, ()) = tokio::join!(join_all(pending), fault);
+        hsm.set_failing(false);
         world.reconnect(leader);
+
         for node in 1..=3 {
-            replies.push(world.ask(node, request()).await);
+            replies.push(world.send(node, request()).await);
         }
         let signatures = released(&replies);
         assert!(signatures.len() >= 3, "round {round}: {replies:?}");
@@ -219,7 +206,8 @@ async fn no_fault_releases_a_second_signature_p2() {
     }
 }
 
-/// Lets a request to a single-node cluster time out while its signature is being committed, and leaves the disk stalled.
+/// Lets a request to a single-node cluster time out while its signature is being committed, and
+/// leaves the disk stalled.
 async fn leave_commit_overdue(world: &World, hsm: &TestSigner, request: SignerRequest) {
     let node = &world.nodes[&1];
     hsm.hang().await;
@@ -281,8 +269,8 @@ async fn a_request_with_different_authentication_cannot_take_over_an_overdue_com
 
     let node = &world.nodes[&1];
     let (other, retry, ()) = tokio::join!(
-        world.ask(1, other),
-        after_ms(10, world.ask(1, original)),
+        world.send(1, other),
+        after_ms(10, world.send(1, original)),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
     assert!(
@@ -331,11 +319,12 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
             OperatorCommand::Disable { key, generation: 1 },
             world::deadline_in_secs(5)
         ),
-        after_ms(10, world.ask(1, request.clone())),
+        after_ms(10, world.send(1, request.clone())),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
 
-    // The signature precedes the command in the log, so it is one of the grants that the operator waits for.
+    // The signature precedes the command in the log, so it is one of the grants that the operator
+    // waits for.
     assert!(outstanding < disabled.unwrap().entry.index);
     assert!(
         matches!(
@@ -351,15 +340,11 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
 
     // A disabled key signs nothing new, but still replays its recorded signature.
     assert_eq!(
-        refusal(
-            &world
-                .ask(1, sign_request(&hsm.key(), attestation(11, 1)))
-                .await
-        ),
+        refusal(&world.sign(1, &hsm, attestation(11, 1)).await),
         Refusal::Disabled
     );
     assert_eq!(
-        world.ask(1, request).await,
+        world.send(1, request).await,
         Reply::Signed {
             signature: signature(&retry),
             replayed: true

@@ -1,5 +1,5 @@
-//! Signers for tests: a deterministic one, and one that makes a different signature each time, as
-//! most HSMs do. Both can hang and fail on demand.
+//! A mock keystore that can hang or fail on demand. It signs either deterministically or, like most
+//! HSMs, with a random nonce.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 
 use crate::keys::{Keystore, KeystoreProblems, SignError, Signer};
 
-/// A signer for tests. Clones are the same signer.
+/// A keystore with one key. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct TestSigner(Arc<Inner>);
 
@@ -25,6 +25,7 @@ struct Inner {
     public_key: PublicKey,
     signed: AtomicUsize,
     failure: Mutex<Option<SignError>>,
+    /// Signing needs a permit, so taking them all makes the signer hang.
     gate: Semaphore,
 }
 
@@ -34,7 +35,7 @@ enum Secret {
 }
 
 /// More permits than any test needs.
-const OPEN: usize = 1 << 20;
+const GATE_PERMITS: usize = 1 << 20;
 
 impl TestSigner {
     /// Creates a deterministic signer with a new key.
@@ -53,18 +54,16 @@ impl TestSigner {
     }
 
     fn new(secret: Secret, public_key: PublicKey) -> Self {
-        let gate = Semaphore::new(OPEN);
-        let (signed, failure) = (AtomicUsize::new(0), Mutex::default());
         Self(Arc::new(Inner {
             secret,
             public_key,
-            signed,
-            failure,
-            gate,
+            signed: AtomicUsize::new(0),
+            failure: Mutex::default(),
+            gate: Semaphore::new(GATE_PERMITS),
         }))
     }
 
-    /// Returns this signer for a keyring.
+    /// Returns a clone to add to a keyring.
     pub(crate) fn shared(&self) -> Arc<dyn Keystore> {
         Arc::new(self.clone())
     }
@@ -73,33 +72,32 @@ impl TestSigner {
         self.0.public_key.clone()
     }
 
-    /// Returns the number of signatures that it made.
+    /// Returns how many signatures have been computed, including those lost to a failure.
     pub(crate) fn signed(&self) -> usize {
         self.0.signed.load(Ordering::SeqCst)
     }
 
-    /// Makes it hang, like an HSM that was disconnected.
+    /// Blocks all signing until [`Self::resume`], like a disconnected HSM.
     pub(crate) async fn hang(&self) {
         self.0
             .gate
-            .acquire_many(u32::try_from(OPEN).unwrap())
+            .acquire_many(u32::try_from(GATE_PERMITS).unwrap())
             .await
             .unwrap()
             .forget();
     }
 
-    /// Makes it continue.
     pub(crate) fn resume(&self) {
-        self.0.gate.add_permits(OPEN);
+        self.0.gate.add_permits(GATE_PERMITS);
     }
 
-    /// Sets whether it loses the signatures that it makes.
-    pub(crate) fn fail(&self, fails: bool) {
+    /// Sets whether the signer returns an error after computing each signature.
+    pub(crate) fn set_failing(&self, fails: bool) {
         self.fail_with(fails.then(|| SignError::new("the session is lost")));
     }
 
-    /// Sets whether it loses them because the token restarts.
-    pub(crate) fn restart(&self, restarting: bool) {
+    /// Like [`Self::set_failing`], but with the transient error of an HSM that is restarting.
+    pub(crate) fn set_restarting(&self, restarting: bool) {
         let what = "the token is gone".to_owned();
         self.fail_with(restarting.then_some(SignError { what, restarting }));
     }
@@ -111,13 +109,17 @@ impl TestSigner {
 
 impl Inner {
     async fn sign(&self, message: &[u8]) -> Result<Signature, SignError> {
-        let _through = self.gate.acquire().await.unwrap();
+        let _permit = self.gate.acquire().await.unwrap();
         self.signed.fetch_add(1, Ordering::SeqCst);
         let signature = match &self.secret {
             Secret::Deterministic(secret) => secret.sign(message),
             Secret::Random(secret) => sign_with_random_k(secret, message),
         };
-        self.failure.lock().clone().map_or(Ok(signature), Err)
+
+        match self.failure.lock().clone() {
+            Some(error) => Err(error),
+            None => Ok(signature),
+        }
     }
 }
 
@@ -175,7 +177,7 @@ impl Signer for TestSigner {
     }
 }
 
-/// Signs with ECDSA as in a textbook, with a random k.
+/// Implements textbook ECDSA, with a random nonce k.
 #[expect(
     clippy::arithmetic_side_effects,
     reason = "arithmetic in a field does not overflow"

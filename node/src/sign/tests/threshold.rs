@@ -1,4 +1,4 @@
-//! A key that no node has.
+//! Tests signing with a threshold key, including when one node is compromised.
 
 use std::collections::BTreeMap;
 
@@ -17,20 +17,23 @@ use crate::request::{PartRequest, Parts};
 /// Three nodes with a share each, and a baker that signs its requests.
 struct ThresholdCluster {
     world: World,
-    whole: SecretKey,
+    full_key: SecretKey,
     baker: SecretKey,
     /// The old split, and the new one.
     splits: [BTreeMap<u64, Arc<Share>>; 2],
 }
 
-fn split(whole: &SecretKey) -> BTreeMap<u64, Arc<Share>> {
-    let (sharing, secrets) = Sharing::split(whole, 2, &[1, 2, 3].into()).unwrap();
-    let proof = whole.prove_possession(whole.public_key().as_raw()).unwrap();
-    let share =
-        |holder, secret| Share::new(sharing.clone(), holder, proof.clone(), secret).unwrap();
-    let shares = secrets.into_iter();
-    shares
-        .map(|(holder, secret)| (holder, Arc::new(share(holder, secret))))
+fn split(full_key: &SecretKey) -> BTreeMap<u64, Arc<Share>> {
+    let (sharing, secrets) = Sharing::split(full_key, 2, &[1, 2, 3].into()).unwrap();
+    let proof = full_key
+        .prove_possession(full_key.public_key().as_raw())
+        .unwrap();
+    secrets
+        .into_iter()
+        .map(|(holder, secret)| {
+            let share = Share::new(sharing.clone(), holder, proof.clone(), secret).unwrap();
+            (holder, Arc::new(share))
+        })
         .collect()
 }
 
@@ -39,34 +42,34 @@ impl ThresholdCluster {
         Self::with_splits([&[0]; 3]).await
     }
 
-    /// Gives each node its shares of these splits.
-    async fn with_splits(has: [&[usize]; 3]) -> Self {
-        let whole = SecretKey::generate(Curve::Bls12_381).unwrap();
+    /// Starts a cluster in which `holdings[i]` lists the splits that node `i + 1` has shares from.
+    async fn with_splits(holdings: [&[usize]; 3]) -> Self {
+        let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
         let baker = SecretKey::generate(Curve::Ed25519).unwrap();
-        let splits = [split(&whole), split(&whole)];
-        let has: BTreeMap<u64, _> = (1..).zip(has).collect();
+        let splits = [split(&full_key), split(&full_key)];
+        let holdings: BTreeMap<u64, _> = (1..).zip(holdings).collect();
         let keyring = |node: u64| {
-            let shares = has[&node]
+            let shares = holdings[&node]
                 .iter()
                 .map(|split| Arc::clone(&splits[*split][&node]));
             let keyring = Keyring::default().with_shares(shares);
             keyring.with_bakers(vec![baker.public_key().clone()])
         };
         let world = World::with_keyrings(3, &Limits::default(), keyring).await;
-        // Without authorized keys, as a hacked node would have it.
+        // Leave request authentication out of the policy, as a compromised leader could.
         world
-            .enroll(whole.public_key(), SignatureMode::Deterministic)
+            .enroll(full_key.public_key(), SignatureMode::Deterministic)
             .await;
         Self {
             world,
-            whole,
+            full_key,
             baker,
             splits,
         }
     }
 
     fn key(&self) -> PublicKeyHash {
-        self.whole.public_key().hash()
+        self.full_key.public_key().hash()
     }
 
     fn request(&self, client: Option<&SecretKey>, bytes: Vec<u8>) -> SignRequest {
@@ -80,14 +83,15 @@ impl ThresholdCluster {
         }
     }
 
-    async fn ask(&self, node: u64, bytes: Vec<u8>) -> Reply {
+    async fn send(&self, node: u64, bytes: Vec<u8>) -> Reply {
         let request = self.request(Some(&self.baker), bytes);
-        self.world.ask(node, SignerRequest::Sign(request)).await
+        self.world.send(node, SignerRequest::Sign(request)).await
     }
 
-    /// Asks a follower for its part, as a hacked leader would.
+    /// Asks a follower directly for its partial signature, as a compromised leader could.
     async fn request_partial(&self, request: SignRequest) -> Result<Parts, String> {
-        let (leader, follower) = (self.world.leader().await, self.world.follower().await);
+        let leader = self.world.leader().await;
+        let follower = self.world.follower().await;
         let node = &self.world.nodes[&leader];
         let request = PartRequest {
             request,
@@ -119,30 +123,34 @@ fn drain() -> Vec<u8> {
 
 #[tokio::test(start_paused = true)]
 async fn any_two_nodes_produce_the_same_signature_as_the_full_key() {
-    let threshold = ThresholdCluster::start().await;
+    let cluster = ThresholdCluster::start().await;
     let message = bls_attestation(10, 1);
+
     for cut in [1, 2, 3] {
-        threshold.world.cut(cut);
-        let leader = threshold.world.leader().await;
-        let made = signature(&threshold.ask(leader, message.clone()).await);
-        assert_eq!(made, threshold.whole.sign(&message));
-        threshold.world.reconnect(cut);
+        cluster.world.cut(cut);
+        let leader = cluster.world.leader().await;
+        let combined = signature(&cluster.send(leader, message.clone()).await);
+        assert_eq!(combined, cluster.full_key.sign(&message));
+
+        cluster.world.reconnect(cut);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_signs_only_what_its_state_granted_last() {
-    let threshold = ThresholdCluster::start().await;
+    let cluster = ThresholdCluster::start().await;
     let request_partial =
-        |bytes| threshold.request_partial(threshold.request(Some(&threshold.baker), bytes));
+        |bytes| cluster.request_partial(cluster.request(Some(&cluster.baker), bytes));
+
     for level in [9, 10] {
-        signature(&threshold.ask(1, bls_attestation(level, 1)).await);
+        assert_signed(&cluster.send(1, bls_attestation(level, 1)).await);
     }
     assert_eq!(
         request_partial(bls_attestation(10, 1)).await.unwrap().len(),
         1
     );
-    for (bytes, why) in [
+
+    for (bytes, expected) in [
         (bls_attestation(10, 2), "another message was granted"),
         (bls_attestation(11, 1), "never granted"),
         (bls_attestation(9, 1), "below the high watermark"),
@@ -150,10 +158,12 @@ async fn a_follower_signs_only_what_its_state_granted_last() {
         (b"Quorate: stop".to_vec(), "magic byte"),
     ] {
         let refused = request_partial(bytes).await.unwrap_err();
-        assert!(refused.contains(why), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     }
-    let (key, generation) = (threshold.key(), 1);
-    threshold
+
+    let key = cluster.key();
+    let generation = 1;
+    cluster
         .world
         .command(OperatorCommand::Disable { key, generation })
         .await;
@@ -165,30 +175,33 @@ async fn a_follower_signs_only_what_its_state_granted_last() {
 
 #[tokio::test(start_paused = true)]
 async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() {
-    let threshold = ThresholdCluster::start().await;
+    let cluster = ThresholdCluster::start().await;
     let granted = bls_attestation(10, 1);
-    signature(&threshold.ask(1, granted.clone()).await);
-    let unsigned = threshold.request(None, granted.clone());
+
+    assert_signed(&cluster.send(1, granted.clone()).await);
+    let unsigned = cluster.request(None, granted.clone());
     assert!(
-        threshold
+        cluster
             .request_partial(unsigned.clone())
             .await
             .unwrap_err()
             .contains("no authentication")
     );
-    let reply = threshold.world.ask(1, SignerRequest::Sign(unsigned)).await;
+
+    let reply = cluster.world.send(1, SignerRequest::Sign(unsigned)).await;
     assert_eq!(refusal(&reply), Refusal::NotAuthenticated);
 
     let attacker = SecretKey::generate(Curve::Ed25519).unwrap();
     let edit = Box::new(Edit {
         authorized_keys: Some(vec![
             attacker.public_key().clone(),
-            threshold.baker.public_key().clone(),
+            cluster.baker.public_key().clone(),
         ]),
         ..Edit::default()
     });
-    let (key, generation) = (threshold.key(), 1);
-    threshold
+    let key = cluster.key();
+    let generation = 1;
+    cluster
         .world
         .command(OperatorCommand::Edit {
             key,
@@ -196,44 +209,45 @@ async fn an_authorized_key_listed_only_in_the_replicated_state_is_not_trusted() 
             edit,
         })
         .await;
-    let forged = threshold.request(Some(&attacker), granted);
+    let forged = cluster.request(Some(&attacker), granted);
     assert!(
-        threshold
+        cluster
             .request_partial(forged)
             .await
             .unwrap_err()
             .contains("`bakers`")
     );
-    let forged = SignerRequest::Sign(threshold.request(Some(&attacker), bls_attestation(11, 1)));
+
+    let forged = SignerRequest::Sign(cluster.request(Some(&attacker), bls_attestation(11, 1)));
     assert_eq!(
-        refusal(&threshold.world.ask(1, forged).await),
+        refusal(&cluster.world.send(1, forged).await),
         Refusal::NotFromBaker
     );
-    // That has not used up the level.
-    signature(&threshold.ask(1, bls_attestation(11, 2)).await);
+
+    // The forged request must not have used up the level.
+    assert_signed(&cluster.send(1, bls_attestation(11, 2)).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_threshold_key_proves_possession_but_refuses_operations() {
-    let threshold = ThresholdCluster::start().await;
-    assert_eq!(
-        refusal(&threshold.ask(1, drain()).await),
-        Refusal::SharedKey
-    );
+    let cluster = ThresholdCluster::start().await;
+    assert_eq!(refusal(&cluster.send(1, drain()).await), Refusal::SharedKey);
+
     let prove = |bls_pk| {
         let request = ProveRequest {
-            key: threshold.key(),
+            key: cluster.key(),
             bls_pk,
             requester: Requester::Operator,
             authorized_only: false,
         };
-        threshold.world.ask(2, SignerRequest::Prove(request))
+        cluster.world.send(2, SignerRequest::Prove(request))
     };
-    let proof = threshold
-        .whole
-        .prove_possession(threshold.whole.public_key().as_raw())
+    let proof = cluster
+        .full_key
+        .prove_possession(cluster.full_key.public_key().as_raw())
         .unwrap();
     assert_eq!(prove(None).await, Reply::Proven { proof });
+
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     assert_eq!(
         refusal(&prove(Some(other.public_key().clone())).await),
@@ -244,14 +258,15 @@ async fn a_threshold_key_proves_possession_but_refuses_operations() {
 #[tokio::test(start_paused = true)]
 async fn signing_requires_two_shares_from_the_same_split() {
     let message = bls_attestation(10, 1);
-    for has in [[&[0, 1][..], &[0], &[1]], [&[1], &[0, 1], &[0, 1]]] {
-        let threshold = ThresholdCluster::with_splits(has).await;
-        let made = signature(&threshold.ask(1, message.clone()).await);
-        assert_eq!(made, threshold.whole.sign(&message));
+    for holdings in [[&[0, 1][..], &[0], &[1]], [&[1], &[0, 1], &[0, 1]]] {
+        let cluster = ThresholdCluster::with_splits(holdings).await;
+        let combined = signature(&cluster.send(1, message.clone()).await);
+        assert_eq!(combined, cluster.full_key.sign(&message));
     }
-    let threshold = ThresholdCluster::with_splits([&[0], &[1], &[]]).await;
-    let Reply::Failed(failed @ Failed::CannotSign { .. }) = threshold.ask(1, message).await else {
-        panic!("one share of each split has signed");
+
+    let cluster = ThresholdCluster::with_splits([&[0], &[1], &[]]).await;
+    let Reply::Failed(failed @ Failed::CannotSign { .. }) = cluster.send(1, message).await else {
+        panic!("shares from different splits must not combine");
     };
     let text = failed.to_string();
     assert!(
@@ -260,7 +275,7 @@ async fn signing_requires_two_shares_from_the_same_split() {
     );
 }
 
-/// A node that answers immediately, with this part.
+/// A node that immediately responds with fixed partial signatures.
 struct ByzantineNode(Parts);
 
 impl KeyHolder for ByzantineNode {
@@ -288,37 +303,35 @@ impl KeyHolder for ByzantineNode {
 
 #[tokio::test(start_paused = true)]
 async fn an_invalid_partial_signature_is_discarded() {
-    let threshold = ThresholdCluster::start().await;
-    let (leader, byzantine) = (
-        threshold.world.leader().await,
-        threshold.world.follower().await,
-    );
-    let id = threshold.splits[0][&byzantine].sharing().id();
-    let no_point = Signature::from_raw(Curve::Bls12_381, &[0xff; 96]).unwrap();
+    let cluster = ThresholdCluster::start().await;
+    let (leader, byzantine) = (cluster.world.leader().await, cluster.world.follower().await);
+    let id = cluster.splits[0][&byzantine].sharing().id();
+    let invalid_point = Signature::from_raw(Curve::Bls12_381, &[0xff; 96]).unwrap();
     let wrong = [
-        threshold.whole.sign(b"another message"),
-        no_point,
-        threshold.baker.sign(b""),
+        cluster.full_key.sign(b"another message"),
+        invalid_point,
+        cluster.baker.sign(b""),
     ];
+
     for (level, part) in (10..).zip(wrong) {
-        let cluster = &threshold.world.nodes[&byzantine].node.cluster;
-        cluster.set_key_holder(Arc::new(ByzantineNode([(id, part)].into())));
+        let compromised = &cluster.world.nodes[&byzantine].node.cluster;
+        compromised.set_key_holder(Arc::new(ByzantineNode([(id, part)].into())));
         let message = bls_attestation(level, 1);
         assert_eq!(
-            signature(&threshold.ask(leader, message.clone()).await),
-            threshold.whole.sign(&message)
+            signature(&cluster.send(leader, message.clone()).await),
+            cluster.full_key.sign(&message)
         );
     }
 }
 
-/// Returns the median time of a signature. Only the network and the disks take time here.
+/// Returns the median signing latency. Only the network and the disks take time here.
 async fn median_latency(world: &World, request: impl Fn(Vec<u8>) -> SignerRequest) -> Duration {
     let leader = world.leader().await;
     let mut times = Vec::new();
     for level in 10..20 {
-        let asked = Instant::now();
-        signature(&world.ask(leader, request(bls_attestation(level, 1))).await);
-        times.push(asked.elapsed());
+        let started = Instant::now();
+        assert_signed(&world.send(leader, request(bls_attestation(level, 1))).await);
+        times.push(started.elapsed());
     }
     times.sort();
     times[5]
@@ -326,10 +339,10 @@ async fn median_latency(world: &World, request: impl Fn(Vec<u8>) -> SignerReques
 
 #[tokio::test(start_paused = true)]
 async fn a_threshold_key_adds_one_round_trip() {
-    let threshold = ThresholdCluster::start().await;
-    let request = |bytes| SignerRequest::Sign(threshold.request(Some(&threshold.baker), bytes));
-    let took = median_latency(&threshold.world, request).await;
-    let (world, signer) = cluster(3, Curve::Bls12_381).await;
-    let whole = median_latency(&world, |bytes| sign_request(&signer.key(), bytes)).await;
-    assert_eq!(took, whole * 2);
+    let cluster = ThresholdCluster::start().await;
+    let request = |bytes| SignerRequest::Sign(cluster.request(Some(&cluster.baker), bytes));
+    let threshold_latency = median_latency(&cluster.world, request).await;
+    let (world, signer) = start_cluster(3, Curve::Bls12_381).await;
+    let full_key_latency = median_latency(&world, |bytes| sign_request(&signer.key(), bytes)).await;
+    assert_eq!(threshold_latency, full_key_latency * 2);
 }

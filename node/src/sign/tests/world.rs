@@ -1,4 +1,4 @@
-//! A simulated cluster whose nodes sign.
+//! A simulated cluster in which every node has a sign path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Kind, Level, PublicKey};
 use tokio::time::Instant;
 
+use super::sign_request;
+use super::signer::TestSigner;
 use crate::cluster::tests::simulation::{self, Hops, lock};
 use crate::config::Limits;
 use crate::keys::{Keyring, Keystore};
@@ -30,7 +32,6 @@ pub(crate) struct World {
     _seeded: Seeded,
 }
 
-/// One node.
 pub(crate) struct Node {
     pub(crate) path: Arc<SignPath>,
     pub(crate) metrics: Arc<Metrics>,
@@ -74,7 +75,7 @@ impl World {
         world
     }
 
-    /// Cuts the power of all nodes, starts them again with `signers`, and waits for a leader.
+    /// Cuts power to every node, restarts them with `signers`, and waits for a leader.
     pub(crate) async fn cut_power(&mut self, signers: &[Arc<dyn Keystore>]) {
         for node in self.nodes.values() {
             node.disk.power_cut(0);
@@ -88,7 +89,7 @@ impl World {
         self.leader().await;
     }
 
-    /// Waits until a connected node leads a majority, and returns its id.
+    /// Waits until a quorum confirms a connected node as its leader, and returns that node's ID.
     pub(crate) async fn leader(&self) -> u64 {
         loop {
             for (id, node) in self.connected() {
@@ -102,12 +103,12 @@ impl World {
                     return *id;
                 }
             }
-            // This is the time of the runtime: it passes as soon as there is nothing else to do.
+            // Time is virtual, so it advances as soon as there is nothing else to do.
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// Returns a node that knows the leader and is not it.
+    /// Returns a follower, once it knows who the leader is.
     pub(crate) async fn follower(&self) -> u64 {
         let leader = self.leader().await;
         let (id, node) = self.nodes.iter().find(|(id, _)| **id != leader).unwrap();
@@ -141,22 +142,26 @@ impl World {
     }
 
     /// Sends a request to node `to`.
-    pub(crate) async fn ask(&self, to: u64, request: SignerRequest) -> Reply {
+    pub(crate) async fn send(&self, to: u64, request: SignerRequest) -> Reply {
         self.nodes[&to].path.request(request).await
     }
 
-    /// Cuts a node off from the others; bakers still reach it.
+    /// Asks node `to` to sign `message` with the key of `signer`.
+    pub(crate) async fn sign(&self, to: u64, signer: &TestSigner, message: Vec<u8>) -> Reply {
+        self.send(to, sign_request(&signer.key(), message)).await
+    }
+
+    /// Isolates a node from its peers. Bakers can still reach it.
     pub(crate) fn cut(&self, node: u64) {
         lock(&self.network.cut).insert(node);
     }
 
-    /// Connects a node again.
     pub(crate) fn reconnect(&self, node: u64) {
         lock(&self.network.cut).remove(&node);
     }
 
     /// Sets what happens to forwarded requests from now on.
-    pub(crate) fn hops(&self, hops: Hops) {
+    pub(crate) fn set_forwarding(&self, hops: Hops) {
         *lock(&self.network.hops) = hops;
     }
 

@@ -1,4 +1,4 @@
-//! Replies and their responses.
+//! Tests the conversion of replies to HTTP responses, and their encoding between nodes.
 
 use http_body_util::BodyExt as _;
 use hyper::header;
@@ -69,6 +69,7 @@ async fn every_refusal_and_failure_has_its_status_and_its_text() {
         assert_eq!(response.headers()[header::CONTENT_TYPE], "application/json");
         assert_eq!(message(&reply).await, text);
         assert_eq!(reply.reason(), Some(reason), "{text}");
+
         let overloaded = matches!(reply, Reply::Failed(Failed::Overloaded(_)));
         assert_eq!(
             response.headers().contains_key(header::RETRY_AFTER),
@@ -78,7 +79,8 @@ async fn every_refusal_and_failure_has_its_status_and_its_text() {
     }
 }
 
-/// octez-client sends no authentication for a proof of possession, so its advice would not help.
+/// octez-client sends no authentication for a proof of possession, so the usual advice to import an
+/// authorized key wouldn't help.
 #[test]
 fn an_unauthenticated_proof_request_suggests_prove_possession() {
     let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else {
@@ -88,6 +90,7 @@ fn an_unauthenticated_proof_request_suggests_prove_possession() {
         proves: true,
         ..Known::default()
     });
+
     for part in [
         "quorate key prove-possession tz1VSUr",
         "--consensus-key-pop",
@@ -112,6 +115,7 @@ async fn a_replayed_signature_has_the_same_response() {
         );
         assert_eq!(reply.reason(), None);
     }
+
     let proven = Reply::Proven {
         proof: signature.clone(),
     };
@@ -125,6 +129,7 @@ async fn a_replayed_signature_has_the_same_response() {
 fn no_status_means_both_a_refusal_and_a_failure_p4() {
     let refused = [400, 401, 403, 404, 409, 413];
     let failed = [500, 502];
+
     for (reply, status, _, text) in rows() {
         match reply {
             Reply::Refused(_) => assert!(refused.contains(&status), "{text}"),
@@ -140,6 +145,7 @@ fn an_encoded_reply_keeps_its_type_r21() {
         signature: signature(),
         replayed: true,
     };
+
     for (reply, ..) in rows().into_iter().chain([(signed, 200, "", "")]) {
         let bytes = raft_store::codec::encode(&reply).unwrap();
         assert_eq!(raft_store::codec::decode::<Reply>(&bytes).unwrap(), reply);
@@ -148,7 +154,7 @@ fn an_encoded_reply_keeps_its_type_r21() {
 
 #[test]
 fn refused_operator_commands_share_one_status_and_reason() {
-    for why in [
+    for refusal in [
         Refusal::Generation {
             expected: 1,
             actual: 2,
@@ -177,7 +183,7 @@ fn refused_operator_commands_share_one_status_and_reason() {
             agreed: 1,
         },
     ] {
-        let reply = refused(why);
+        let reply = refused(refusal);
         assert_eq!(
             (reply.http().status().as_u16(), reply.reason()),
             (409, Some("command_refused"))

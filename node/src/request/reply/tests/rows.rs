@@ -1,9 +1,11 @@
-//! Every refusal and failure with its status, label and text.
+//! The expected HTTP response for each refusal and failure.
 
 use super::*;
 
-/// Returns every refusal and failure with its status, label and text.
-pub(crate) fn rows() -> Vec<(Reply, u16, &'static str, &'static str)> {
+/// A reply, followed by its expected HTTP status, reason label and message.
+type Row = (Reply, u16, &'static str, &'static str);
+
+pub(crate) fn rows() -> Vec<Row> {
     [
         by_policy(),
         by_rules(),
@@ -14,7 +16,7 @@ pub(crate) fn rows() -> Vec<(Reply, u16, &'static str, &'static str)> {
     .concat()
 }
 
-fn by_bakers() -> Vec<(Reply, u16, &'static str, &'static str)> {
+fn by_bakers() -> Vec<Row> {
     let row = |is_same_round, text| {
         (
             refused(Refusal::OtherBaker {
@@ -29,16 +31,18 @@ fn by_bakers() -> Vec<(Reply, u16, &'static str, &'static str)> {
     vec![
         row(
             true,
-            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb went to your other baker; nothing to do",
+            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb went to \
+             your other baker; nothing to do",
         ),
         row(
             false,
-            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is too late: your other baker is further; if this repeats, check this baker's octez-node",
+            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is too \
+             late: your other baker is further; if this repeats, check this baker's octez-node",
         ),
     ]
 }
 
-fn by_policy() -> Vec<(Reply, u16, &'static str, &'static str)> {
+fn by_policy() -> Vec<Row> {
     vec![
         (
             refused(Refusal::Malformed {
@@ -52,72 +56,90 @@ fn by_policy() -> Vec<(Reply, u16, &'static str, &'static str)> {
             refused(Refusal::UnknownKey),
             404,
             "unknown_key",
-            "no keys for the source contract tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it is not enrolled; see `quorate key list`, or enroll it with `quorate key enroll`",
+            "no keys for the source contract tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it is not \
+             enrolled; see `quorate key list`, or enroll it with `quorate key enroll`",
         ),
         (
             refused(Refusal::NotAuthenticated),
             401,
             "not_authenticated",
-            "missing authentication signature field: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb accepts only requests signed by an authorized key; import one that `GET /authorized_keys` lists into the baker's wallet",
+            "missing authentication signature field: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
+             accepts only requests signed by an authorized key; import one that `GET \
+             /authorized_keys` lists into the baker's wallet",
         ),
         (
             refused(Refusal::BadAuthentication),
             403,
             "bad_authentication",
-            "invalid authentication signature: not by an authorized key of tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb, or not for this message; add a key with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "invalid authentication signature: not by an authorized key of \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb, or not for this message; add a key with \
+             `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::NoAuthorizedKeys),
             403,
             "plain_http",
-            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb has no authorized keys, so it is not served over plain HTTP; add one with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`, or configure `[signer.tls]`",
+            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb has no authorized keys, so it is not served \
+             over plain HTTP; add one with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
+             --help`, or configure `[signer.tls]`",
         ),
         (
             refused(Refusal::VersionNotSupported { version: 1 }),
             400,
             "unsupported_version",
-            "signature version 1 is not supported for tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: tz4 needs version 2 or 3; use an Octez release for protocol 023 or later",
+            "signature version 1 is not supported for tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: tz4 \
+             needs version 2 or 3; use an Octez release for protocol 023 or later",
         ),
         (
             refused(Refusal::CompanionKey),
             403,
             "companion_key",
-            "not allowed: tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a companion key and signs only tz4 attestations; change its role with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "not allowed: tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a companion key and signs only \
+             tz4 attestations; change its role with `quorate key edit \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::NoFirstLevel { chain: mainnet() }),
             403,
             "no_first_level",
-            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it has no first level; set the first level that the key may sign with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it \
+             has no first level; set the first level that the key may sign with `quorate key edit \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
     ]
 }
 
-fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
+fn by_rules() -> Vec<Row> {
     vec![
         (
             refused(Refusal::Disabled),
             409,
             "disabled",
-            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is disabled; run `quorate key enable tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb` to sign with it again",
+            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is disabled; run `quorate key enable \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb` to sign with it again",
         ),
         (
             refused(Refusal::ChainNotAllowed { chain: mainnet() }),
             403,
             "chain_not_allowed",
-            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; allow it, from a level above all that were signed there, with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; allow \
+             it, from a level above all that were signed there, with `quorate key edit \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::TooManyChains { limit: 4096 }),
             403,
             "too_many_chains",
-            "chain not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it has watermarks on 4096 chains already, the maximum; list the chains that it needs with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "chain not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it has watermarks on \
+             4096 chains already, the maximum; list the chains that it needs with `quorate key \
+             edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::KindNotAllowed { kind: Kind::Block }),
             403,
             "kind_not_allowed",
-            "magic byte 0x11 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign blocks; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "magic byte 0x11 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
+             blocks; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::KindNotAllowed {
@@ -125,7 +147,9 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             403,
             "kind_not_allowed",
-            "magic byte 0x12 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign preattestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "magic byte 0x12 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
+             preattestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
+             --help`",
         ),
         (
             refused(Refusal::KindNotAllowed {
@@ -133,7 +157,9 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             403,
             "kind_not_allowed",
-            "magic byte 0x13 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign attestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "magic byte 0x13 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
+             attestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
+             --help`",
         ),
         (
             refused(Refusal::OperationNotAllowed {
@@ -141,7 +167,9 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             403,
             "operation_not_allowed",
-            "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign drain_delegate operations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
+             drain_delegate operations; allow it with `quorate key edit \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::BallotNotAllowed {
@@ -149,18 +177,21 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             403,
             "ballot_not_allowed",
-            "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not cast a yay ballot; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not cast a \
+             yay ballot; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
+             --help`",
         ),
         (
             refused(Refusal::NotBlsKey),
             403,
             "not_bls_key",
-            "Request to prove possession is not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is not a BLS key",
+            "Request to prove possession is not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
+             is not a BLS key",
         ),
     ]
 }
 
-fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
+fn by_watermark() -> Vec<Row> {
     vec![
         (
             refused(Refusal::BelowFirstLevel {
@@ -169,7 +200,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "below_first_level",
-            "attestation level 10 below high watermark 12: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb signs on NetXdQprcVkpaWU from level 12 on, since another signer may have signed below; wait for that level",
+            "attestation level 10 below high watermark 12: key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb signs on NetXdQprcVkpaWU from level 12 on, since \
+             another signer may have signed below; wait for that level",
         ),
         (
             refused(Refusal::BelowWatermark {
@@ -178,7 +211,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "below_watermark",
-            "attestation level 10 below high watermark 12 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, or this baker is behind",
+            "attestation level 10 below high watermark 12 for key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, \
+             or this baker is behind",
         ),
         (
             refused(Refusal::BelowWatermark {
@@ -187,7 +222,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "below_watermark",
-            "attestation level 10 and round 0 not above high watermark (10,1) for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, or this baker is behind",
+            "attestation level 10 and round 0 not above high watermark (10,1) for key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, \
+             or this baker is behind",
         ),
         (
             refused(Refusal::Overtaken {
@@ -196,7 +233,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "overtaken",
-            "attestation level 10 below high watermark 11 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: a later message was granted while this one was being signed",
+            "attestation level 10 below high watermark 11 for key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: a later message was granted \
+             while this one was being signed",
         ),
         (
             refused(Refusal::Conflict {
@@ -204,7 +243,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "conflict",
-            "attestation level 10 and round 0 already signed with different data for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, or this one restarted and built a new message",
+            "attestation level 10 and round 0 already signed with different data for key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, \
+             or this one restarted and built a new message",
         ),
         (
             refused(Refusal::Closed {
@@ -212,7 +253,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "closed",
-            "attestation level 10 and round 0 not above high watermark (10,0) for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: this level and round are closed, another signer may have signed there; see `quorate key list`",
+            "attestation level 10 and round 0 not above high watermark (10,0) for key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: this level and round are \
+             closed, another signer may have signed there; see `quorate key list`",
         ),
         (
             refused(Refusal::TooFarAhead {
@@ -222,19 +265,23 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "too_far_ahead",
-            "attestation level 9000 too far above high watermark 10 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: at most 1000 levels at a time; if the chain really is there, see `quorate watermarks raise --help`",
+            "attestation level 9000 too far above high watermark 10 for key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: at most 1000 levels at a \
+             time; if the chain really is there, see `quorate watermarks raise --help`",
         ),
         (
             refused(Refusal::SharedKey),
             403,
             "operation_not_allowed",
-            "not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only blocks, preattestations and attestations; sign operations with your manager key",
+            "not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only \
+             blocks, preattestations and attestations; sign operations with your manager key",
         ),
         (
             refused(Refusal::NotFromBaker),
             403,
             "bad_authentication",
-            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only for the keys that each node trusts; run `quorate key check`",
+            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, \
+             and signs only for the keys that each node trusts; run `quorate key check`",
         ),
         (
             refused(Refusal::AboveHead {
@@ -243,7 +290,9 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             }),
             409,
             "above_head",
-            "attestation level 900 is far above the head of NetXdQprcVkpaWU, 500, so key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb does not sign it; check your baker, and `octez_node` in node.toml",
+            "attestation level 900 is far above the head of NetXdQprcVkpaWU, 500, so key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb does not sign it; check your baker, and \
+             `octez_node` in node.toml",
         ),
         (
             refused(Refusal::NeverGranted {
@@ -256,7 +305,7 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
     ]
 }
 
-fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
+fn failures() -> Vec<Row> {
     vec![
         (
             Failed::NoLeader { waited_ms: 1200 }.into(),
@@ -286,13 +335,15 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
             Failed::StatesDiffer { node: 3, entry: 9 }.into(),
             502,
             "states_differ",
-            "node 3 has another state than the leader at entry 9; start the other nodes, which show which one is right",
+            "node 3 has another state than the leader at entry 9; start the other nodes, which \
+             show which one is right",
         ),
         (
             Failed::TimedOut.into(),
             502,
             "timeout",
-            "timed out waiting for a majority, so it is unknown whether the message was signed; it is safe to send it again",
+            "timed out waiting for a majority, so it is unknown whether the message was signed; it \
+             is safe to send it again",
         ),
         (
             Failed::Stopped {
@@ -307,13 +358,15 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
             cannot_sign("no secret key", false),
             500,
             "cannot_sign",
-            "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: no secret key; run `quorate key check`",
+            "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: no secret \
+             key; run `quorate key check`",
         ),
         (
             cannot_sign("the token is gone", true),
             502,
             "cannot_sign",
-            "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: the token is gone; try again",
+            "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: the token \
+             is gone; try again",
         ),
         (
             Failed::Overloaded(AdmissionError {
@@ -342,7 +395,8 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
             .into(),
             500,
             "internal_error",
-            "internal error in the sign path, so it is unknown whether the message was signed; it is safe to send it again",
+            "internal error in the sign path, so it is unknown whether the message was signed; it \
+             is safe to send it again",
         ),
     ]
 }
