@@ -1,18 +1,19 @@
-//! Accepts connections on the peer port, and finds out which peer each one belongs to.
+//! Accepts connections on the peer port, authenticates them and dispatches them by protocol.
+//!
+//! Anyone may be able to reach this port, so every connection occupies a slot in a bounded pool. It
+//! starts with a handshake slot, from a reserved pool if it comes from a member's address. Only by
+//! proving a member's key can it exchange that for one of the member's long-lived connection slots.
 
 use std::error::Error;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use raft_store::hello::Boot;
-use raft_store::identity::fingerprint_of;
 use rules::member::Fingerprint;
 use rustls::ServerConfig;
+use rustls::server::ClientHello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,266 +25,272 @@ use super::connection::{self, set_socket_options};
 use super::drill;
 use super::guests::{self, Host, SharedHost};
 use super::pins::PinSet;
-use super::tls::{
-    ALPN_DISCOVERY, ALPN_DRILL, ALPN_JOIN, OwnKey, discovery_server_config, drill_server_config,
-    join_server_config, server_config,
-};
-use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
+use super::stranger::StrangerService;
+use super::tls::{self, ALPN_DISCOVERY, ALPN_DRILL, ALPN_JOIN, HANDSHAKE_TIMEOUT, OwnKey};
+use super::transport::{Peer, PeerService};
 use crate::admission::{Admission, Admitted};
 use crate::http_client::describe;
 
-/// How long a TLS handshake may take.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// In this time, strangers cause only a few lines in the log.
-const LOG_WINDOW: Duration = Duration::from_secs(60);
-/// The maximum number of connections of one member. It needs three, and more after timeouts. Also
-/// the maximum number of handshakes with one address of a member.
+/// The limit on connections per member, and separately on handshakes per member address. A member
+/// normally needs three connections, but opens more after timeouts.
 const PER_MEMBER_MAX: usize = 36;
-/// The same for both other members together.
+
+/// The corresponding limit for all members together, sized for two peers.
 const MEMBERS_MAX: usize = 2 * PER_MEMBER_MAX;
-/// The maximum number of handshakes with other addresses. One address gets a quarter of them.
+
+/// The limit on handshakes from all other addresses together.
 const STRANGERS_MAX: usize = 32;
-/// The maximum number of files that the peer port has open.
+const PER_STRANGER_MAX: usize = STRANGERS_MAX / 4;
+
+/// The number of file descriptors that incoming peer connections can occupy.
 pub const OPEN_FILES_MAX: usize = 2 * MEMBERS_MAX + STRANGERS_MAX;
+
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// How this node accepts its peers, nodes of other clusters, and invited machines.
+/// The TLS configuration for each protocol on the peer port.
 #[derive(Clone, Debug)]
 pub struct ServerConfigs {
-    pub(super) peers: Arc<ServerConfig>,
-    strangers: Arc<ServerConfig>,
-    guests: Arc<ServerConfig>,
+    pub(super) cluster: Arc<ServerConfig>,
+    discovery: Arc<ServerConfig>,
+    join: Arc<ServerConfig>,
     drill: Arc<ServerConfig>,
+    /// The handler for the join and drill protocols, which are unavailable until it is set.
     pub(super) host: SharedHost,
 }
 
 impl ServerConfigs {
-    /// Creates them for the node with this key. `pins` has the keys of its peers.
     pub fn new(own_key: &OwnKey, pins: &PinSet) -> Result<Self, rustls::Error> {
         Ok(Self {
-            peers: Arc::new(server_config(own_key, pins)?),
-            strangers: Arc::new(discovery_server_config(own_key)?),
-            guests: Arc::new(join_server_config(own_key)?),
-            drill: Arc::new(drill_server_config(own_key, pins)?),
+            cluster: Arc::new(tls::server_config(own_key, pins)?),
+            discovery: Arc::new(tls::discovery_server_config(own_key)?),
+            join: Arc::new(tls::join_server_config(own_key)?),
+            drill: Arc::new(tls::drill_server_config(own_key, pins)?),
             host: SharedHost::default(),
         })
     }
+
+    /// Chooses a protocol from those that the client offers through ALPN.
+    fn negotiate(&self, hello: &ClientHello<'_>) -> (&Arc<ServerConfig>, Protocol) {
+        let offers = |protocol: &[u8]| {
+            hello
+                .alpn()
+                .is_some_and(|mut names| names.any(|name| name == protocol))
+        };
+
+        if offers(ALPN_DISCOVERY) {
+            return (&self.discovery, Protocol::Discovery);
+        }
+
+        if let Some(host) = self.host.get().and_then(Weak::upgrade) {
+            // The join protocol is available only while an invitation is valid.
+            if offers(ALPN_JOIN) && host.code().is_some() {
+                return (&self.join, Protocol::Join(host));
+            }
+            if offers(ALPN_DRILL) {
+                return (&self.drill, Protocol::Member(MemberProtocol::Drill(host)));
+            }
+        }
+
+        (&self.cluster, Protocol::Member(MemberProtocol::Cluster))
+    }
 }
 
-/// What all connections share.
-#[derive(Clone)]
-struct Acceptor {
-    tls: ServerConfigs,
-    pins: PinSet,
-    service: Arc<dyn PeerService>,
-    members: Addresses,
-    connections: Admission<u64>,
+enum Protocol {
+    Discovery,
+    Join(Arc<dyn Host>),
+    Member(MemberProtocol),
 }
 
-/// Serves requests on `listener`. Dropping the future closes all connections. Handshakes with the
-/// addresses of `members` have their own places, which strangers cannot take.
+/// The protocols that require a pinned key.
+enum MemberProtocol {
+    Cluster,
+    Drill(Arc<dyn Host>),
+}
+
+/// Serves the peer port. Dropping the future closes all of its connections.
 pub async fn serve(
     listener: TcpListener,
     tls: ServerConfigs,
     pins: PinSet,
-    members: Addresses,
+    member_addresses: Addresses,
     service: Arc<dyn PeerService>,
 ) {
     let acceptor = Acceptor {
         tls,
         pins,
         service,
-        members,
-        connections: Admission::new(MEMBERS_MAX, PER_MEMBER_MAX),
+        member_addresses,
+        member_connections: Admission::new(MEMBERS_MAX, PER_MEMBER_MAX),
     };
-    let of_members = Admission::new(MEMBERS_MAX, PER_MEMBER_MAX);
-    let of_strangers = Admission::new(STRANGERS_MAX, STRANGERS_MAX / 4);
-    let (crowded, failed) = (LogLimiter::default(), Arc::<LogLimiter>::default());
-    let mut connections = JoinSet::new();
+    let member_handshakes = Admission::new(MEMBERS_MAX, PER_MEMBER_MAX);
+    let stranger_handshakes = Admission::new(STRANGERS_MAX, PER_STRANGER_MAX);
+    let overload_log = LogLimiter::per_minute(1);
+    let failure_log = Arc::new(LogLimiter::per_minute(10));
+    let mut tasks = JoinSet::new();
+
     loop {
         let (tcp, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
+                // We may be out of file descriptors, in which case retrying at once would spin.
                 tracing::warn!(%error, "peer port: accept failed");
-                sleep(Duration::from_millis(100)).await; // out of descriptors: do not spin
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        while connections.try_join_next().is_some() {}
-        let is_member = acceptor.members.contains(address.ip());
-        let places = match is_member {
-            true => &of_members,
-            false => &of_strangers,
+
+        // Reap the tasks of connections that have closed.
+        while tasks.try_join_next().is_some() {}
+
+        let is_member_address = acceptor.member_addresses.contains(address.ip());
+        let handshakes = if is_member_address {
+            &member_handshakes
+        } else {
+            &stranger_handshakes
         };
-        let Ok(handshake) = places.admit(address.ip()) else {
-            if crowded.allow(1) {
+        let Ok(handshake_slot) = handshakes.admit(address.ip()) else {
+            if overload_log.try_acquire() {
                 tracing::warn!(%address, "peer port: connection closed, too many handshakes");
             }
             continue;
         };
-        let (acceptor, failed) = (acceptor.clone(), Arc::clone(&failed));
-        connections.spawn(async move {
-            if let Err(error) = acceptor.serve(tcp, address.ip(), handshake).await
-                && (is_member || failed.allow(10))
-            {
+
+        let acceptor = acceptor.clone();
+        let failure_log = Arc::clone(&failure_log);
+        tasks.spawn(async move {
+            let Err(error) = acceptor.serve(tcp, address.ip(), handshake_slot).await else {
+                return;
+            };
+            if is_member_address || failure_log.try_acquire() {
                 tracing::info!(%address, "peer connection: {}", describe(error.as_ref()));
             }
         });
     }
 }
 
-/// When the last lines of one kind were logged.
-#[derive(Debug, Default)]
-struct LogLimiter(Mutex<Vec<Instant>>);
-
-impl LogLimiter {
-    /// Returns whether fewer than `most` lines were logged lately, and counts one more then.
-    fn allow(&self, most: usize) -> bool {
-        let mut times = self.0.lock();
-        times.retain(|at| at.elapsed() < LOG_WINDOW);
-        let is_allowed = times.len() < most;
-        times.extend(is_allowed.then(Instant::now));
-        is_allowed
-    }
-}
-
-/// Lets a node of another cluster send one request, and only what it may.
-#[derive(Debug)]
-struct StrangerService {
+/// The state that all connection tasks share.
+#[derive(Clone)]
+struct Acceptor {
+    tls: ServerConfigs,
+    pins: PinSet,
     service: Arc<dyn PeerService>,
-    from: IpAddr,
-    has_asked: AtomicBool,
-}
-
-impl PeerService for StrangerService {
-    fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
-        match kind {
-            RequestKind::Stop | RequestKind::Card => Ok(()),
-            RequestKind::Hello
-            | RequestKind::HelloDelta
-            | RequestKind::Raft
-            | RequestKind::Snapshot
-            | RequestKind::Forward
-            | RequestKind::Join
-            | RequestKind::Watch => {
-                let text = "this node belongs to another cluster";
-                Err(CallError::NotHandled(text.to_owned()))
-            }
-        }
-    }
-
-    fn handle(
-        &self,
-        peer: Peer,
-        request: PeerRequest,
-    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        let mut allowed = self.check(peer, request.kind, request.message.boot);
-        if self.has_asked.swap(true, Ordering::Relaxed) {
-            let text = "a node of another cluster may send one request";
-            allowed = Err(CallError::NotHandled(text.to_owned()));
-        }
-        match allowed {
-            Ok(()) => self.meet((peer.key, Some(self.from)), request),
-            Err(error) => Box::pin(async { Err(error) }),
-        }
-    }
-
-    fn meet(
-        &self,
-        stranger: (Fingerprint, Option<IpAddr>),
-        request: PeerRequest,
-    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        self.service.meet(stranger, request)
-    }
-}
-
-/// Who a client says that it is, by its protocol.
-enum Client {
-    Peer,
-    Stranger,
-    Guest(Arc<dyn Host>),
-    Drill(Arc<dyn Host>),
+    member_addresses: Addresses,
+    member_connections: Admission<u64>,
 }
 
 impl Acceptor {
-    /// Completes the handshake. A guest is accepted only while an invitation is open.
-    async fn accept(&self, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Client)> {
-        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
-        let wants = |protocol: &[u8]| {
-            let protocols = start.client_hello().alpn();
-            protocols.is_some_and(|mut names| names.any(|name| name == protocol))
-        };
-        let (config, client) = match self.tls.host.get().and_then(|host| host.upgrade()) {
-            _ if wants(ALPN_DISCOVERY) => (&self.tls.strangers, Client::Stranger),
-            Some(host) if wants(ALPN_JOIN) && host.code().is_some() => {
-                (&self.tls.guests, Client::Guest(host))
-            }
-            Some(host) if wants(ALPN_DRILL) => (&self.tls.drill, Client::Drill(host)),
-            _ => (&self.tls.peers, Client::Peer),
-        };
-        Ok((start.into_stream(Arc::clone(config)).await?, client))
-    }
-
-    /// Serves one connection. Drops `handshake` once the peer is known.
+    /// Serves one connection. Any client other than a member holds `handshake_slot` throughout.
     async fn serve(
         &self,
         tcp: TcpStream,
-        from: IpAddr,
-        handshake: Admitted<IpAddr>,
+        remote_ip: IpAddr,
+        handshake_slot: Admitted<IpAddr>,
     ) -> Result<(), BoxError> {
         set_socket_options(&tcp)?;
-        let accepted = timeout(HANDSHAKE_TIMEOUT, self.accept(tcp)).await;
-        let (stream, client) = accepted.map_err(|_elapsed| "the TLS handshake took too long")??;
-        let spki = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(|chain| chain.first());
-        let key = fingerprint_of(spki.ok_or("no client key")?);
-        if let Client::Guest(host) = client {
-            return Ok(guests::serve(stream, host).await?);
-        }
-        if let Client::Stranger = client {
-            let service = StrangerService {
-                service: Arc::clone(&self.service),
-                from,
-                has_asked: AtomicBool::new(false),
-            };
-            let served = connection::serve(stream, Peer { id: 0, key }, &service);
-            // It keeps its place among the handshakes. How it hangs up is not worth a line in the log.
-            drop(timeout(HANDSHAKE_TIMEOUT, served).await);
-            return Ok(());
-        }
-        drop(handshake);
-        // Subscribe first, then look up the pin again: the key may have been removed since the
-        // handshake, and a resumed session is not verified at all.
-        let mut pins = self.pins.subscribe();
-        let id = pins.borrow_and_update().get(&key).copied();
-        let id = id.ok_or_else(|| format!("closed: {key} is no longer pinned"))?;
-        self.members.add(from);
-        let place = self.connections.admit(id);
-        let _place =
-            place.map_err(|_full| format!("closed: node {id} has too many connections"))?;
+        let (stream, protocol) = timeout(HANDSHAKE_TIMEOUT, self.handshake(tcp))
+            .await
+            .map_err(|_elapsed| "the TLS handshake took too long")??;
+        let key = tls::peer_fingerprint(stream.get_ref().1).ok_or("no client key")?;
 
-        let served = async {
-            match client {
-                Client::Drill(host) => {
-                    drill::serve(stream, host.answers().ok_or("another drill runs")?)
-                        .await
-                        .map_err(BoxError::from)
+        match protocol {
+            Protocol::Join(host) => guests::serve(stream, host).await?,
+            Protocol::Discovery => {
+                let service = StrangerService::new(Arc::clone(&self.service), remote_ip);
+                let serving = connection::serve(stream, Peer::stranger(key), &service);
+
+                // Probes are frequent, and how they disconnect isn't worth logging.
+                drop(timeout(HANDSHAKE_TIMEOUT, serving).await);
+            }
+            Protocol::Member(protocol) => {
+                drop(handshake_slot);
+                self.serve_member(stream, protocol, key, remote_ip).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn handshake(&self, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Protocol)> {
+        // The protocol determines which keys are acceptable, so read the ClientHello before
+        // committing to a TLS configuration.
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
+        let (config, protocol) = self.tls.negotiate(&start.client_hello());
+
+        let stream = start.into_stream(Arc::clone(config)).await?;
+        Ok((stream, protocol))
+    }
+
+    /// Serves a member until it disconnects or its key is unpinned.
+    async fn serve_member(
+        &self,
+        stream: TlsStream<TcpStream>,
+        protocol: MemberProtocol,
+        key: Fingerprint,
+        remote_ip: IpAddr,
+    ) -> Result<(), BoxError> {
+        // Check the pin again, after subscribing so that no change is missed. The key may have been
+        // removed since the handshake, and a resumed session would skip the verifier altogether.
+        let mut pins = self.pins.subscribe();
+        let Some(id) = pins.borrow_and_update().get(&key).copied() else {
+            return Err(format!("closed: {key} is no longer pinned").into());
+        };
+
+        self.member_addresses.add(remote_ip);
+        let _slot = self
+            .member_connections
+            .admit(id)
+            .map_err(|_full| format!("closed: node {id} has too many connections"))?;
+
+        let serving = async {
+            match protocol {
+                MemberProtocol::Cluster => {
+                    connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?;
                 }
-                Client::Peer | Client::Stranger | Client::Guest(_) => {
-                    Ok(connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?)
+                MemberProtocol::Drill(host) => {
+                    let replies = host.answers().ok_or("another drill runs")?;
+                    drill::serve(stream, replies).await?;
                 }
             }
+            Ok(())
         };
+
         tokio::select! {
-            ended = served => ended,
-            // After an error, the PinSet is gone, and the pins stay as they are.
+            result = serving => result,
+            // An error means that the pins can no longer change, so it just disables this branch.
             Ok(_) = pins.wait_for(|pins| pins.get(&key) != Some(&id)) => {
                 Err(format!("closed: {key} is no longer pinned for node {id}").into())
             }
         }
+    }
+}
+
+/// Rate-limits one kind of log line, so that unauthenticated clients can't flood the log.
+#[derive(Debug)]
+struct LogLimiter {
+    lines_max: usize,
+    logged_at: Mutex<Vec<Instant>>,
+}
+
+impl LogLimiter {
+    const WINDOW: Duration = Duration::from_secs(60);
+
+    fn per_minute(lines_max: usize) -> Self {
+        Self {
+            lines_max,
+            logged_at: Mutex::default(),
+        }
+    }
+
+    /// Takes one line from the budget, or returns `false` if it is exhausted.
+    fn try_acquire(&self) -> bool {
+        let mut logged_at = self.logged_at.lock();
+        logged_at.retain(|time| time.elapsed() < Self::WINDOW);
+        if logged_at.len() >= self.lines_max {
+            return false;
+        }
+
+        logged_at.push(Instant::now());
+        true
     }
 }

@@ -1,5 +1,7 @@
-//! The known addresses of members. Handshakes from them have their own places on the peer port, so
-//! that strangers at other addresses cannot keep members out.
+//! Remembers the IP addresses of cluster members.
+//!
+//! The peer port reserves handshake slots for these addresses, so that a flood of connections from
+//! elsewhere can't lock members out.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,19 +9,18 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Addresses that the names of members resolve to, and those that members connected from.
+/// Every address that a member's name has resolved to, or that a member has connected from. Clones
+/// share the same set.
 ///
-/// **Invariant:** an address proves nothing. It only gives a handshake a place.
+/// **Invariant:** an address never authenticates a peer. It only grants access to a reserved slot.
 #[derive(Clone, Debug, Default)]
 pub struct Addresses(Arc<Mutex<BTreeSet<IpAddr>>>);
 
 impl Addresses {
-    /// Adds an address of a member.
     pub fn add(&self, address: IpAddr) {
         self.0.lock().insert(address.to_canonical());
     }
 
-    /// Returns whether a member is or was at this address.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.lock().contains(&address.to_canonical())

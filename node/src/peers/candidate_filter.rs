@@ -1,51 +1,51 @@
-//! Decides which candidates get this node's vote, and whether it may become a candidate itself.
+//! Withholds this node's vote from candidates that may be missing committed entries.
 //!
-//! Peers exchange hellos twice a second. If a disk was rolled back by less than that, no peer has
-//! seen the entries that it lost, so the node looks healthy. Another node may still have them. So
-//! after a start, a node:
+//! Peers detect a rolled-back disk from its status messages (hellos), but those are sent only twice
+//! a second. A node that has lost less than that looks healthy, and could help elect a leader that
+//! also lacks the lost entries. To let a node that still has them win instead, every node goes
+//! through three phases after it starts:
 //!
-//! 1. votes for nobody until it has heard from every other voter, or a timeout has passed;
-//! 2. votes only for candidates whose log is as long as the longest one that a live voter has on
-//!    disk, until its own log is that long too;
-//! 3. from then on, votes for candidates that have every entry known to be committed.
+//! 1. It votes for nobody until it has heard from every other voter, or a timeout has passed.
+//! 2. It votes only for candidates whose log is as long as the longest durable log among the live
+//!    voters, until its own log has caught up with that one.
+//! 3. From then on, it votes for any candidate that has every entry known to be committed.
 //!
-//! It applies the same rules to itself before it becomes a candidate. The rules only withhold
-//! votes, so Raft stays safe. The voter with the longest log always passes, so there can always be
-//! a leader. A node that does not vote yet may have a longer log, but it cannot lead.
+//! A node applies the same rules to itself before it stands for election. They only withhold votes,
+//! so Raft's safety is unaffected, and the voter with the longest log always qualifies. Phase 2
+//! ignores learners, which may have a longer log but can't be elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::hello::Hello;
 use raft_store::types::LogId;
 use tokio::time::Instant;
 
 use super::peer_table::{PeerState, PeerTable, describe_log_end};
 
-/// Decides which candidates may win. This node can be one of them.
+/// Tracks this node's startup phase, and checks candidates against that phase's rule.
 #[derive(Debug)]
 pub struct CandidateFilter {
     peers: PeerTable,
     started: Instant,
     timeout: Duration,
-    /// The other voters.
-    others: Mutex<BTreeSet<u64>>,
-    /// Step 1 is over.
+    other_voters: Mutex<BTreeSet<u64>>,
+    /// Set when phase 1 ends.
     has_heard_voters: AtomicBool,
-    /// Step 2 is over.
+    /// Set when phase 2 ends.
     has_caught_up: AtomicBool,
 }
 
-/// Why a candidate gets no vote.
+/// Why this node won't vote for a candidate.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CandidateRejected {
-    /// This node has just started.
     #[error("this node has just started and has not heard from every other voter")]
     WaitingForVoters,
-    /// Another node has a longer log.
-    #[error("the candidate's log ends at {}, that of another node at {required}", describe_log_end(*.last))]
+    #[error(
+        "the candidate's log ends at {}, that of another node at {required}",
+        describe_log_end(*.last)
+    )]
     Behind {
         /// Where the candidate's log ends.
         last: Option<LogId>,
@@ -55,65 +55,72 @@ pub enum CandidateRejected {
 }
 
 impl CandidateFilter {
-    /// Creates the filter of a node that starts now. It waits for hellos for up to `timeout`. A
-    /// peer counts as alive for the same time after its last hello.
+    /// Creates a filter in phase 1. `timeout` limits that phase, and is also how long a voter
+    /// counts as live after its last hello.
     pub fn new(peers: PeerTable, timeout: Duration) -> Self {
         Self {
             peers,
             started: Instant::now(),
             timeout,
-            others: Mutex::default(),
+            other_voters: Mutex::default(),
             has_heard_voters: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
         }
     }
 
-    /// Checks whether this node, whose log is on disk up to `own`, has heard from the `others` and
-    /// has caught up with them. It never goes back a step.
-    pub fn update(&self, others: BTreeSet<u64>, own: Option<LogId>) {
+    /// Advances to a later phase if possible, given the last entry on this node's disk. The filter
+    /// never returns to an earlier phase.
+    pub fn update(&self, other_voters: BTreeSet<u64>, own_durable: Option<LogId>) {
         let peers = self.peers.all();
-        let heard = |id| {
-            peers
-                .get(id)
-                .is_some_and(|peer| peer.trusted_hello().is_some())
-        };
-        if others.iter().all(heard) || self.started.elapsed() >= self.timeout {
+
+        let heard_from_all = other_voters
+            .iter()
+            .all(|id| peers.get(id).and_then(PeerState::trusted_hello).is_some());
+        if heard_from_all || self.started.elapsed() >= self.timeout {
             self.has_heard_voters.store(true, Ordering::Relaxed);
         }
-        *self.others.lock() = others;
-        if self.has_heard_voters.load(Ordering::Relaxed) && own >= self.durable(&peers) {
+
+        *self.other_voters.lock() = other_voters;
+        if self.has_heard_voters.load(Ordering::Relaxed)
+            && own_durable >= self.longest_durable_log(&peers)
+        {
             self.has_caught_up.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Checks that a candidate whose log ends at `last` may lead.
+    /// Checks whether this node can vote for a candidate whose log ends at `last`.
     pub fn check(&self, last: Option<LogId>) -> Result<(), CandidateRejected> {
         if !self.has_heard_voters.load(Ordering::Relaxed) {
             return Err(CandidateRejected::WaitingForVoters);
         }
+
         let peers = self.peers.all();
-        let hellos = peers.values().filter_map(PeerState::trusted_hello);
-        let mut required = hellos.filter_map(|hello| hello.committed).max();
+        let mut required = peers
+            .values()
+            .filter_map(PeerState::trusted_hello)
+            .filter_map(|hello| hello.committed)
+            .max();
         if !self.has_caught_up.load(Ordering::Relaxed) {
-            required = required.max(self.durable(&peers));
+            required = required.max(self.longest_durable_log(&peers));
         }
-        match required {
-            Some(required) if last < Some(required) => {
-                Err(CandidateRejected::Behind { last, required })
-            }
-            Some(_) | None => Ok(()),
+
+        if let Some(required) = required
+            && last < Some(required)
+        {
+            return Err(CandidateRejected::Behind { last, required });
         }
+        Ok(())
     }
 
-    /// Returns the end of the longest log that a live voter has on disk.
-    fn durable(&self, peers: &BTreeMap<u64, PeerState>) -> Option<LogId> {
-        let others = self.others.lock();
-        let voters = others.iter().filter_map(|id| peers.get(id));
-        let alive =
-            voters.filter(|peer| peer.hello_at.is_some_and(|at| at.elapsed() < self.timeout));
-        alive
+    /// Returns the end of the longest log that another live voter has on disk.
+    fn longest_durable_log(&self, peers: &BTreeMap<u64, PeerState>) -> Option<LogId> {
+        self.other_voters
+            .lock()
+            .iter()
+            .filter_map(|id| peers.get(id))
+            .filter(|peer| peer.age().is_some_and(|age| age < self.timeout))
             .filter_map(PeerState::trusted_hello)
-            .filter_map(|hello: &Hello| hello.durable)
+            .filter_map(|hello| hello.durable)
             .max()
     }
 }
@@ -121,9 +128,8 @@ impl CandidateFilter {
 #[cfg(test)]
 pub(crate) mod tests {
     use raft_store::data_dir::DataDir;
-    use raft_store::hello::Boot;
-    use rules::member::Fingerprint;
-    use rules::member::{DiskHealth, Power};
+    use raft_store::hello::{Boot, Hello};
+    use rules::member::{DiskHealth, Fingerprint, Power};
 
     use super::*;
     use crate::peers::peer_table::NumberedHello;
@@ -139,7 +145,7 @@ pub(crate) mod tests {
         })
     }
 
-    /// Returns a hello of the first boot of a peer.
+    /// Returns a hello from a peer's first boot.
     pub(crate) fn hello(peer: u64, committed: Option<LogId>, durable: Option<LogId>) -> Hello {
         Hello {
             cluster: [0; 16],
@@ -177,9 +183,9 @@ pub(crate) mod tests {
 
     impl Node {
         fn new(timeout: Duration) -> Self {
-            // Not in /tmp, which is often a tmpfs: a node refuses that.
-            let own = std::env::current_exe().unwrap();
-            let root = tempfile::tempdir_in(own.parent().unwrap()).unwrap();
+            // Avoid /tmp, because it is often a tmpfs, which a node refuses to use.
+            let executable = std::env::current_exe().unwrap();
+            let root = tempfile::tempdir_in(executable.parent().unwrap()).unwrap();
             let path = root.path().join("data");
             DataDir::create(&path).unwrap();
             let data_dir = DataDir::open(&path, None).unwrap();
@@ -191,7 +197,7 @@ pub(crate) mod tests {
             }
         }
 
-        fn hears(&self, peer: u64, committed: Option<LogId>, durable: Option<LogId>) {
+        fn receive_hello(&self, peer: u64, committed: Option<LogId>, durable: Option<LogId>) {
             let hello = hello(peer, committed, durable);
             let key = hello.fingerprint;
             let hello = NumberedHello { sequence: 1, hello };
@@ -203,7 +209,7 @@ pub(crate) mod tests {
             assert_eq!(trust, PeerTrust::Trusted);
         }
 
-        fn updates(&self, own: Option<LogId>) {
+        fn update(&self, own: Option<LogId>) {
             self.filter.update(BTreeSet::from([2, 3]), own);
         }
     }
@@ -211,26 +217,28 @@ pub(crate) mod tests {
     #[test]
     fn a_starting_node_withholds_its_vote_until_it_hears_from_every_voter() {
         let node = Node::new(TIMEOUT);
-        node.updates(id(1, 5));
+        node.update(id(1, 5));
         assert_eq!(
             node.filter.check(id(9, 9)),
             Err(CandidateRejected::WaitingForVoters)
         );
-        node.hears(2, id(1, 5), id(1, 5));
-        node.updates(id(1, 5));
+
+        node.receive_hello(2, id(1, 5), id(1, 5));
+        node.update(id(1, 5));
         assert_eq!(
             node.filter.check(id(9, 9)),
             Err(CandidateRejected::WaitingForVoters)
         );
-        node.hears(3, id(1, 5), id(1, 5));
-        node.updates(id(1, 5));
+
+        node.receive_hello(3, id(1, 5), id(1, 5));
+        node.update(id(1, 5));
         assert_eq!(node.filter.check(id(1, 5)), Ok(()));
     }
 
     #[test]
     fn a_starting_node_stops_waiting_for_an_unreachable_voter() {
         let node = Node::new(Duration::ZERO);
-        node.updates(None);
+        node.update(None);
         assert_eq!(node.filter.check(None), Ok(()));
     }
 
@@ -239,10 +247,13 @@ pub(crate) mod tests {
     #[test]
     fn a_starting_node_votes_only_for_the_longest_log_r11() {
         let node = Node::new(TIMEOUT);
-        node.hears(2, id(1, 5), id(1, 6));
-        node.hears(3, id(1, 5), id(1, 5));
-        node.updates(id(1, 5));
-        let (last, required) = (id(1, 5), id(1, 6).unwrap());
+        node.receive_hello(2, id(1, 5), id(1, 6));
+
+        node.receive_hello(3, id(1, 5), id(1, 5));
+        node.update(id(1, 5));
+
+        let last = id(1, 5);
+        let required = id(1, 6).unwrap();
         assert_eq!(
             node.filter.check(last),
             Err(CandidateRejected::Behind { last, required })
@@ -250,25 +261,28 @@ pub(crate) mod tests {
         assert_eq!(node.filter.check(id(1, 6)), Ok(()), "node 2 may win");
     }
 
-    /// Node 4 has a copy of the log, and cannot lead.
+    /// Node 4 has the longest log, but isn't a voter.
     #[test]
     fn a_learner_with_a_longer_log_does_not_block_elections_r38() {
         let node = Node::new(TIMEOUT);
         for (peer, durable) in [(2, id(1, 6)), (3, id(1, 5)), (4, id(1, 7))] {
-            node.hears(peer, id(1, 5), durable);
+            node.receive_hello(peer, id(1, 5), durable);
         }
-        node.updates(id(1, 5));
+        node.update(id(1, 5));
         assert_eq!(node.filter.check(id(1, 6)), Ok(()), "node 2 may win");
     }
 
     #[test]
     fn a_node_that_caught_up_requires_committed_entries() {
         let node = Node::new(TIMEOUT);
-        node.hears(2, id(1, 5), id(1, 7));
-        node.hears(3, id(1, 4), id(1, 4));
-        node.updates(id(1, 7));
+        node.receive_hello(2, id(1, 5), id(1, 7));
+
+        node.receive_hello(3, id(1, 4), id(1, 4));
+        node.update(id(1, 7));
         assert_eq!(node.filter.check(id(1, 5)), Ok(()));
-        let (last, required) = (id(1, 4), id(1, 5).unwrap());
+
+        let last = id(1, 4);
+        let required = id(1, 5).unwrap();
         assert_eq!(
             node.filter.check(last),
             Err(CandidateRejected::Behind { last, required })

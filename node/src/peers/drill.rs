@@ -1,6 +1,8 @@
-//! The connection over which `quorate drill` sees what the clients of another node get, while its own node is frozen.
+//! Streams a node's replies to `quorate drill`, which checks that the baker is still being served
+//! while another node is paused.
 //!
-//! The command has the key of its node. It uses the peer port, because a firewall may open no other one between nodes.
+//! The command authenticates with the paused node's key. It uses the peer port because that may be
+//! the only port that the firewall opens between nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -14,55 +16,63 @@ use tokio::time::timeout;
 use tokio_rustls::{client, server};
 
 use super::addresses::Addresses;
-use super::guests::{read, write};
+use super::dial::connect;
+use super::json_frame;
 use super::resolver::Resolver;
 use super::tls::{OwnKey, drill_client_config};
-use super::tls_transport::connect;
 use crate::metrics::Answer;
 
-/// A node without an answer says that after this time.
-const PAUSE: Duration = Duration::from_millis(200);
-/// A node that says nothing for this time has failed.
-const SILENCE: Duration = Duration::from_secs(2);
+/// How often a node with nothing to report sends an empty message.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Sends each answer, until the command hangs up.
+/// How long either end waits before considering the other one failed.
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reports each reply that this node gives its clients, until the command disconnects.
 pub(super) async fn serve(
     mut stream: server::TlsStream<TcpStream>,
-    mut answers: Receiver<Answer>,
+    mut replies: Receiver<Answer>,
 ) -> io::Result<()> {
     loop {
-        let answer = timeout(PAUSE, answers.recv())
-            .await
-            .ok()
-            .transpose()
-            .map_err(io::Error::other)?;
-        if timeout(SILENCE, write(&mut stream, &answer))
-            .await?
-            .is_err()
-        {
+        let reply = match timeout(KEEPALIVE_INTERVAL, replies.recv()).await {
+            Ok(Ok(reply)) => Some(reply),
+            // If we have fallen behind, fail rather than leave a gap in the report.
+            Ok(Err(error)) => return Err(io::Error::other(error)),
+            Err(_elapsed) => None,
+        };
+
+        // Disconnecting is the normal way to end a drill.
+        let written = timeout(IO_TIMEOUT, json_frame::write(&mut stream, &reply)).await?;
+        if written.is_err() {
             return Ok(());
         }
     }
 }
 
-/// The answers of one node.
+/// A subscription to the replies that one node gives its clients.
 #[derive(Debug)]
 pub struct Answers(client::TlsStream<TcpStream>);
 
 impl Answers {
-    /// Connects to a node. No later answer is left out.
-    pub async fn of(node: &NodeReport, own: &NodeKey) -> io::Result<Self> {
-        let config =
-            OwnKey::new(own).and_then(|key| drill_client_config(&key, node.id, node.fingerprint));
-        let config = Arc::new(config.map_err(io::Error::other)?);
+    /// Connects to `node`. Every reply that it gives after this returns will be reported.
+    pub async fn of(node: &NodeReport, own_key: &NodeKey) -> io::Result<Self> {
+        let config = OwnKey::new(own_key)
+            .and_then(|key| drill_client_config(&key, node.id, node.fingerprint))
+            .map(Arc::new)
+            .map_err(io::Error::other)?;
         let resolver = Resolver::shared(&node.address)?;
-        let mut answers = Self(connect(config, &resolver, &Addresses::default(), SILENCE).await?);
-        answers.next().await?;
-        Ok(answers)
+        let stream = connect(config, &resolver, &Addresses::default(), IO_TIMEOUT).await?;
+
+        // The first message confirms that the node has accepted our key and subscribed.
+        let mut subscription = Self(stream);
+        subscription.next().await?;
+        Ok(subscription)
     }
 
-    /// Returns the next answer, or `None` after a moment without one. It must not be canceled.
+    /// Returns the next reply, or `None` for a keepalive.
+    ///
+    /// This isn't cancel safe: dropping the future can lose part of a message.
     pub async fn next(&mut self) -> io::Result<Option<Answer>> {
-        timeout(SILENCE, read(&mut self.0)).await?
+        timeout(IO_TIMEOUT, json_frame::read(&mut self.0)).await?
     }
 }

@@ -1,8 +1,17 @@
-//! The frames in which requests and responses travel between two nodes.
+//! The wire format of requests and responses between nodes.
 //!
-//! `length of the body (4) | format (2) | code (1) | id (4) | boot: counter (8), nonce (16) | body`,
-//! with little-endian numbers. A response has the id of its request. All fields before the body stay the
-//! same in every format, so a node of another version gets a clear error.
+//! | Field        | Bytes | Meaning                                            |
+//! |--------------|-------|----------------------------------------------------|
+//! | Length       | 4     | The size of the body                               |
+//! | Format       | 2     | The sender's protocol version                      |
+//! | Code         | 1     | The kind of a request, or the status of a response |
+//! | ID           | 4     | Chosen by the client, and echoed in the response   |
+//! | Boot counter | 8     | With the nonce, identifies the sending process     |
+//! | Boot nonce   | 16    |                                                    |
+//! | Body         | Any   |                                                    |
+//!
+//! Integers are little-endian. The header must stay the same in every format, so that a node can
+//! skip a frame from an incompatible version and respond with a clear error.
 
 use std::io;
 
@@ -11,21 +20,10 @@ use raft_store::hello::Boot;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy, sink};
 
 use super::FORMAT;
-use super::link::SNAPSHOT_MAX;
-use super::transport::{CallError, PeerMessage, RequestKind};
+use super::transport::{CallError, PeerMessage, RequestKind, SNAPSHOT_MAX};
 
-/// What comes before the body.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
-    pub(super) length: usize,
-    pub(super) format: u16,
-    pub(super) code: u8,
-    pub(super) id: u32,
-    pub(super) boot: Boot,
-}
-
-/// Requests by code.
-const KINDS: [RequestKind; 9] = [
+/// A request's code is its index in this array, so new kinds must go at the end.
+const REQUEST_KINDS: [RequestKind; 9] = [
     RequestKind::Hello,
     RequestKind::Raft,
     RequestKind::Snapshot,
@@ -37,34 +35,33 @@ const KINDS: [RequestKind; 9] = [
     RequestKind::HelloDelta,
 ];
 
-/// The maximum size of what a stranger may send.
-const STRANGER_MAX: usize = 512 * 1024;
-
-/// The codes of responses.
+// Response codes. The body of an error response is the error's text.
 const OK: u8 = 0;
 const NOT_HANDLED: u8 = 1;
 const UNKNOWN: u8 = 2;
 
-impl RequestKind {
-    /// Returns the maximum size of the body.
-    const fn body_max(self) -> usize {
-        match self {
-            Self::Snapshot => SNAPSHOT_MAX.saturating_add(MAX_FRAME),
-            Self::Hello | Self::HelloDelta | Self::Raft | Self::Forward => MAX_FRAME,
-            Self::Stop | Self::Card => STRANGER_MAX,
-            Self::Join | Self::Watch => 0,
-        }
-    }
+/// The size limit for the requests that nodes outside the cluster can send.
+const DISCOVERY_BODY_MAX: usize = 512 * 1024;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    pub(super) length: usize,
+    format: u16,
+    code: u8,
+    pub(super) id: u32,
+    pub(super) boot: Boot,
 }
 
 impl Header {
-    /// Reads the next head.
-    pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
-        let length = from.read_u32_le().await?;
-        let (format, code) = (from.read_u16_le().await?, from.read_u8().await?);
-        let (id, counter) = (from.read_u32_le().await?, from.read_u64_le().await?);
+    pub(super) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
+        let length = reader.read_u32_le().await?;
+        let format = reader.read_u16_le().await?;
+        let code = reader.read_u8().await?;
+        let id = reader.read_u32_le().await?;
+        let counter = reader.read_u64_le().await?;
         let mut nonce = [0; 16];
-        from.read_exact(&mut nonce).await?;
+        reader.read_exact(&mut nonce).await?;
+
         Ok(Self {
             length: usize::try_from(length).map_err(io::Error::other)?,
             format,
@@ -74,102 +71,129 @@ impl Header {
         })
     }
 
-    /// Returns the kind of a request, or why the frame is none.
+    /// Validates this as the header of a request. The error text is meant for the sender.
     pub(super) fn request_kind(&self) -> Result<RequestKind, String> {
         if self.format != FORMAT {
             return Err(format!(
-                "the message has peer format {}, but this node (quorate {}) uses format {FORMAT}; run \
-                 the same version on all nodes",
+                "the message has peer format {}, but this node (quorate {}) uses format {FORMAT}; \
+                 run the same version on all nodes",
                 self.format,
                 env!("CARGO_PKG_VERSION")
             ));
         }
-        let kind = KINDS.get(usize::from(self.code)).copied();
-        let kind = kind.ok_or_else(|| format!("there is no request {}", self.code))?;
-        match self.length <= kind.body_max() {
-            true => Ok(kind),
-            false => Err(format!("a request of {} bytes is too large", self.length)),
+
+        let Some(&kind) = REQUEST_KINDS.get(usize::from(self.code)) else {
+            return Err(format!("there is no request {}", self.code));
+        };
+        if self.length > body_max(kind) {
+            return Err(format!("a request of {} bytes is too large", self.length));
         }
+        Ok(kind)
     }
 
-    /// Reads the body. The memory grows with what arrives.
-    pub(super) async fn body(&self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    pub(super) async fn read_body(
+        &self,
+        reader: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Vec<u8>> {
+        // Don't let the header alone cause a huge allocation. The buffer grows as data arrives.
         let mut body = Vec::with_capacity(self.length.min(MAX_FRAME));
         let length = u64::try_from(self.length).map_err(io::Error::other)?;
-        from.take(length).read_to_end(&mut body).await?;
-        match body.len() == self.length {
-            true => Ok(body),
-            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        reader.take(length).read_to_end(&mut body).await?;
+
+        if body.len() != self.length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        Ok(body)
     }
 
-    /// Reads the body of a rejected request, and forgets it.
-    pub(super) async fn skip_body(&self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
+    /// Discards the body of a rejected request, so that the connection remains usable.
+    pub(super) async fn skip_body(&self, reader: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
         let length = u64::try_from(self.length).map_err(io::Error::other)?;
-        copy(&mut from.take(length), &mut sink()).await.map(drop)
+        copy(&mut reader.take(length), &mut sink()).await?;
+        Ok(())
     }
 
-    /// Reads the rest of a response.
-    pub(super) async fn response(
+    /// Reads the body of a response. The inner error is one that the peer reported.
+    pub(super) async fn read_response(
         &self,
-        from: &mut (impl AsyncRead + Unpin),
+        reader: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<Result<PeerMessage, CallError>> {
         if self.length > MAX_FRAME {
             return Err(io::Error::other(format!(
                 "it is larger than {MAX_FRAME} bytes"
             )));
         }
-        let body = self.body(from).await?;
-        let text = |body| tezos::printed::line(&String::from_utf8_lossy(body));
-        Ok(match self.code {
-            OK => Ok(PeerMessage {
+
+        let body = self.read_body(reader).await?;
+        if self.code == OK {
+            return Ok(Ok(PeerMessage {
                 boot: self.boot,
                 body,
-            }),
-            NOT_HANDLED => Err(CallError::NotHandled(text(&body))),
-            _ => Err(CallError::Unknown(text(&body))),
-        })
+            }));
+        }
+
+        // The text ends up in our log, so reduce it to one printable line.
+        let text = tezos::printed::line(&String::from_utf8_lossy(&body));
+        let error = match self.code {
+            NOT_HANDLED => CallError::NotHandled(text),
+            _ => CallError::Unknown(text),
+        };
+        Ok(Err(error))
+    }
+}
+
+const fn body_max(kind: RequestKind) -> usize {
+    match kind {
+        RequestKind::Snapshot => SNAPSHOT_MAX.saturating_add(MAX_FRAME),
+        RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Raft | RequestKind::Forward => {
+            MAX_FRAME
+        }
+        RequestKind::Stop | RequestKind::Card => DISCOVERY_BODY_MAX,
+        RequestKind::Join | RequestKind::Watch => 0,
     }
 }
 
 pub(super) async fn write_request(
-    to: &mut (impl AsyncWrite + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
     id: u32,
     kind: RequestKind,
     message: &PeerMessage,
 ) -> io::Result<()> {
-    let code = KINDS.iter().position(|other| *other == kind);
-    let code = code.and_then(|code| u8::try_from(code).ok());
-    write(to, code.unwrap_or(u8::MAX), id, message.boot, &message.body).await
+    let code = REQUEST_KINDS
+        .iter()
+        .position(|candidate| *candidate == kind)
+        .and_then(|index| u8::try_from(index).ok())
+        .unwrap_or(u8::MAX);
+    write_frame(writer, code, id, message.boot, &message.body).await
 }
 
 pub(super) async fn write_response(
-    to: &mut (impl AsyncWrite + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
     id: u32,
     response: &Result<PeerMessage, CallError>,
 ) -> io::Result<()> {
-    let nobody = Boot::default();
     let (code, boot, body) = match response {
         Ok(message) => (OK, message.boot, message.body.as_slice()),
-        Err(CallError::NotHandled(text)) => (NOT_HANDLED, nobody, text.as_bytes()),
-        Err(CallError::Unknown(text)) => (UNKNOWN, nobody, text.as_bytes()),
+        Err(CallError::NotHandled(text)) => (NOT_HANDLED, Boot::default(), text.as_bytes()),
+        Err(CallError::Unknown(text)) => (UNKNOWN, Boot::default(), text.as_bytes()),
     };
-    write(to, code, id, boot, body).await
+    write_frame(writer, code, id, boot, body).await
 }
 
-async fn write(
-    to: &mut (impl AsyncWrite + Unpin),
+async fn write_frame(
+    writer: &mut (impl AsyncWrite + Unpin),
     code: u8,
     id: u32,
     boot: Boot,
     body: &[u8],
 ) -> io::Result<()> {
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
-    to.write_u32_le(length).await?;
-    to.write_u16_le(FORMAT).await?;
-    to.write_u8(code).await?;
-    to.write_u32_le(id).await?;
-    to.write_u64_le(boot.counter).await?;
-    to.write_all(&boot.nonce).await?;
-    to.write_all(body).await
+
+    writer.write_u32_le(length).await?;
+    writer.write_u16_le(FORMAT).await?;
+    writer.write_u8(code).await?;
+    writer.write_u32_le(id).await?;
+    writer.write_u64_le(boot.counter).await?;
+    writer.write_all(&boot.nonce).await?;
+    writer.write_all(body).await
 }

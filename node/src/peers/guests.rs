@@ -1,8 +1,9 @@
-//! The connection between `quorate join` and the peer port of the node that has invited it.
+//! The join protocol, which connects `quorate join` to the peer port of the inviting node.
 //!
-//! Neither knows the other's key. Each proves that it knows the code, with an HMAC over its role and a secret of this
-//! TLS connection (RFC 8446, section 7.5). So a proof is worthless on any other connection, and a machine in
-//! between can neither forward nor replay it.
+//! Neither side knows the other's node key yet, so each proves that it knows the invitation code.
+//! The proof is an HMAC over a secret that is exported from the TLS connection for that side's role
+//! (RFC 8446, section 7.5). It is useless on any other connection and in the other role, so it
+//! can't be relayed, replayed or reflected. One request and one response follow.
 
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -11,91 +12,58 @@ use futures_util::future::BoxFuture;
 use raft_store::identity::NodeKey;
 use ring::hmac;
 use rustls::ConnectionCommon;
-use rustls::pki_types::ServerName;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::broadcast::Receiver;
 use tokio::time::timeout;
-use tokio_rustls::{TlsConnector, client, server};
+use tokio_rustls::{client, server};
 
-use super::accept::HANDSHAKE_TIMEOUT;
-use super::tls::{OwnKey, join_client_config};
+use super::invitation::{Code, Refusal, Visit, Welcome};
+use super::tls::{HANDSHAKE_TIMEOUT, OwnKey, join_client_config};
+use super::{dial, json_frame};
 use crate::metrics::Answer;
-use crate::peers::invitation::{Code, Refusal, Visit, Welcome};
 
-/// The part of a node that answers the commands of other machines.
+/// The part of a node that serves `quorate join` and `quorate drill` running on other machines.
 pub(crate) trait Host: Send + Sync {
-    /// Returns what its clients get from now on, for a drill. It serves only one at a time.
+    /// Subscribes to the replies that this node gives its clients, unless a drill is already
+    /// running.
     fn answers(&self) -> Option<Receiver<Answer>>;
 
-    /// Returns the code, while one is valid.
+    /// Returns the invitation code, if an invitation is currently valid.
     fn code(&self) -> Option<Code>;
 
-    /// Answers a machine that has proven this code.
+    /// Handles a request from a machine that has proven that it knows `code`.
     fn answer(
         self: Arc<Self>,
         code: Code,
-        visit: Visit,
+        request: Visit,
     ) -> BoxFuture<'static, Result<Welcome, Refusal>>;
 }
 
-/// The host of a peer port, once the node has started.
+/// A slot for the [`Host`], which is created after the peer port.
 pub(crate) type SharedHost = Arc<OnceLock<Weak<dyn Host>>>;
 
-/// Returns what the guest and the host each sign with the code.
-fn challenges<D>(tls: &ConnectionCommon<D>) -> io::Result<[[u8; 32]; 2]> {
-    let of = |role: &[u8]| {
-        let secret = tls.export_keying_material([0; 32], b"EXPERIMENTAL quorate-join", Some(role));
-        secret.map_err(io::Error::other)
-    };
-    Ok([of(b"guest")?, of(b"host")?])
-}
-
-async fn prove(
-    stream: &mut (impl AsyncWrite + Unpin),
+/// Sends a join request to the inviting node, and returns its response or refusal.
+///
+/// # Errors
+/// Fails if the connection breaks or the other end doesn't know `code`. The error kind is
+/// `InvalidInput` if the response is malformed.
+pub async fn visit(
+    tcp: TcpStream,
     code: &Code,
-    challenge: [u8; 32],
-) -> io::Result<()> {
-    stream
-        .write_all(hmac::sign(&code.key(), &challenge).as_ref())
-        .await?;
-    stream.flush().await
+    request: &Visit,
+) -> io::Result<Result<Welcome, Refusal>> {
+    let mut stream = connect(tcp).await?;
+
+    let challenges = Challenges::export(stream.get_ref().1)?;
+    send_proof(&mut stream, code, challenges.joiner).await?;
+    verify_proof(&mut stream, code, challenges.inviter).await?;
+
+    json_frame::write(&mut stream, request).await?;
+    json_frame::read(&mut stream).await
 }
 
-async fn verify(
-    stream: &mut (impl AsyncRead + Unpin),
-    code: &Code,
-    challenge: [u8; 32],
-) -> io::Result<()> {
-    let mut proof = [0; 32];
-    stream.read_exact(&mut proof).await?;
-    hmac::verify(&code.key(), &challenge, &proof)
-        .map_err(|_wrong| io::Error::other("wrong code of an invitation"))
-}
-
-pub(super) async fn write(
-    stream: &mut (impl AsyncWrite + Unpin),
-    message: &impl Serialize,
-) -> io::Result<()> {
-    let json = serde_json::to_vec(message)?;
-    stream
-        .write_u16(json.len().try_into().map_err(io::Error::other)?)
-        .await?;
-    stream.write_all(&json).await?;
-    stream.flush().await
-}
-
-pub(super) async fn read<T: DeserializeOwned>(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> io::Result<T> {
-    let mut json = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut json).await?;
-    crate::input::foreign(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
-}
-
-/// Answers one visit. A machine without the code gets no byte.
+/// Serves one join request on the inviting node.
 pub(super) async fn serve(
     mut stream: server::TlsStream<TcpStream>,
     host: Arc<dyn Host>,
@@ -103,43 +71,68 @@ pub(super) async fn serve(
     let code = host
         .code()
         .ok_or_else(|| io::Error::other("the invitation has ended"))?;
-    let [guest, own] = challenges(stream.get_ref().1)?;
-    let visit = timeout(HANDSHAKE_TIMEOUT, async {
-        verify(&mut stream, &code, guest).await?;
-        prove(&mut stream, &code, own).await?;
-        read(&mut stream).await
-    });
-    let visit = visit.await??;
-    let answer = host.answer(code, visit).await;
-    timeout(HANDSHAKE_TIMEOUT, write(&mut stream, &answer)).await?
+    let challenges = Challenges::export(stream.get_ref().1)?;
+
+    // The client goes first, so that anyone who doesn't know the code receives nothing.
+    let request = timeout(HANDSHAKE_TIMEOUT, async {
+        verify_proof(&mut stream, &code, challenges.joiner).await?;
+        send_proof(&mut stream, &code, challenges.inviter).await?;
+        json_frame::read(&mut stream).await
+    })
+    .await??;
+
+    let response = host.answer(code, request).await;
+    timeout(HANDSHAKE_TIMEOUT, json_frame::write(&mut stream, &response)).await?
 }
 
+/// Starts TLS with a throwaway key, because the joining node may not have its own yet.
 async fn connect(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
-    let config = OwnKey::new(&NodeKey::generate()?).and_then(|key| join_client_config(&key));
-    let connector = TlsConnector::from(Arc::new(config.map_err(io::Error::other)?));
-    connector
-        .connect(
-            ServerName::try_from("quorate").map_err(io::Error::other)?,
-            tcp,
-        )
-        .await
+    let config = OwnKey::new(&NodeKey::generate()?)
+        .and_then(|key| join_client_config(&key))
+        .map_err(io::Error::other)?;
+    dial::handshake(Arc::new(config), tcp).await
 }
 
-/// Sends a visit.
-///
-/// # Errors
-/// Returns an error if the other end does not have this code, and `InvalidInput` if its answer is wrong. The inner error is its refusal.
-pub async fn visit(
-    tcp: TcpStream,
+/// The value that each side must authenticate with the invitation code.
+struct Challenges {
+    joiner: [u8; 32],
+    inviter: [u8; 32],
+}
+
+impl Challenges {
+    fn export<D>(tls: &ConnectionCommon<D>) -> io::Result<Self> {
+        let export = |role: &[u8]| {
+            tls.export_keying_material([0; 32], b"EXPERIMENTAL quorate-join", Some(role))
+                .map_err(io::Error::other)
+        };
+
+        Ok(Self {
+            joiner: export(b"guest")?,
+            inviter: export(b"host")?,
+        })
+    }
+}
+
+async fn send_proof(
+    stream: &mut (impl AsyncWrite + Unpin),
     code: &Code,
-    visit: &Visit,
-) -> io::Result<Result<Welcome, Refusal>> {
-    let mut stream = connect(tcp).await?;
-    let [own, host] = challenges(stream.get_ref().1)?;
-    prove(&mut stream, code, own).await?;
-    verify(&mut stream, code, host).await?;
-    write(&mut stream, visit).await?;
-    read(&mut stream).await
+    challenge: [u8; 32],
+) -> io::Result<()> {
+    let proof = hmac::sign(&code.key(), &challenge);
+    stream.write_all(proof.as_ref()).await?;
+    stream.flush().await
+}
+
+async fn verify_proof(
+    stream: &mut (impl AsyncRead + Unpin),
+    code: &Code,
+    challenge: [u8; 32],
+) -> io::Result<()> {
+    let mut proof = [0; 32];
+    stream.read_exact(&mut proof).await?;
+
+    hmac::verify(&code.key(), &challenge, &proof)
+        .map_err(|_mismatch| io::Error::other("wrong code of an invitation"))
 }
 
 #[cfg(test)]
@@ -147,8 +140,8 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
-    use super::super::tls::join_server_config;
     use super::*;
+    use crate::peers::tls::join_server_config;
 
     impl Host for Code {
         fn answers(&self) -> Option<Receiver<Answer>> {
@@ -188,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn a_guessed_relayed_or_replayed_proof_is_rejected() {
         let code = Code::random().unwrap();
-        let ask = Visit::Ask {
+        let request = Visit::Ask {
             address: Default::default(),
             name: None,
         };
@@ -196,39 +189,42 @@ mod tests {
             let host = Arc::new(code.clone());
             server(|stream| serve(stream, host))
         };
+
+        // Only the correct code reaches the handler.
         assert!(matches!(
-            visit(host().await, &code, &ask).await,
+            visit(host().await, &code, &request).await,
             Ok(Err(Refusal::Text(_)))
         ));
-        visit(host().await, &Code::random().unwrap(), &ask)
+        visit(host().await, &Code::random().unwrap(), &request)
             .await
             .unwrap_err();
 
-        // A machine in between has a TLS connection with each, and passes on every byte.
-        let mut behind = connect(host().await).await.unwrap();
-        let between = server(async move |mut stream| {
-            tokio::io::copy_bidirectional(&mut stream, &mut behind)
+        // A man in the middle terminates TLS on both sides and relays every byte.
+        let mut upstream = connect(host().await).await.unwrap();
+        let relay = server(async move |mut stream| {
+            tokio::io::copy_bidirectional(&mut stream, &mut upstream)
                 .await
                 .map(drop)
         });
-        visit(between.await, &code, &ask).await.unwrap_err();
+        visit(relay.await, &code, &request).await.unwrap_err();
 
-        // One that returns the guest's own proof is no host.
+        // A fake inviter reflects the client's own proof.
         let mirror = server(async |mut stream| {
             let mut proof = [0; 32];
             stream.read_exact(&mut proof).await?;
             stream.write_all(&proof).await?;
-            read::<Visit>(&mut stream).await?;
-            write(&mut stream, &Err::<Welcome, _>("heard")).await
+            json_frame::read::<Visit>(&mut stream).await?;
+            json_frame::write(&mut stream, &Err::<Welcome, _>("heard")).await
         });
-        visit(mirror.await, &code, &ask).await.unwrap_err();
+        visit(mirror.await, &code, &request).await.unwrap_err();
 
+        // A valid proof is replayed on a second connection.
         let mut first = connect(host().await).await.unwrap();
-        let [challenge, _] = challenges(first.get_ref().1).unwrap();
-        prove(&mut first, &code, challenge).await.unwrap();
+        let challenge = Challenges::export(first.get_ref().1).unwrap().joiner;
+        send_proof(&mut first, &code, challenge).await.unwrap();
         first.read_u8().await.unwrap();
         let mut replay = connect(host().await).await.unwrap();
-        prove(&mut replay, &code, challenge).await.unwrap();
+        send_proof(&mut replay, &code, challenge).await.unwrap();
         replay.read_u8().await.unwrap_err();
     }
 }

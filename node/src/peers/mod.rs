@@ -1,21 +1,35 @@
-//! Connections between the nodes, and which peers this node trusts.
+//! Connections between nodes, and the decision of which peers to trust.
 //!
-//! Nodes talk over one port with TLS 1.3, and know each other by pinned keys. They send Raft's
-//! messages, hellos and forwarded requests. A connection stays open and carries any number of
-//! requests at the same time.
+//! All traffic between nodes uses one port and TLS 1.3, with each side identified by its pinned
+//! node key. Connections are long-lived, and each one multiplexes many requests. From the bottom
+//! up:
+//!
+//! - [`transport`] is the interface for calling peers, which [`tls_transport`] implements.
+//! - [`peer_table`] checks the peers' status messages (*hellos*) for restored or cloned disks, and
+//!   [`candidate_filter`] covers the rollbacks that are too small for those checks.
+//! - [`link`] carries Raft's messages, only to and from trusted peers.
+//!
+//! The same port serves `quorate join` ([`guests`]), `quorate drill` ([`drill`]) and the discovery
+//! of competing clusters.
 
 pub mod accept;
 pub mod addresses;
 pub mod candidate_filter;
 mod connection;
+mod diagnosis;
+mod dial;
 pub mod drill;
 mod frame;
 pub mod guests;
 pub mod invitation;
+mod json_frame;
 pub mod link;
+mod peer_client;
 pub mod peer_table;
 pub mod pins;
+mod probe;
 pub mod resolver;
+mod stranger;
 pub mod tls;
 pub mod tls_transport;
 pub mod transport;
@@ -24,8 +38,8 @@ pub mod trust;
 #[cfg(test)]
 mod tests;
 
-/// The format of the messages between nodes.
+/// The version of the peer protocol, which is sent in every frame.
 pub const FORMAT: u16 = 1;
 
-/// The maximum number of signing requests that one node forwards at the same time.
+/// How many signing requests a node can forward concurrently.
 pub const FORWARDED_MAX: usize = 80;

@@ -1,8 +1,8 @@
 //! Connects to nodes by name, even when DNS is slow or down.
 //!
-//! A lookup takes five seconds for each unreachable name server, which is longer than most callers wait. Each lookup
-//! therefore runs in the background and stores its result for the next connection. Trying an outdated address is
-//! safe, because nodes identify each other by their keys.
+//! A lookup takes five seconds for each unreachable name server, which is longer than most callers
+//! wait. Each lookup therefore runs in the background and stores its result for the next
+//! connection. Trying an outdated address is safe, because nodes identify each other by their keys.
 
 use std::collections::VecDeque;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -20,11 +20,11 @@ use tokio::time::{sleep, timeout};
 /// How long to wait for a name that has no known address. The lookup itself continues after this.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// How long a connection waits for a new address if the known ones fail immediately. Waiting for a slow lookup would
-/// hold up the retries that find a restarted node at its old address.
+/// How long a connection waits for a new address if the known ones fail immediately. Waiting for a
+/// slow lookup would hold up the retries that find a restarted node at its old address.
 const REFRESH_GRACE: Duration = Duration::from_millis(50);
 
-/// Limits the memory and threads for names that strangers can supply.
+/// Limits the memory and threads for names that unauthenticated nodes can supply.
 const SHARED_NAMES_MAX: usize = 64;
 
 /// Resolves one `host:port`, with at most one lookup in progress.
@@ -43,7 +43,8 @@ struct State {
 }
 
 impl Resolver {
-    /// Creates a resolver outside the shared cache, where strangers can't evict a member's last known address.
+    /// Creates a resolver outside the shared cache, so that other names can't evict a member's last
+    /// known address.
     pub(super) fn new(address: &str) -> Arc<Self> {
         let state = State {
             known: address.parse().into_iter().collect(),
@@ -66,34 +67,29 @@ impl Resolver {
         self.state.borrow().known.clone()
     }
 
-    /// Starts a lookup and returns the last known addresses. Waits for the lookup only if there are none.
+    /// Starts a lookup and returns the last known addresses. Waits for the lookup only if there are
+    /// none.
     pub async fn resolve(self: &Arc<Self>) -> io::Result<Vec<SocketAddr>> {
         self.start_lookup();
-        if self.known().is_empty()
-            && timeout(LOOKUP_TIMEOUT, self.lookup_finished())
+        if self.known().is_empty() {
+            timeout(LOOKUP_TIMEOUT, self.lookup_finished())
                 .await
-                .is_err()
-        {
-            return Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "the DNS lookup timed out",
-            ));
+                .map_err(|_elapsed| {
+                    io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out")
+                })?;
         }
 
         let state = self.state.borrow();
         if state.known.is_empty() {
-            return Err(io::Error::other(
-                state
-                    .last_error
-                    .as_deref()
-                    .unwrap_or("the name has no address"),
-            ));
+            let error = state.last_error.as_deref();
+            return Err(io::Error::other(error.unwrap_or("the name has no address")));
         }
         Ok(state.known.clone())
     }
 
-    /// Dials the known addresses, and any new ones as soon as the lookup finds them. They are dialed concurrently
-    /// because some may drop packets. `limit` applies to each address and excludes the lookup.
+    /// Dials the known addresses, and any new ones as soon as the lookup finds them. They are
+    /// dialed concurrently because some may drop packets. `limit` applies to each address and
+    /// excludes the lookup.
     pub(super) async fn connect<F>(
         self: &Arc<Self>,
         limit: Duration,
@@ -119,7 +115,11 @@ impl Resolver {
                 },
                 () = self.lookup_finished(), if !is_refreshed => {
                     is_refreshed = true;
-                    attempts.extend(self.known().into_iter().filter(|address| !known.contains(address)).map(attempt));
+                    for address in self.known() {
+                        if !known.contains(&address) {
+                            attempts.push(attempt(address));
+                        }
+                    }
                 }
                 () = &mut grace, if attempts.is_empty() => break,
             }
@@ -131,6 +131,8 @@ impl Resolver {
         if is_ip_address(&self.address) {
             return;
         }
+
+        // Test and set the flag in one step, so that concurrent callers share a single lookup.
         let was_idle = self
             .state
             .send_if_modified(|state| !std::mem::replace(&mut state.is_resolving, true));
@@ -138,11 +140,16 @@ impl Resolver {
             return;
         }
 
-        // A lookup can't be canceled, and in Tokio's blocking pool it would keep the process from exiting.
+        // A lookup can't be canceled, and in Tokio's blocking pool it would keep the process from
+        // exiting.
         let resolver = Arc::clone(self);
-        let look_up =
-            move || resolver.store(resolver.address.to_socket_addrs().map(Iterator::collect));
-        if let Err(error) = thread::Builder::new().name("dns".to_owned()).spawn(look_up) {
+        let spawned = thread::Builder::new()
+            .name("dns".to_owned())
+            .spawn(move || {
+                let result = resolver.address.to_socket_addrs();
+                resolver.store(result.map(Iterator::collect));
+            });
+        if let Err(error) = spawned {
             self.store(Err(error));
         }
     }
@@ -158,12 +165,9 @@ impl Resolver {
     }
 
     async fn lookup_finished(&self) {
-        drop(
-            self.state
-                .subscribe()
-                .wait_for(|state| !state.is_resolving)
-                .await,
-        );
+        // This can't fail, because `self` owns the sender.
+        let mut updates = self.state.subscribe();
+        updates.wait_for(|state| !state.is_resolving).await.ok();
     }
 }
 
@@ -198,18 +202,24 @@ impl Cache {
         let resolver = position
             .and_then(|index| self.0.remove(index))
             .unwrap_or_else(|| Resolver::new(address));
+
         if self.0.len() >= SHARED_NAMES_MAX {
-            // A lookup's thread holds a reference, so evicting only unused entries also limits the number of threads.
-            let unused = self
-                .0
-                .iter()
-                .position(|resolver| Arc::strong_count(resolver) == 1);
-            self.0.remove(
-                unused.ok_or_else(|| io::Error::other("too many DNS lookups are in progress"))?,
-            );
+            self.evict_unused()?;
         }
         self.0.push_back(Arc::clone(&resolver));
         Ok(resolver)
+    }
+
+    fn evict_unused(&mut self) -> io::Result<()> {
+        // A lookup's thread holds a reference, so evicting only unused entries also limits the
+        // number of threads.
+        let index = self
+            .0
+            .iter()
+            .position(|resolver| Arc::strong_count(resolver) == 1)
+            .ok_or_else(|| io::Error::other("too many DNS lookups are in progress"))?;
+        self.0.remove(index);
+        Ok(())
     }
 }
 

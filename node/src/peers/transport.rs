@@ -1,7 +1,7 @@
-//! Carries messages between nodes.
+//! The interface through which nodes exchange requests and responses.
 //!
-//! A node uses [`TlsTransport`](super::tls_transport::TlsTransport). The simulator carries the same
-//! messages over a network that delays, loses and repeats them.
+//! A real node uses [`TlsTransport`](super::tls_transport::TlsTransport). The simulator substitutes
+//! a network that delays, drops and duplicates messages.
 
 use std::error::Error;
 use std::fmt::Debug;
@@ -15,23 +15,27 @@ use rules::member::{Fingerprint, Member};
 
 use super::pins::PinSet;
 
-/// The most bytes in one packet between nodes. Tunnels lose large packets, often without a word, but none loses
-/// these. Some hellos are padded to this length, to detect a link that does.
+/// The maximum TCP segment size between nodes. Tunnels often drop large packets silently, so this
+/// is well below their usual MTU. Some status messages are padded to this size to test the link.
 pub const PACKET_MAX: u16 = 1024;
 
-/// The peer port of one node, and its connections to other nodes.
+/// The maximum size of a snapshot message: 256 MiB.
+pub const SNAPSHOT_MAX: usize = 256 << 20;
+
+/// One node's peer port, together with its outgoing connections.
 ///
-/// **Invariant:** an implementation authenticates the other end by its key. Nothing in a message
-/// says who sent it.
+/// **Invariant:** an implementation authenticates the other end by its node key. The sender's
+/// identity is never taken from the contents of a message.
 pub trait Transport: Debug + Send + Sync + 'static {
-    /// Serves requests from the keys in `pins`, until the future is dropped. Called once.
+    /// Serves requests from the keys in `pins` until the future is dropped. Call this only once.
     fn serve(
         &self,
         pins: PinSet,
         service: Arc<dyn PeerService>,
     ) -> Result<BoxFuture<'static, ()>, TransportError>;
 
-    /// Sends a request to node `to`, if that has the key in `member`, and waits for the response.
+    /// Sends a request to node `to` and waits for the response. Fails if the node at the member's
+    /// address doesn't hold the member's key.
     fn call<'a>(
         &'a self,
         to: u64,
@@ -40,8 +44,8 @@ pub trait Transport: Debug + Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<PeerMessage, CallError>>;
 
-    /// Sends one request to any node at an address, once that has answered as a node of Quorate. Returns its key and
-    /// the response, or `None` if no node is there.
+    /// Sends one request to whichever Quorate node listens at `address`, regardless of its cluster.
+    /// Returns that node's key and response, or `None` if no Quorate node is there.
     fn call_stranger<'a>(
         &'a self,
         address: &'a str,
@@ -49,28 +53,29 @@ pub trait Transport: Debug + Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>>;
 
-    /// Returns whether the machine of a member rejects connections, because nothing listens there.
-    /// This is false if it is unknown.
+    /// Returns whether a member's host actively refuses connections, which suggests that its
+    /// process has exited. Any other failure to connect yields `false`.
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool>;
 }
 
 /// Why a node cannot serve its peers.
 pub type TransportError = Box<dyn Error + Send + Sync>;
 
-/// Handles the requests of peers.
+/// The handler to which a [`Transport`] delivers incoming requests.
 pub trait PeerService: Debug + Send + Sync + 'static {
-    /// Checks whether `peer` may send a request of this kind. A transport calls this before it reads
-    /// a large request, or one from another cluster.
+    /// Checks whether `peer` may send a request of this kind. A transport calls this before it
+    /// reads a large request, or one from another cluster.
     fn check(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<(), CallError>;
 
-    /// Handles a request.
+    /// Handles a request from a member.
     fn handle(
         &self,
         peer: Peer,
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
 
-    /// Handles the request of a node that need not be a member. It has this key, and connects from this address.
+    /// Handles a discovery request from a *stranger*: a node that may belong to another cluster,
+    /// and is known only by its key and source address.
     fn meet(
         &self,
         stranger: (Fingerprint, Option<IpAddr>),
@@ -81,61 +86,67 @@ pub trait PeerService: Debug + Send + Sync + 'static {
 /// The node that sent a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Peer {
-    /// The node that the key is pinned for; 0 for a node of another cluster.
+    /// The node that the key is pinned for, or 0 for a stranger.
     pub id: u64,
     /// The key that signed the handshake.
     pub key: Fingerprint,
 }
 
-/// What a request contains.
+impl Peer {
+    pub(super) const fn stranger(key: Fingerprint) -> Self {
+        Self { id: 0, key }
+    }
+
+    pub(super) const fn is_stranger(self) -> bool {
+        self.id == 0
+    }
+}
+
+/// Determines how a request's body is decoded and handled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RequestKind {
-    /// The hello of the sender.
+    /// A peer status message. The response carries the receiver's own.
     Hello,
-    /// A hello that is compressed against the previous exchange, as is its reply.
+    /// A status message that is compressed against the previous exchange, as is its reply.
     HelloDelta,
-    /// A message of Raft.
+    /// Any Raft RPC other than a snapshot.
     Raft,
     /// A snapshot of the replicated state.
     Snapshot,
-    /// A request of a baker or an operator.
+    /// A request made on behalf of a baker or an operator.
     Forward,
-    /// Nothing. A new node asks to which cluster it belongs.
+    /// Asks which cluster the sender has been added to. Has no body.
     Join,
-    /// Nothing. There is no response, so the sender notices when the other process ends.
+    /// Has no body and is never answered, so the call fails as soon as the receiver exits.
     Watch,
-    /// What nodes of 0.6.0 send instead of a card.
+    /// The predecessor of [`Self::Card`], used by version 0.6.0.
     Stop,
-    /// What a node says of its cluster. Nodes of any cluster may send it.
+    /// A cluster announcement, which nodes of any cluster can send.
     Card,
 }
 
-/// A request to a peer.
 #[derive(Clone, Debug)]
 pub struct PeerRequest {
-    /// What it contains.
     pub kind: RequestKind,
-    /// The sender and the body.
     pub message: PeerMessage,
 }
 
-/// The body of a request or a response, and the boot of the node that sent it. The TLS key names the
-/// node, but two copies of one data directory have the same key.
+/// The contents of a request or response.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct PeerMessage {
-    /// The boot of the sender.
+    /// Identifies the sending process. The node key isn't enough for that, because every copy of a
+    /// data directory has the same key.
     pub boot: Boot,
-    /// The body.
     pub body: Vec<u8>,
 }
 
-/// Why a call to a peer has no result. A refusal to sign is a result.
+/// Why a call to a peer failed. A refusal to sign isn't an error at this layer, but a response.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CallError {
-    /// The peer did not get the request, or rejected it.
+    /// The peer never received the request, or rejected it.
     #[error("{0}")]
     NotHandled(String),
-    /// The peer may have handled the request.
+    /// The peer may or may not have handled the request.
     #[error("no response: {0}")]
     Unknown(String),
 }

@@ -1,4 +1,7 @@
-//! Whether one node trusts another, and since when.
+//! The verdict that a node reaches on each status message (hello), and returns to its sender.
+//!
+//! A node can't tell by itself that it runs from a restored or cloned disk, so it relies on these
+//! verdicts to learn that it must shut down.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -7,25 +10,26 @@ use serde::{Deserialize, Serialize};
 use tezos::printed::read_line;
 use tokio::time::Instant;
 
-/// Whether a node trusts the boot of another node that sent a hello, and if not, why.
+/// Whether a node trusts the process that sent a hello, and if not, why.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum PeerTrust {
-    /// It is trusted.
     Trusted,
-    /// An earlier boot of the same node sent a hello a moment ago, so two processes may use copies
-    /// of one data directory. The earlier one stays trusted as long as it sends hellos. Or this hello
-    /// is older than the last one, which the next hello will show.
+    /// The process may be a clone, because an earlier one with the same key sent a hello moments
+    /// ago. The earlier one stays trusted for as long as it keeps sending them.
+    ///
+    /// This verdict is provisional, so it is also used for an outdated hello that may just have
+    /// been delayed.
     Duplicate(#[serde(deserialize_with = "read_line")] String),
-    /// It belongs to another cluster, or has another key.
+    /// The sender belongs to another cluster, or claims a key other than the one it connected with.
     Foreign(#[serde(deserialize_with = "read_line")] String),
-    /// It has lost data that it once had.
+    /// The sender has lost data that it previously reported or acknowledged.
     RolledBack(#[serde(deserialize_with = "read_line")] String),
-    /// It was removed from the cluster.
+    /// The sender was removed from the cluster.
     Removed,
 }
 
 impl PeerTrust {
-    /// Returns why the boot is not trusted.
+    /// Returns why the sender isn't trusted, or `None` if it is.
     pub fn reason(&self) -> Option<&str> {
         match self {
             Self::Trusted => None,
@@ -37,39 +41,48 @@ impl PeerTrust {
     }
 }
 
-/// Whether a peer trusts this node, as it reports with every hello.
+/// A peer's latest verdict on this node, and how long the peer has held it.
 #[derive(Clone, Debug)]
 pub struct ReportedTrust {
-    /// The last report.
     pub trust: PeerTrust,
-    since: Instant,
-    last: Instant,
+    first_reported: Instant,
+    last_reported: Instant,
 }
 
 impl ReportedTrust {
-    /// Creates the report that came now. It continues `before` if that was of the same kind and
-    /// came within `timeout`. The text may differ, because it can contain milliseconds.
-    pub fn now(trust: PeerTrust, before: Option<Self>, timeout: Duration) -> Self {
-        let last = Instant::now();
-        let kind = discriminant(&trust);
-        let same = before.filter(|before| {
-            discriminant(&before.trust) == kind && last.duration_since(before.last) < timeout
-        });
-        let since = same.map_or(last, |before| before.since);
-        Self { trust, since, last }
+    /// Records a verdict that has just arrived. It continues `previous` if that was the same
+    /// verdict and is less than `gap_max` old.
+    pub fn now(trust: PeerTrust, previous: Option<Self>, gap_max: Duration) -> Self {
+        let now = Instant::now();
+
+        // Compare only the variants, because the reasons contain timings that keep changing.
+        let first_reported = if let Some(previous) = previous
+            && discriminant(&previous.trust) == discriminant(&trust)
+            && now.duration_since(previous.last_reported) < gap_max
+        {
+            previous.first_reported
+        } else {
+            now
+        };
+
+        Self {
+            trust,
+            first_reported,
+            last_reported: now,
+        }
     }
 
     /// Returns the time since the last report.
     pub fn age(&self) -> Duration {
-        self.last.elapsed()
+        self.last_reported.elapsed()
     }
 
-    /// Returns the time from the first to the last report of this kind, without a gap.
+    /// Returns how long the peer has been reporting this verdict without interruption.
     ///
-    /// **Invariant:** this does not grow while the peer is silent. A peer that is gone refuses
-    /// nobody, so its last report must not end this node, which may be needed in its place.
+    /// **Invariant:** this doesn't grow while the peer is unreachable. Otherwise, a failed peer's
+    /// last verdict could shut this node down just when the cluster needs it for a quorum.
     pub fn duration(&self) -> Duration {
-        self.last.duration_since(self.since)
+        self.last_reported.duration_since(self.first_reported)
     }
 }
 
@@ -94,8 +107,10 @@ mod tests {
             report = duplicate(Some(report));
         }
         assert_eq!(report.duration(), TIMEOUT * 5 / 2);
+
         advance(TIMEOUT * 10).await;
         assert_eq!(report.duration(), TIMEOUT * 5 / 2);
+
         let after_silence = duplicate(Some(report));
         assert_eq!(after_silence.duration(), Duration::ZERO, "it starts again");
     }

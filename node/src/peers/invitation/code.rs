@@ -1,4 +1,8 @@
-//! The code of an invitation, which is also the form of generated passwords: 80 random bits in four parts, each with a check character.
+//! Invitation codes, whose format is also used for generated passwords.
+//!
+//! A code holds 80 random bits and is meant to be typed or read aloud. It is written as four
+//! groups, each with four base-32 digits and a check digit, so that a typo can be traced to its
+//! group.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,59 +10,38 @@ use std::str::FromStr;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-/// Crockford's base 32, which has no characters that people mix up.
-const DIGITS: &str = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+/// Crockford's base 32, which omits the letters that are easily mistaken for digits.
+const ALPHABET: &str = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
-/// The code of an invitation.
+const GROUPS: usize = 4;
+
+/// The number of characters in a written group, including its check digit.
+const GROUP_LEN: usize = 5;
+
+/// A secret code, stored as one 5-bit digit per byte, without the check digits.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Code([[u8; 4]; 4]);
-
-/// Why a text is no code. It never repeats the text, which may be a password.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum CodeError {
-    /// The check character of this part does not fit.
-    #[error("has a typing error in part {0} of 4")]
-    Part(u8),
-    /// Its end is missing.
-    #[error("has 4 parts of 5 characters, and its end is missing")]
-    Short,
-    /// More follows.
-    #[error("has 4 parts of 5 characters, and this is longer")]
-    Long,
-}
+pub struct Code([[u8; 4]; GROUPS]);
 
 impl Code {
-    /// Creates a new code.
     pub fn random() -> Result<Self, getrandom::Error> {
-        let mut parts = [[0; 4]; 4];
-        getrandom::fill(parts.as_flattened_mut())?;
-        Ok(Self(parts.map(|part| part.map(|byte| byte & 31))))
+        let mut groups = [[0; 4]; GROUPS];
+        getrandom::fill(groups.as_flattened_mut())?;
+        Ok(Self(groups.map(|group| group.map(|byte| byte & 0b1_1111))))
     }
 
-    /// Returns the key for the proofs that a machine knows this code.
+    /// Returns the HMAC key with which a machine proves that it knows this code.
     pub(crate) fn key(&self) -> hmac::Key {
         hmac::Key::new(hmac::HMAC_SHA256, self.0.as_flattened())
     }
 }
 
-/// Returns the check digit of a part. It is a polynomial in GF(32), so it changes with one wrong digit, with two
-/// exchanged ones, and with the number of the part.
-fn check(number: u8, digits: [u8; 4]) -> u8 {
-    let double = |value: u8| (value << 1) ^ if value & 16 == 0 { 0 } else { 0b10_0101 };
-    digits
-        .into_iter()
-        .fold(double(number), |sum, digit| double(sum ^ digit))
-}
-
 impl fmt::Display for Code {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts = (1..).zip(self.0).map(|(number, part)| {
-            let digits = part.into_iter().chain([check(number, part)]);
-            digits
-                .filter_map(|digit| DIGITS.chars().nth(digit.into()))
-                .collect()
-        });
-        out.write_str(&parts.collect::<Vec<String>>().join("-"))
+        let groups: Vec<String> = (1..)
+            .zip(self.0)
+            .map(|(number, digits)| format_group(number, digits))
+            .collect();
+        out.write_str(&groups.join("-"))
     }
 }
 
@@ -71,45 +54,116 @@ impl fmt::Debug for Code {
 impl FromStr for Code {
     type Err = CodeError;
 
+    /// Parses a code in either case, with any separators or none.
     fn from_str(text: &str) -> Result<Self, CodeError> {
-        // After a missing or an extra character, one of 32 check characters still fits. The separators show the part.
-        let written = Vec::from_iter(
-            text.split(|c: char| !c.is_alphanumeric())
-                .filter(|part| !part.is_empty()),
-        );
-        let mut uneven = (1..=4)
-            .zip(&written)
-            .filter(|(_, part)| part.chars().count() != 5);
-        if let (4, Some((number @ ..4, _)), None) = (written.len(), uneven.next(), uneven.next()) {
+        if let Some(number) = find_group_with_wrong_length(text) {
             return Err(CodeError::Part(number));
         }
-        let typed: Vec<char> = text
+
+        let characters: Vec<char> = text
             .to_uppercase()
             .chars()
             .filter(|c| c.is_alphanumeric())
             .collect();
-        let (parts, rest) = typed.as_chunks::<5>();
-        let mut code = [[0; 4]; 4];
-        for ((number, part), digits) in (1..).zip(parts).zip(&mut code) {
-            let value = |c| match c {
-                'O' => Some(0),
-                'I' | 'L' => Some(1),
-                _ => u8::try_from(DIGITS.find(c)?).ok(),
-            };
-            *digits = match part.map(value) {
-                [Some(a), Some(b), Some(c), Some(d), Some(sum)]
-                    if check(number, [a, b, c, d]) == sum =>
-                {
-                    [a, b, c, d]
-                }
-                _ => return Err(CodeError::Part(number)),
-            };
+        let (groups, leftover) = characters.as_chunks::<GROUP_LEN>();
+
+        // Look for typos before checking the length, because they give the more specific error.
+        let mut code = [[0; 4]; GROUPS];
+        for ((number, group), digits) in (1..).zip(groups).zip(&mut code) {
+            *digits = parse_group(number, *group).ok_or(CodeError::Part(number))?;
         }
-        match (parts.len(), rest) {
-            (4, []) => Ok(Self(code)),
-            (..4, _) => Err(CodeError::Short),
-            _ => Err(CodeError::Long),
+
+        if groups.len() < GROUPS {
+            return Err(CodeError::Short);
         }
+        if groups.len() > GROUPS || !leftover.is_empty() {
+            return Err(CodeError::Long);
+        }
+        Ok(Self(code))
+    }
+}
+
+/// Why a code couldn't be parsed. Each message completes a sentence such as "the code ...", and
+/// never quotes the input, which may be a password.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum CodeError {
+    /// The group with this number, counting from 1, contains a typo.
+    #[error("has a typing error in part {0} of 4")]
+    Part(u8),
+    #[error("has 4 parts of 5 characters, and its end is missing")]
+    Short,
+    #[error("has 4 parts of 5 characters, and this is longer")]
+    Long,
+}
+
+/// Uses the separators to locate a missing or extra character.
+///
+/// The check digits alone could blame the wrong group: such a mistake shifts everything after it,
+/// and its own group still passes the check one time in 32.
+fn find_group_with_wrong_length(text: &str) -> Option<u8> {
+    let groups: Vec<&str> = text
+        .split(|c: char| !c.is_alphanumeric())
+        .filter(|group| !group.is_empty())
+        .collect();
+    if groups.len() != GROUPS {
+        return None;
+    }
+
+    let wrong_groups: Vec<u8> = (1..)
+        .zip(groups)
+        .filter(|(_, group)| group.chars().count() != GROUP_LEN)
+        .map(|(number, _)| number)
+        .collect();
+
+    // A mistake in the last group shifts no other group, so the regular checks describe it well.
+    match wrong_groups[..] {
+        [number] if usize::from(number) < GROUPS => Some(number),
+        _ => None,
+    }
+}
+
+fn format_group(number: u8, digits: [u8; 4]) -> String {
+    digits
+        .into_iter()
+        .chain([check_digit(number, digits)])
+        .filter_map(|digit| ALPHABET.chars().nth(digit.into()))
+        .collect()
+}
+
+fn parse_group(number: u8, characters: [char; GROUP_LEN]) -> Option<[u8; 4]> {
+    let [a, b, c, d, check] = characters.map(parse_digit);
+    let digits = [a?, b?, c?, d?];
+
+    if check? != check_digit(number, digits) {
+        return None;
+    }
+    Some(digits)
+}
+
+fn parse_digit(character: char) -> Option<u8> {
+    match character {
+        'O' => Some(0),
+        'I' | 'L' => Some(1),
+        _ => u8::try_from(ALPHABET.find(character)?).ok(),
+    }
+}
+
+/// Evaluates the group's number and digits as a polynomial over GF(32). The result changes if one
+/// digit is wrong, if two are swapped, or if the group is in the wrong position.
+fn check_digit(number: u8, digits: [u8; 4]) -> u8 {
+    digits
+        .into_iter()
+        .fold(multiply_by_x(number), |sum, digit| {
+            multiply_by_x(sum ^ digit)
+        })
+}
+
+/// Multiplies by x in GF(32), modulo x^5 + x^2 + 1.
+fn multiply_by_x(value: u8) -> u8 {
+    if value & 0b1_0000 == 0 {
+        value << 1
+    } else {
+        (value << 1) ^ 0b10_0101
     }
 }
 
@@ -122,18 +176,14 @@ mod tests {
         for (first, second) in (0..32).flat_map(|first| (0..32).map(move |second| (first, second)))
         {
             let text = Code([[first, second, 3, 9]; 4]).to_string();
-            for place in (0..17).filter(|place| place % 6 != 5) {
-                let part = Err(CodeError::Part(u8::try_from(place / 6 + 1).unwrap()));
-                assert_eq!(
-                    [&text[..place], &text[place + 1..]]
-                        .concat()
-                        .parse::<Code>(),
-                    part
-                );
-                assert_eq!(
-                    [&text[..=place], &text[place..]].concat().parse::<Code>(),
-                    part
-                );
+            // Try every character of the first three groups, skipping the separators.
+            for index in (0..17).filter(|index| index % 6 != 5) {
+                let missing = [&text[..index], &text[index + 1..]].concat();
+                let doubled = [&text[..=index], &text[index..]].concat();
+
+                let expected = Err(CodeError::Part(u8::try_from(index / 6 + 1).unwrap()));
+                assert_eq!(missing.parse::<Code>(), expected);
+                assert_eq!(doubled.parse::<Code>(), expected);
             }
         }
     }
@@ -142,27 +192,30 @@ mod tests {
     fn parsing_accepts_lookalike_characters_and_detects_typos() {
         let code = Code([[0, 1, 31, 7], [24, 30, 10, 31], [1, 1, 0, 0], [16, 8, 4, 2]]);
         let text = code.to_string();
-        let heard = text.to_lowercase().replace('0', "o").replace('1', "l");
+        let retyped = text.to_lowercase().replace('0', "o").replace('1', "l");
         for separator in ["-", " ", "", "–"] {
-            assert_eq!(heard.replace('-', separator).parse(), Ok(code.clone()));
+            assert_eq!(retyped.replace('-', separator).parse(), Ok(code.clone()));
         }
-        let right = text.replace('-', "").into_bytes();
-        let refused = |typed: Vec<u8>| {
-            typed == right || String::from_utf8(typed).unwrap().parse::<Code>().is_err()
+
+        let correct = text.replace('-', "").into_bytes();
+        let is_unchanged_or_rejected = |typed: Vec<u8>| {
+            typed == correct || String::from_utf8(typed).unwrap().parse::<Code>().is_err()
         };
-        for place in 0..20 {
-            for digit in DIGITS.bytes() {
-                let mut typed = right.clone();
-                typed[place] = digit;
-                assert!(refused(typed));
+        for index in 0..20 {
+            for digit in ALPHABET.bytes() {
+                let mut typed = correct.clone();
+                typed[index] = digit;
+                assert!(is_unchanged_or_rejected(typed));
             }
             for other in 0..20 {
-                let mut typed = right.clone();
-                typed.swap(place, other);
-                assert!(refused(typed));
+                let mut typed = correct.clone();
+                typed.swap(index, other);
+                assert!(is_unchanged_or_rejected(typed));
             }
-            assert!(refused(right[..place].to_vec()));
+            assert!(is_unchanged_or_rejected(correct[..index].to_vec()));
         }
-        assert!(refused([&right[5..], &right[..5]].concat()));
+        assert!(is_unchanged_or_rejected(
+            [&correct[5..], &correct[..5]].concat()
+        ));
     }
 }

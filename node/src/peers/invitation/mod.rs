@@ -1,11 +1,14 @@
-//! An invitation lets new machines introduce themselves to a node. They are its guests.
+//! Invitations, through which new nodes join a cluster, and the messages of the join protocol.
 //!
-//! **Invariant:** a guest gets no vote and no key until the operator of the inviting node has confirmed.
+//! A machine that knows the invitation code first fetches the cluster's settings, and then starts
+//! its node and registers it with the inviting node.
+//!
+//! **Invariant:** a joining node receives neither a vote nor a signing key until the operator has
+//! confirmed on the inviting node.
 
 mod code;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rules::member::Member;
 use rules::names::{Address, NodeName, Version};
@@ -16,157 +19,174 @@ pub use self::code::{Code, CodeError};
 use crate::config::HeartbeatUrl;
 use crate::octez_node::OctezNode;
 
-/// An invitation, as its node stores it.
+/// An invitation that replaces no nodes adds two, which keeps the number of voters odd.
+const NODES_ADDED: usize = 2;
+
+/// An invitation and its progress, as stored by the inviting node.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Invitation {
-    /// What a guest must know.
     pub code: Code,
-    /// When it ends, in seconds since 1970.
+    /// When the invitation expires, in seconds since the Unix epoch.
     pub ends_at_s: u64,
-    /// The nodes that the guests replace. If there are none, two guests are added.
+    /// The members to replace. If this is empty, the cluster grows by two nodes.
     pub replaces: BTreeSet<u64>,
-    /// The guests that have arrived.
+    /// The joining nodes that have registered so far.
     pub guests: Vec<Guest>,
-    /// The keys that the guests get, once the operator has said yes. A script says that before they come.
+    /// Set when the operator confirms, to the keys that the new nodes will receive. With `--yes`,
+    /// that happens before they register.
     pub confirmed: Option<Vec<PublicKeyHash>>,
-    /// What has failed, once the node has done all that it can.
+    /// Set when the inviting node has finished its work, to the errors that occurred, if any.
     pub finished: Option<Vec<String>>,
 }
 
-/// A node that waits to be added.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Guest {
-    /// Its name.
-    pub name: NodeName,
-    /// Its address and its key.
-    pub member: Member,
-}
-
-/// What `quorate join` sends.
-#[derive(Debug, Deserialize, Serialize)]
-pub enum Visit {
-    /// Before it has written anything.
-    Ask {
-        /// `host:port` of its peer port.
-        address: Address,
-        /// The name that it would like to have.
-        name: Option<NodeName>,
-    },
-    /// When its node runs.
-    Arrive(Guest),
-}
-
-/// The answer to a [`Visit`]. Its only secret is the URL for heartbeats.
-#[derive(Debug, Deserialize, Serialize)]
-pub struct Welcome {
-    /// The name of the inviting node.
-    pub host: NodeName,
-    /// The name of the guest.
-    pub name: NodeName,
-    /// The version of the inviting node.
-    pub version: Version,
-    /// Its clock, in seconds since 1970.
-    pub now_s: u64,
-    /// The nodes of its cluster.
-    pub members: Vec<Member>,
-    /// The guests that have arrived.
-    pub guests: Vec<Guest>,
-    /// How many guests are still expected.
-    pub missing: usize,
-    /// Whether the operator has said yes.
-    pub is_confirmed: bool,
-    /// The setting `octez_node` for the guest.
-    pub octez_node: Option<OctezNode>,
-    /// Whether the inviting node has an `octez_node` that may contain a secret.
-    #[serde(default)]
-    pub has_secret_octez_node: bool,
-    /// The settings in `[times]` for the guest.
-    #[serde(default)]
-    pub times: BTreeMap<String, u64>,
-    /// The setting `heartbeat_url` for the guest.
-    pub heartbeat_url: Option<HeartbeatUrl>,
-    /// The [marks](crate::config::Config::common_settings) of what must be the same on all nodes.
-    #[serde(default)]
-    pub settings: BTreeMap<String, String>,
-    /// The setting `baker` for the guest.
-    pub baker: Option<PublicKeyHash>,
-    /// Whether the inviting node keeps its keys in an HSM.
-    pub has_hsm: bool,
-    /// Whether it has a share of a key, which it never sends.
-    #[serde(default)]
-    pub has_shares: bool,
-    /// The keys that are in devices, and not disabled.
-    #[serde(default)]
-    pub device_keys: BTreeSet<PublicKeyHash>,
-}
-
-/// Why a [`Visit`] gets no [`Welcome`].
-#[derive(Debug, Deserialize, Serialize)]
-#[serde(untagged)]
-pub enum Refusal {
-    /// What is wrong, in words.
-    Text(String),
-    /// The guest writes the advice itself, because it has a command for root.
-    Unreachable {
-        /// Why the inviting node cannot connect to the guest.
-        unreachable: String,
-    },
-}
-
 impl Invitation {
-    /// Returns how many guests are still expected.
+    /// Returns how many more nodes are expected to register.
     pub fn missing(&self) -> usize {
-        let places = if self.replaces.is_empty() {
-            2
+        let expected = if self.replaces.is_empty() {
+            NODES_ADDED
         } else {
             self.replaces.len()
         };
-        places.saturating_sub(self.guests.len())
+        expected.saturating_sub(self.guests.len())
     }
 
-    /// Returns whether all guests are here and confirmed. The code is worthless from then on.
+    /// Returns whether every node has registered and been confirmed, which invalidates the code.
     pub fn is_used(&self) -> bool {
         self.missing() == 0 && self.confirmed.is_some()
     }
 
-    /// Adds a guest, in place of an earlier one at its address.
-    pub(crate) fn admit(&mut self, guest: Guest) -> Result<(), String> {
+    /// Registers a joining node, or returns the error to show to its operator.
+    pub(crate) fn admit(&mut self, node: Guest) -> Result<(), String> {
+        // A machine that runs `quorate join` again replaces its earlier registration.
         self.guests
-            .retain(|other| other.member.address != guest.member.address);
+            .retain(|other| other.member.address != node.member.address);
+
         if self.missing() == 0 {
-            let here: Vec<_> = self.guests.iter().map(Guest::describe).collect();
+            let registered: Vec<_> = self.guests.iter().map(Guest::describe).collect();
             return Err(format!(
-                "all places are taken, by {}. If you do not know one of them, answer no on the first machine.",
-                here.join(" and ")
+                "all places are taken, by {}. If you do not know one of them, answer no on the \
+                 first machine.",
+                registered.join(" and ")
             ));
         }
-        let is_same = |other: &&Guest| {
-            other.name == guest.name || other.member.fingerprint == guest.member.fingerprint
-        };
-        if let Some(other) = self.guests.iter().find(is_same) {
+
+        let duplicate = self.guests.iter().find(|other| {
+            other.name == node.name || other.member.fingerprint == node.member.fingerprint
+        });
+        if let Some(duplicate) = duplicate {
             return Err(format!(
                 "{} has the same name or node key. Is this machine a copy of it?",
-                other.describe()
+                duplicate.describe()
             ));
         }
-        self.guests.push(guest);
+
+        self.guests.push(node);
         Ok(())
     }
 }
 
+/// A node that is waiting to be added to the cluster.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Guest {
+    pub name: NodeName,
+    pub member: Member,
+}
+
 impl Guest {
-    /// Returns its name and its address.
+    /// Returns "NAME at ADDRESS", for use in messages.
     pub fn describe(&self) -> String {
         format!("{} at {}", self.name, self.member.address.short())
     }
 }
 
-/// Says that the machine `who` at `from` cannot reach a port of another.
-pub fn firewall(who: &str, from: &Address, (to, port): (&Address, u16), why: &str) -> String {
-    let (from, to) = (from.bare_host(), to.bare_host());
-    let why = why.split(" (os error").next().unwrap_or(why);
+/// A request from `quorate join` to the inviting node.
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Visit {
+    /// Fetches the cluster's settings, before the joining machine has written any files.
+    Ask {
+        /// The address of the joining node's peer port.
+        address: Address,
+        /// Its preferred name.
+        name: Option<NodeName>,
+    },
+    /// Registers the joining node, once it is running.
+    Arrive(Guest),
+}
+
+/// The response to a [`Visit`]. The only secret that it contains is `heartbeat_url`.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Welcome {
+    /// The inviting node's name.
+    pub host: NodeName,
+    /// The name assigned to the joining node.
+    pub name: NodeName,
+    /// The inviting node's Quorate version.
+    pub version: Version,
+    /// The inviting node's clock, in seconds since the Unix epoch.
+    pub now_s: u64,
+    /// The cluster's current members.
+    pub members: Vec<Member>,
+    /// The joining nodes that have registered so far.
+    pub guests: Vec<Guest>,
+    /// How many more nodes are expected to register.
+    pub missing: usize,
+    /// Whether the operator has confirmed the joining nodes.
+    pub is_confirmed: bool,
+    /// The `octez_node` setting to adopt.
+    pub octez_node: Option<OctezNode>,
+    /// Whether `octez_node` was withheld because it may contain a secret.
+    #[serde(default)]
+    pub has_secret_octez_node: bool,
+    /// The `[times]` settings to adopt.
+    #[serde(default)]
+    pub times: BTreeMap<String, u64>,
+    /// The `heartbeat_url` setting to adopt.
+    pub heartbeat_url: Option<HeartbeatUrl>,
+    /// Fingerprints of the [settings](crate::config::Config::common_settings) that must match on
+    /// every node.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// The `baker` setting to adopt.
+    pub baker: Option<PublicKeyHash>,
+    /// Whether the inviting node keeps its keys in an HSM.
+    pub has_hsm: bool,
+    /// Whether the inviting node holds shares of threshold keys, which it never sends.
+    #[serde(default)]
+    pub has_shares: bool,
+    /// The keys held by hardware signers, excluding disabled keys.
+    #[serde(default)]
+    pub device_keys: BTreeSet<PublicKeyHash>,
+}
+
+/// Why the inviting node rejected a [`Visit`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(untagged)]
+pub enum Refusal {
+    /// A message to show to the operator.
+    Text(String),
+    /// The inviting node can't connect back. The joining machine composes the advice itself,
+    /// because a command to run as root shouldn't come from the network.
+    Unreachable {
+        /// The connection error.
+        unreachable: String,
+    },
+}
+
+/// Explains that the machine at `source` can't reach a port on `target`, and suggests a firewall
+/// rule.
+pub fn firewall(
+    source_name: &str,
+    source: &Address,
+    (target, port): (&Address, u16),
+    error: &str,
+) -> String {
+    let source = source.bare_host();
+    let target = target.bare_host();
+    let cause = error.split(" (os error").next().unwrap_or(error);
+
     format!(
-        "{to} does not answer on port {port}: {why}.\nIs Quorate running there? Does its firewall let {who} in? On {to}:\n\n    \
-         ufw allow proto tcp from {from} to any port {port}"
+        "{target} does not answer on port {port}: {cause}.\n\
+         Is Quorate running there? Does its firewall let {source_name} in? On {target}:\n\n    \
+         ufw allow proto tcp from {source} to any port {port}"
     )
 }

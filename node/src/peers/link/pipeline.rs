@@ -1,8 +1,13 @@
-//! Sends a leader's entries to one peer, in as few round trips as possible.
+//! Replicates the leader's log to one peer in as few round trips as possible.
 //!
-//! **Invariant:** every acknowledgment that openraft gets is the peer's response to a message that was sent after
-//! openraft had asked for it. So nothing here can commit an entry or confirm a leader by mistake. The only response that is
-//! made up is a conflict, in [`Pipeline::end_of_search`], and that only makes openraft send more.
+//! Openraft supplies a stream of `AppendEntries` requests, and expects a stream of responses. In
+//! between, this module skips redundant requests, shortcuts a new leader's search for the end of
+//! the peer's log, and keeps several requests in flight on high-latency links.
+//!
+//! **Invariant:** every acknowledgment that openraft receives is the peer's own response to a
+//! message that was sent after openraft requested it. Nothing here can therefore commit an entry or
+//! confirm a leader by mistake. The only synthetic response is the conflict from
+//! [`Pipeline::search_shortcut`], which merely makes openraft send more entries.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -12,168 +17,243 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::stream::{Fuse, FuturesOrdered, StreamExt as _, unfold};
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
-use raft_store::types::{LogId, Types};
+use openraft::errors::RPCError;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
+};
+use raft_store::database::Log;
+use raft_store::types::{LogId, Types, Vote};
 use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{AppendResult, Link, common_prefix, last_log_id, network_error};
+use super::raft_client::{RaftClient, last_log_id, network_error};
 use crate::peers::peer_table::PeerState;
 
-/// How long a message that only announces a commit may wait. The followers apply the entry that much
-/// later.
+/// How long a request without entries waits for a later one that could carry its commit index.
+/// Followers may apply an entry this much later as a result.
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
 
-/// Below this round trip, a message waits for the response to the last one. The entries that come meanwhile
-/// then share one fsync.
+/// The round-trip time from which pipelining pays off. On faster links, it's better to wait for
+/// each response, so that the entries that accumulate in the meantime share one fsync.
 const HIGH_LATENCY_RTT: Duration = Duration::from_millis(5);
-/// The maximum number of messages that are on their way to a far peer.
+
 const IN_FLIGHT_MAX: usize = 8;
-/// No message follows one with more entries, so that a node which catches up still gets its heartbeats in time.
+
+/// Nothing is pipelined behind a request with more entries than this, so that a peer that is
+/// catching up still receives its heartbeats on time.
 const PIPELINED_ENTRIES_MAX: usize = 16;
-/// Reading more entries than this can take longer than one more step of the search.
+
+/// Reading and skipping more entries than this can take longer than another step of the search.
 const SKIPPED_ENTRIES_MAX: u64 = 16_384;
 
-/// After a failure, openraft pauses for longer than this before each message, until one has a response.
+/// If openraft takes longer than this to produce its next request, it is presumably backing off
+/// after a failure. It then pauses before every request until one receives a response.
 const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(40);
 
-/// A peer that takes this long to store a message gets a commit delay. See [`Pipeline::needs_commit_delay`].
+/// A peer that takes this long to store entries is considered to have a slow disk.
 const SLOW_APPEND: Duration = Duration::from_millis(200);
+
+/// See [`Pipeline::needs_commit_delay`].
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<Types>;
 
-struct Pipeline {
-    link: Link,
-    ttl: Duration,
-    requests: Fuse<BoxStream<'static, Request>>,
-    /// The responses, and whether the peer has all entries of the message then.
-    in_flight: FuturesOrdered<BoxFuture<'static, (AppendResult, bool)>>,
-    /// The last entry that was sent.
-    last: Option<LogId>,
-    /// When the last message was sent.
-    sent_at: Instant,
-    /// The number of entries in the last message.
-    entries: usize,
-    /// The index of the last commit that was announced.
-    announced: u64,
-}
+/// One item in the stream of responses to openraft.
+pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
-/// Sends `requests`, and returns the responses. Ends after the first one that fails.
+/// Sends `requests` to the peer, and returns a stream of its responses. The stream ends after the
+/// first request that doesn't fully succeed.
 pub(super) fn send(
-    link: Link,
+    client: RaftClient,
+    log: Log,
     requests: BoxStream<'static, Request>,
-    ttl: Duration,
+    rpc_timeout: Duration,
 ) -> BoxStream<'static, AppendResult> {
-    let sender = Pipeline {
-        link,
-        ttl,
+    let pipeline = Pipeline {
+        client,
+        log,
+        rpc_timeout,
         requests: requests.fuse(),
         in_flight: FuturesOrdered::new(),
-        last: None,
-        sent_at: Instant::now(),
-        entries: 0,
-        announced: 0,
+        last_sent: None,
+        last_sent_at: Instant::now(),
+        last_batch_len: 0,
+        sent_commit_index: 0,
     };
-    Box::pin(unfold(Some(sender), async |sender| {
-        let mut sender = sender?;
-        let (appended, continues) = sender.next_response().await?;
-        Some((appended, continues.then_some(sender)))
+
+    Box::pin(unfold(Some(pipeline), async |pipeline| {
+        let mut pipeline = pipeline?;
+        let outcome = pipeline.next_outcome().await?;
+        let next = if outcome.is_complete {
+            Some(pipeline)
+        } else {
+            None
+        };
+        Some((outcome.result, next))
     }))
 }
 
+struct Outcome {
+    result: AppendResult,
+    /// Whether the peer has stored every entry in the request.
+    is_complete: bool,
+}
+
+struct Pipeline {
+    client: RaftClient,
+    /// This node's own log.
+    log: Log,
+    rpc_timeout: Duration,
+    requests: Fuse<BoxStream<'static, Request>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, Outcome>>,
+    /// The entry at which the latest request ended.
+    last_sent: Option<LogId>,
+    last_sent_at: Instant,
+    /// The number of entries in the latest request.
+    last_batch_len: usize,
+    /// The latest commit index that was sent to the peer.
+    sent_commit_index: u64,
+}
+
 impl Pipeline {
-    async fn next_response(&mut self) -> Option<(AppendResult, bool)> {
+    /// Waits for the next response, sending more requests in the meantime if that is worthwhile.
+    /// Returns `None` when openraft has no more requests.
+    async fn next_outcome(&mut self) -> Option<Outcome> {
         if self.in_flight.is_empty() {
             if self.needs_commit_delay() {
                 sleep(COMMIT_DELAY).await;
             }
+
             let request = self.requests.next().await?;
-            if let Some(conflict) = self.end_of_search(&request) {
-                return Some((Ok(Err(StreamAppendError::Conflict(conflict))), false));
+            if let Some(conflict) = self.search_shortcut(&request) {
+                return Some(Outcome {
+                    result: Ok(Err(StreamAppendError::Conflict(conflict))),
+                    is_complete: false,
+                });
             }
-            let request = self.join(request).await;
+
+            let request = self.coalesce(request).await;
             self.start(request);
         }
+
         loop {
-            let has_room = self.in_flight.len() < IN_FLIGHT_MAX
-                && self.entries <= PIPELINED_ENTRIES_MAX
-                && self.link.benefits_from_pipelining();
-            let next = async {
-                self.link.log.grows_beyond(self.last).await;
+            let can_pipeline = self.in_flight.len() < IN_FLIGHT_MAX
+                && self.last_batch_len <= PIPELINED_ENTRIES_MAX
+                && self.benefits_from_pipelining();
+
+            // Only new entries are worth sending early, so wait for one before taking a request.
+            let next_request = async {
+                self.log.grows_beyond(self.last_sent).await;
                 self.requests.next().await
             };
+
             tokio::select! {
                 biased;
-                response = self.in_flight.next() => return response,
-                Some(request) = next, if has_room => self.start(request),
+                outcome = self.in_flight.next() => return outcome,
+                Some(request) = next_request, if can_pipeline => self.start(request),
             }
         }
     }
 
     /// Returns whether to briefly hold back the entries that have queued up behind a slow fsync.
     ///
-    /// The requests that this fsync committed are about to append their next entries. If those just missed the next
-    /// message, overlapping requests would alternate on the disk, and every commit would wait for two fsyncs.
+    /// The signing requests that this fsync committed are about to append their next entries. If
+    /// those just missed the next message, overlapping requests would alternate on the disk, and
+    /// every commit would wait for two fsyncs.
     fn needs_commit_delay(&self) -> bool {
-        let was_slow = self.sent_at.elapsed() >= SLOW_APPEND.saturating_add(self.link.rtt());
-        let has_backlog = || {
-            self.link
-                .log
-                .grows_beyond(self.last)
-                .now_or_never()
-                .is_some()
-        };
-        was_slow && has_backlog() && !mutant::active(Mutant::NoCommitDelay)
+        let was_slow = self.last_sent_at.elapsed() >= SLOW_APPEND.saturating_add(self.client.rtt());
+        was_slow && self.has_unsent_entries() && !mutant::active(Mutant::NoCommitDelay)
     }
 
-    /// Returns a conflict that ends openraft's search for the end of the peer's log, if this message is a step of it.
+    fn has_unsent_entries(&self) -> bool {
+        self.log
+            .grows_beyond(self.last_sent)
+            .now_or_never()
+            .is_some()
+    }
+
+    /// Returns whether to send a request before the previous one is acknowledged. That saves a
+    /// round trip but costs the peer an extra fsync, so a slow disk is better served by one larger
+    /// request.
+    fn benefits_from_pipelining(&self) -> bool {
+        let fsync = self
+            .client
+            .read_peer(|peer| Some(peer.extensions.latency.as_ref()?.disk));
+        let has_slow_disk = fsync.is_some_and(|fsync| fsync >= SLOW_APPEND.max(self.client.rtt()));
+
+        self.client.rtt() >= HIGH_LATENCY_RTT && !has_slow_disk
+    }
+
+    /// If `request` is a step in openraft's search for the end of the peer's log, returns a
+    /// conflict that ends the search.
     ///
-    /// The search halves the log, a round trip each time, and the leader commits nothing meanwhile. After a conflict
-    /// at the first entry that is not acknowledged, it sends everything from there on instead. [`Self::join`] leaves
-    /// out what the peer has. Openraft 0.10.2 tries the end first, and will not need this.
-    fn end_of_search(&self, request: &Request) -> Option<LogId> {
+    /// A new leader bisects the log at the cost of one round trip per step, and can't commit
+    /// through this peer until it is done. A conflict at the first unacknowledged entry makes
+    /// openraft send everything from there instead, and [`Self::coalesce`] then skips what the peer
+    /// already has. Openraft 0.10.2 tries the end of the log first, and won't need this.
+    fn search_shortcut(&self, request: &Request) -> Option<LogId> {
         let vote = request.vote;
-        let read = |peer: &PeerState| peer.acked_to(vote).zip(common_prefix(peer, vote));
-        let (acked, common) = self.link.clients.peers.read(self.link.target, read)?;
-        let next = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
-        // Openraft would take a conflict within the message for a sign that the peer follows this leader.
-        let is_step = |before: LogId| next.index < before.index && before <= common;
-        let is_worth = self.link.rtt() >= HIGH_LATENCY_RTT
-            && common.index.saturating_sub(next.index) <= SKIPPED_ENTRIES_MAX
+        let (acked, common) = self
+            .client
+            .read_peer(|peer| peer.acked_to(vote).zip(common_prefix(peer, vote)))?;
+        let first_unacked = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
+        let previous = request.prev_log_id?;
+
+        // The conflict must lie strictly before the request. Openraft would take one within the
+        // request as evidence that the peer accepts this leader.
+        let is_search_step = first_unacked.index < previous.index && previous <= common;
+        let is_worthwhile = self.client.rtt() >= HIGH_LATENCY_RTT
+            && common.index.saturating_sub(first_unacked.index) <= SKIPPED_ENTRIES_MAX
             && !mutant::active(Mutant::SearchNotEnded);
-        let conflict = match mutant::active(Mutant::SearchConfirmsLeader) {
-            true => request.prev_log_id?,
-            false => next,
-        };
-        (is_worth && request.prev_log_id.is_some_and(is_step)).then_some(conflict)
+        if !is_search_step || !is_worthwhile {
+            return None;
+        }
+
+        if mutant::active(Mutant::SearchConfirmsLeader) {
+            return Some(previous);
+        }
+        Some(first_unacked)
     }
 
-    /// Leaves out messages whose news the next one has too: entries that the peer already has, and a commit
-    /// that is not urgent.
-    async fn join(&mut self, mut request: Request) -> Request {
-        let (clients, vote) = (&self.link.clients, request.vote);
-        let had = clients
-            .peers
-            .read(self.link.target, |peer| common_prefix(peer, vote));
-        // The first entry of this leader is still to come, so there is a next message.
-        while !request.entries.is_empty() && last_log_id(&request) <= had {
+    /// Returns the next request that is worth sending, starting from `request`.
+    async fn coalesce(&mut self, mut request: Request) -> Request {
+        let common = self
+            .client
+            .read_peer(|peer| common_prefix(peer, request.vote));
+
+        // Skip requests whose entries the peer already has. Another request will follow, because
+        // the common prefix ends before this leader's first entry.
+        while !request.entries.is_empty() && last_log_id(&request) <= common {
             match timeout(NEXT_REQUEST_TIMEOUT, self.requests.next()).await {
                 Ok(Some(next)) => request = next,
                 Ok(None) => return request,
                 Err(_elapsed) if mutant::active(Mutant::BackoffNotEnded) => {}
+                // Send something after all, because only a response ends openraft's backoff.
                 Err(_elapsed) => break,
             }
         }
-        let old = request
+
+        // Trim any remaining overlap from the front.
+        let overlap = request
             .entries
             .iter()
-            .take_while(|entry| Some(entry.log_id) <= had);
-        if let Some(last) = request.entries.drain(..old.count()).next_back() {
-            request.prev_log_id = Some(last.log_id);
+            .take_while(|entry| Some(entry.log_id) <= common)
+            .count();
+        let last_trimmed = request.entries.drain(..overlap).next_back();
+        if let Some(entry) = last_trimmed {
+            request.prev_log_id = Some(entry.log_id);
         }
-        let (mut urgent, since) = (clients.urgent.subscribe(), Instant::now());
-        let until = since.checked_add(COMMIT_NOTICE_DELAY).unwrap_or(since);
+
+        self.delay_if_empty(request).await
+    }
+
+    /// Briefly holds back a request without entries, in case a later request supersedes it. An
+    /// urgent commit ends the wait.
+    async fn delay_if_empty(&mut self, mut request: Request) -> Request {
+        let mut urgent_index = self.client.clients.urgent.subscribe();
+        let now = Instant::now();
+        let deadline = now.checked_add(COMMIT_NOTICE_DELAY).unwrap_or(now);
+
         while request.entries.is_empty() {
             request = tokio::select! {
                 biased;
@@ -181,81 +261,112 @@ impl Pipeline {
                     Some(next) => next,
                     None => break,
                 },
-                _ = urgent.wait_for(|index| *index > self.announced) => break,
-                () = sleep_until(until) => break,
+                _ = urgent_index.wait_for(|index| *index > self.sent_commit_index) => break,
+                () = sleep_until(deadline) => break,
             };
         }
         request
     }
 
     fn start(&mut self, request: Request) {
-        let is_early = !self.in_flight.is_empty();
+        let is_pipelined = !self.in_flight.is_empty();
+
+        // An empty request ends at the same entry as its predecessor, so openraft would mistake the
+        // earlier response for this one's. Abandon the earlier requests to keep the invariant.
         if request.entries.is_empty() {
-            // Openraft would take the response to the message before it for the response to this one.
             self.in_flight = FuturesOrdered::new();
         }
-        self.last = last_log_id(&request);
-        self.sent_at = Instant::now();
-        self.entries = request.entries.len();
-        self.announced = request.leader_commit.map_or(self.announced, |id| id.index);
-        let sent = self.link.clone().send_entries(request, self.ttl, is_early);
-        self.in_flight.push_back(sent.boxed());
+
+        self.last_sent = last_log_id(&request);
+        self.last_sent_at = Instant::now();
+        self.last_batch_len = request.entries.len();
+        if let Some(committed) = request.leader_commit {
+            self.sent_commit_index = committed.index;
+        }
+
+        let call = send_request(self.client.clone(), request, self.rpc_timeout, is_pipelined);
+        self.in_flight.push_back(call.boxed());
     }
 }
 
-impl Link {
-    fn rtt(&self) -> Duration {
-        self.clients.peers.read(self.target, PeerState::rtt)
-    }
+/// Sends one request. `is_pipelined` means that its predecessor hadn't been answered yet.
+async fn send_request(
+    client: RaftClient,
+    request: Request,
+    rpc_timeout: Duration,
+    is_pipelined: bool,
+) -> Outcome {
+    let previous = request.prev_log_id;
+    let last = last_log_id(&request);
+    let heartbeat = if request.entries.is_empty() {
+        Some(request.clone())
+    } else {
+        None
+    };
 
-    /// Returns whether to send a message before the previous one is acknowledged. That saves a round trip but costs the
-    /// peer an extra fsync, so a slow disk is better served by one larger message.
-    fn benefits_from_pipelining(&self) -> bool {
-        let fsync = self.clients.peers.read(self.target, |peer| {
-            Some(peer.extensions.latency.as_ref()?.disk)
-        });
-        let has_slow_disk = fsync.is_some_and(|fsync| fsync >= SLOW_APPEND.max(self.rtt()));
-        self.rtt() >= HIGH_LATENCY_RTT && !has_slow_disk
-    }
+    let response = tokio::select! {
+        biased;
+        response = client.append(request, rpc_timeout) => response,
+        never = repeat_heartbeat(&client, heartbeat) => match never {},
+    };
 
-    /// Sends one message. If it `is_early`, the one before it has no response yet.
-    async fn send_entries(
-        self,
-        request: Request,
-        ttl: Duration,
-        is_early: bool,
-    ) -> (AppendResult, bool) {
-        let (before, last) = (request.prev_log_id, last_log_id(&request));
-        let heartbeat = request.entries.is_empty().then(|| request.clone());
-        let response = tokio::select! {
-            biased;
-            response = self.append(request, ttl) => response,
-            never = self.repeat(heartbeat) => match never {},
-        };
-        let appended = match response {
-            // It has overtaken the one before it. Openraft would take that for a lost entry.
-            Ok(AppendEntriesResponse::Conflict)
-                if is_early && !mutant::active(Mutant::EarlyConflictPassedOn) =>
-            {
-                Err(network_error(&io::Error::other("a message came too early")))
-            }
-            response => response.map(|response| response.into_stream_result(before, last)),
-        };
-        let is_complete = matches!(appended, Ok(Ok(stored)) if stored == last);
-        (appended, is_complete)
-    }
-
-    /// Repeats a heartbeat during its round trip, because openraft sends the next one only after the response. So a
-    /// far peer hears its leader as often as a near one, and TCP notices a lost packet sooner.
-    async fn repeat(&self, heartbeat: Option<Request>) -> Infallible {
-        let (interval, since) = (self.clients.heartbeat, Instant::now());
-        if let Some(heartbeat) = heartbeat.filter(|_| self.rtt() > interval) {
-            sleep(interval).await;
-            while since.elapsed() < self.rtt() {
-                let _ignored =
-                    tokio::join!(self.append(heartbeat.clone(), interval), sleep(interval));
-            }
+    let result = match response {
+        // The request may just have overtaken its predecessor, but openraft would conclude that the
+        // peer has lost an entry.
+        Ok(AppendEntriesResponse::Conflict)
+            if is_pipelined && !mutant::active(Mutant::EarlyConflictPassedOn) =>
+        {
+            Err(network_error(&io::Error::other("a message came too early")))
         }
-        pending().await
+        Ok(response) => Ok(response.into_stream_result(previous, last)),
+        Err(error) => Err(error),
+    };
+
+    let is_complete = matches!(result, Ok(Ok(stored)) if stored == last);
+    Outcome {
+        result,
+        is_complete,
     }
+}
+
+/// Resends a heartbeat at the regular interval for the length of one round trip. Never returns.
+///
+/// Openraft waits for each response before its next heartbeat. The copies let a high-latency peer
+/// hear from its leader as often as any other, and help TCP detect a lost packet sooner.
+async fn repeat_heartbeat(client: &RaftClient, heartbeat: Option<Request>) -> Infallible {
+    let interval = client.clients.heartbeat;
+    let started = Instant::now();
+
+    if let Some(heartbeat) = heartbeat
+        && client.rtt() > interval
+    {
+        sleep(interval).await;
+        while started.elapsed() < client.rtt() {
+            // The sleep keeps the pace even if the call fails immediately.
+            let _ignored =
+                tokio::join!(client.append(heartbeat.clone(), interval), sleep(interval));
+        }
+    }
+
+    pending().await
+}
+
+/// Returns the last entry of an earlier term that a peer is expected to share with the leader that
+/// has this vote.
+///
+/// This only saves round trips: the peer checks the preceding entry of each request anyway.
+fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
+    let at_vote = peer.log_end_at_vote(vote);
+
+    // A peer that didn't vote, or whose log has diverged, still has every entry that it reports as
+    // committed and stored.
+    if let Some(hello) = peer.trusted_hello()
+        && let Some(committed) = hello.committed
+        && Some(committed) <= hello.durable
+        && committed.leader_id.term < vote.leader_id.term
+        && !mutant::active(Mutant::SearchEndedOnlyForVoters)
+    {
+        return at_vote.max(Some(committed));
+    }
+    at_vote
 }

@@ -1,4 +1,4 @@
-//! Classifies a peer by how long ago it sent its last hello.
+//! Classifies a peer by how long ago it sent its last status message (hello).
 
 use std::time::Duration;
 
@@ -6,15 +6,18 @@ use crate::config::{Times, plus_round_trips};
 
 /// How recently a peer was heard from, ordered from best to worst.
 ///
-/// This is independent of whether its process has exited (`PeerState::has_ended`), because some of what a peer has
-/// reported, such as a competing cluster, must remain in effect for a while after it exits.
+/// This is independent of whether its process has exited (`PeerState::has_ended`), because some of
+/// what a peer has reported, such as a competing cluster, must remain in effect for a while after
+/// it exits.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Liveness {
-    /// Within two hello intervals plus a round trip. Only these peers are considered for leadership.
+    /// Within two hello intervals plus a round trip. Only these peers are considered for
+    /// leadership.
     Fresh,
     /// Within four intervals. The peer still counts toward fault tolerance.
     Late,
-    /// Within four intervals plus a round trip. A request that only this peer can sign is still worth retrying.
+    /// Within four intervals plus a round trip. A request that only this peer can sign is still
+    /// worth retrying.
     Overdue,
     /// Within six intervals.
     Unresponsive,
@@ -24,7 +27,7 @@ pub(crate) enum Liveness {
 
 impl Liveness {
     /// Classifies a peer whose last hello arrived `age` ago.
-    pub(super) fn of(age: Option<Duration>, rtt: Duration, times: &Times) -> Self {
+    pub(super) fn classify(age: Option<Duration>, rtt: Duration, times: &Times) -> Self {
         let timeout = times.peer_timeout();
         match age {
             Some(age) if age < plus_round_trips(timeout, 1, rtt) => Self::Fresh,
@@ -49,7 +52,7 @@ mod tests {
     fn liveness_degrades_with_the_age_of_the_last_hello() {
         let times = Times::default();
         let rtt = Duration::from_millis(100);
-        assert_eq!(Liveness::of(None, rtt, &times), Liveness::Silent);
+        assert_eq!(Liveness::classify(None, rtt, &times), Liveness::Silent);
 
         for (ages_ms, expected) in [
             ([0, 1099], Liveness::Fresh),
@@ -59,7 +62,11 @@ mod tests {
             ([3001, 60_000], Liveness::Silent),
         ] {
             for age in ages_ms.map(Duration::from_millis) {
-                assert_eq!(Liveness::of(Some(age), rtt, &times), expected, "{age:?}");
+                assert_eq!(
+                    Liveness::classify(Some(age), rtt, &times),
+                    expected,
+                    "{age:?}"
+                );
             }
         }
     }

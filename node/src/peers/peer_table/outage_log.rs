@@ -1,26 +1,27 @@
-//! Logs one line when a peer stops answering, and one when it answers again.
+//! Logs the start and end of a peer's outage, rather than every failed status message.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many timeouts pass before a silent peer is logged. A restart, or a slow moment, is shorter.
+/// How many timeouts an outage must last to be logged, which filters out restarts and brief stalls.
 const TIMEOUTS_BEFORE_LOGGING: u32 = 4;
 
-/// Whether a peer answers hellos.
+/// Tracks one peer's current outage, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OutageLog {
-    /// When the first of the latest hellos failed, if none has succeeded since.
+    /// When the current run of consecutive failures began.
     since: Option<Instant>,
-    /// The log has a line about this silence.
+    /// Whether the start of this outage has been logged.
     pub(super) logged: bool,
 }
 
 impl OutageLog {
-    /// Records that a hello failed. Logs the reason if `peer` has been silent for several timeouts.
     pub(super) fn record_failure(&mut self, peer: u64, reason: &str, timeout: Duration) {
         let since = self.since.get_or_insert_with(Instant::now);
-        if !self.logged && since.elapsed() >= timeout.saturating_mul(TIMEOUTS_BEFORE_LOGGING) {
+        let threshold = timeout.saturating_mul(TIMEOUTS_BEFORE_LOGGING);
+
+        if !self.logged && since.elapsed() >= threshold {
             self.logged = true;
             tracing::warn!(
                 peer,
@@ -29,10 +30,11 @@ impl OutageLog {
         }
     }
 
-    /// Records that `peer` answered, from the boot with this counter.
+    /// Ends the outage. `boot` is the peer's boot counter, which shows whether it has restarted.
     pub(super) fn record_response(&mut self, peer: u64, boot: Option<u64>) {
-        if std::mem::take(self).logged {
+        if self.logged {
             tracing::info!(peer, boot, "the peer answers now");
         }
+        *self = Self::default();
     }
 }

@@ -1,4 +1,6 @@
-//! What a node knows of one peer.
+//! One peer's entry in the peer table, and the checks for clones and lost entries that use it.
+//!
+//! A *hello* is a peer status message, and a *boot* identifies one run of the peer's process.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::Discriminant;
@@ -11,51 +13,59 @@ use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use tokio::time::Instant;
 
+use super::liveness::Liveness;
 use super::outage_log::OutageLog;
-use super::{LeaderPosition, Liveness, ReceivedHello, describe_log_end};
+use super::received::ReceivedHello;
 use crate::config::{RTT_MAX, Times};
 use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
-/// How long after the end of a process its last hello may still arrive.
+/// How long after a process exits its last hello may still arrive.
 const LATE_HELLO_WINDOW: Duration = Duration::from_millis(100);
 
-/// The number of exchanges whose median is the usual round trip.
+/// The number of hello exchanges from which the round-trip time is estimated.
 const RTT_SAMPLES: usize = 5;
 
-/// What this node knows of one peer.
+/// What this node has learned about one peer since it started.
 #[derive(Clone, Debug, Default)]
 pub struct PeerState {
-    /// The last hello of a trusted boot.
+    /// The last accepted hello. Its boot may have been distrusted since, which
+    /// [`Self::trusted_hello`] takes into account.
     pub hello: Option<Hello>,
-    /// The extensions of that hello.
+    /// The extensions of `hello`.
     pub(crate) extensions: Arc<Extensions>,
-    /// When that hello came.
+    /// When `hello` arrived.
     pub hello_at: Option<Instant>,
-    /// Why the peer, or a second process with its key, is not trusted.
+    /// Why the peer, or a second process with its key, isn't trusted.
     pub untrusted_because: Option<String>,
-    /// Whether the peer trusts this node.
+    /// The peer's verdict on this node.
     pub reported: Option<ReportedTrust>,
-    /// How long the last exchanges of hellos took, the newest first.
+
+    /// The durations of the latest hello exchanges, newest first.
     pub round_trips: VecDeque<Duration>,
-    /// Where the peer answered the last one.
+    /// The address at which the peer last responded.
     pub(super) address: Option<Address>,
-    /// Why the last call to the peer failed.
+    /// Why the last call to the peer failed, if it did.
     pub call_error: Option<String>,
-    /// The last entry that the peer acknowledged to this leader, and the leader's vote.
+
+    /// The vote with which this node led, and the last entry that the peer acknowledged to it.
     pub(crate) acked: Option<(Vote, LogId)>,
-    /// The term in which the peer has voted for this node, and the end of its log then. This node has that entry too.
-    pub(crate) voted: Option<(u64, LogId)>,
-    /// The trusted boot, once it has answered that it trusts this node.
+    pub(super) granted_vote: Option<GrantedVote>,
+
+    /// The trusted boot, once it has confirmed that it trusts this node in return.
     pub(crate) answered: Option<Boot>,
+    /// The only boot whose messages this node accepts.
     pub(super) trusted: Option<Boot>,
-    /// When the process of the trusted boot was seen to end.
+    /// When the trusted boot was seen to exit.
     pub(super) exited_at: Option<Instant>,
+    /// The sequence number of `hello`.
     pub(super) sequence: u64,
+    /// The boot that `untrusted_because` refers to.
     pub(super) untrusted: Option<Boot>,
-    /// A boot that went back in time while it was trusted, and what showed that.
-    pub(super) restored: Option<(Boot, String)>,
-    pub(super) logged: Option<(Boot, Discriminant<PeerTrust>)>,
+    pub(super) restored: Option<RestoredBoot>,
+
+    /// Our latest verdict on the peer, kept so that only changes are logged.
+    pub(super) last_verdict: Option<(Boot, Discriminant<PeerTrust>)>,
     pub(super) outage_log: OutageLog,
     /// The malformed extensions of the trusted boot that have already been logged.
     malformed: BTreeSet<Tag>,
@@ -68,7 +78,7 @@ impl PeerState {
     }
 
     pub(crate) fn liveness(&self, times: &Times) -> Liveness {
-        Liveness::of(self.age(), self.rtt(), times)
+        Liveness::classify(self.age(), self.rtt(), times)
     }
 
     /// Returns how long the last exchange of hellos took.
@@ -76,20 +86,22 @@ impl PeerState {
         self.round_trips.front().copied()
     }
 
-    /// Returns the usual round trip, without the exchanges that lost a packet or had to connect.
+    /// Returns the median round-trip time, which discounts the occasional exchange that lost a
+    /// packet or had to connect first.
     pub fn uncapped_rtt(&self) -> Duration {
-        let mut times = Vec::from_iter(self.round_trips.iter().copied());
-        times.sort_unstable();
-        let median = times.get(times.len().saturating_sub(1) / 2);
-        median.copied().unwrap_or_default()
+        let mut samples = Vec::from_iter(self.round_trips.iter().copied());
+        samples.sort_unstable();
+
+        let middle = samples.len().saturating_sub(1) / 2;
+        samples.get(middle).copied().unwrap_or_default()
     }
 
-    /// Returns the round trip that is added to time limits.
+    /// Returns the round-trip time by which to extend timeouts.
     pub fn rtt(&self) -> Duration {
         self.uncapped_rtt().min(RTT_MAX)
     }
 
-    /// Returns whether the last exchanges all took longer than `limit`.
+    /// Returns whether the round-trip time has consistently exceeded `limit`.
     pub(crate) fn is_farther_than(&self, limit: Duration) -> bool {
         self.round_trips.len() == RTT_SAMPLES && self.round_trips.iter().all(|time| *time > limit)
     }
@@ -99,12 +111,27 @@ impl PeerState {
         self.round_trips.truncate(RTT_SAMPLES);
     }
 
-    /// Returns the last entry that the peer has acknowledged to the leader with this vote.
-    pub(crate) fn acked_to(&self, vote: Vote) -> Option<LogId> {
-        self.acked.filter(|(to, _)| *to == vote).map(|(_, id)| id)
+    pub(super) fn is_unreachable(&self, timeout: Duration) -> bool {
+        let since_response = self.reported.as_ref().map(ReportedTrust::age);
+        self.call_error.is_some() && since_response.is_none_or(|age| age > timeout)
     }
 
-    /// Returns the boot and the number of the last trusted hello.
+    /// Returns the last entry that the peer acknowledged while this node led with `vote`.
+    pub(crate) fn acked_to(&self, vote: Vote) -> Option<LogId> {
+        match self.acked {
+            Some((leader_vote, acked)) if leader_vote == vote => Some(acked),
+            _ => None,
+        }
+    }
+
+    /// Returns where the peer's log ended when it voted for this node in the term of `vote`.
+    pub(crate) fn log_end_at_vote(&self, vote: Vote) -> Option<LogId> {
+        self.granted_vote
+            .filter(|granted| granted.term == vote.leader_id.term)
+            .map(|granted| granted.log_end)
+    }
+
+    /// Returns the boot and sequence number of the last trusted hello.
     pub fn last_hello(&self) -> Option<(Boot, u64)> {
         Some((self.trusted?, self.sequence))
     }
@@ -114,10 +141,11 @@ impl PeerState {
         self.reported.as_ref()?.trust.reason()
     }
 
-    /// Returns the last hello of the boot that is trusted now.
+    /// Returns the last hello, provided that its boot is still trusted.
     pub fn trusted_hello(&self) -> Option<&Hello> {
-        let hello = self.hello.as_ref()?;
-        (self.trusted == Some(hello.boot)).then_some(hello)
+        self.hello
+            .as_ref()
+            .filter(|hello| self.trusted == Some(hello.boot))
     }
 
     /// Returns the extensions of [`Self::trusted_hello`].
@@ -125,117 +153,178 @@ impl PeerState {
         self.trusted_hello().map(|_| &*self.extensions)
     }
 
-    /// Returns the errors to log. Hellos repeat constantly, so each tag is reported only once per trusted boot.
+    /// Returns the errors to log. Hellos repeat constantly, so each tag is reported only once per
+    /// trusted boot.
     pub(super) fn record_decode_errors(&mut self, received: &ReceivedHello) -> DecodeErrors {
         if self.trusted != Some(received.hello.boot) {
             return DecodeErrors::new();
         }
 
         let mut errors = received.errors.clone();
-        errors.retain(|tag, _| self.malformed.insert(*tag));
+        errors.retain(|tag, _| !self.malformed.contains(tag));
+        self.malformed.extend(errors.keys());
         errors
     }
 
-    /// Returns whether the process of the trusted boot was seen to end.
+    /// Returns whether the trusted boot was seen to exit.
     pub(crate) const fn has_ended(&self) -> bool {
         self.exited_at.is_some()
     }
 
-    /// Returns the trusted boot, unless its process has ended.
+    /// Returns the trusted boot, unless it has exited.
     pub(crate) fn running_boot(&self) -> Option<Boot> {
-        self.trusted.filter(|_| !self.has_ended())
+        if self.has_ended() { None } else { self.trusted }
     }
 
-    /// Returns whether the peer has said that it trusts this node.
+    /// Returns whether the peer has reported that it trusts this node.
     pub(crate) fn trusts_this_node(&self) -> bool {
         self.reported.is_some() && self.distrusts_us_because().is_none()
     }
 
-    /// Returns whether the peer trusts this boot of a third node. Versions up to 0.4.0 do not say that, and
-    /// count as if they did.
+    /// Returns whether the peer trusts the given boot of a third node.
     pub(crate) fn trusts(&self, node: u64, boot: Boot) -> bool {
-        self.trusted_extensions().is_some_and(|extensions| {
-            let boots = extensions.trusted_boots.as_ref();
-            boots.is_none_or(|boots| boots.get(&node) == Some(&boot))
-        })
+        let Some(extensions) = self.trusted_extensions() else {
+            return false;
+        };
+
+        match &extensions.trusted_boots {
+            Some(boots) => boots.get(&node) == Some(&boot),
+            // Versions up to 0.4.0 don't report whom they trust.
+            None => true,
+        }
     }
 
-    /// Returns why this boot may be a second process with a copy of the data directory. The first
-    /// one stays trusted while it sends hellos, unless it is draining or its process has ended.
-    pub(super) fn duplicate(&self, boot: Boot, timeout: Duration) -> Option<String> {
-        let earlier = self.trusted.filter(|&earlier| earlier != boot)?;
-        // A boot that was refused before the end is no restart.
+    /// Returns a reason to reject `boot` if it may be a clone that runs alongside the trusted boot.
+    ///
+    /// A clone looks just like a restart, so the trusted boot keeps its place until it has exited,
+    /// announced its shutdown, or sent nothing for `timeout`.
+    pub(super) fn detect_clone(&self, boot: Boot, timeout: Duration) -> Option<String> {
+        let trusted = self.trusted?;
+        if trusted == boot {
+            return None;
+        }
+
+        // An exit doesn't clear a boot that we have already rejected, because the two may have
+        // overlapped.
         if self.has_ended() && self.untrusted != Some(boot) {
             return None;
         }
-        let (hello, hello_at) = (self.hello.as_ref()?, self.hello_at?);
-        let silent = hello_at.elapsed();
+
+        let last_hello = self.hello.as_ref()?;
+        let age = self.age()?;
         if mutant::active(Mutant::CloneAccepted) || mutant::active(Mutant::EndAssumed) {
             return None;
         }
-        (silent < timeout && !hello.draining && boot.counter > earlier.counter).then(|| {
-            format!(
-                "boot {} of this node sent a hello {} ms ago, and this is boot {}: unless it has \
-                 just crashed, a copy of its data directory may be running",
-                earlier.counter,
-                silent.as_millis(),
-                boot.counter
-            )
-        })
+        if age >= timeout || last_hello.draining {
+            return None;
+        }
+
+        // A counter that hasn't increased is left to the persistent record, which rejects it for
+        // good.
+        if boot.counter <= trusted.counter {
+            return None;
+        }
+
+        Some(format!(
+            "boot {} of this node sent a hello {} ms ago, and this is boot {}: unless it has just \
+             crashed, a copy of its data directory may be running",
+            trusted.counter,
+            age.as_millis(),
+            boot.counter
+        ))
     }
 
-    /// Returns which acknowledged entry the peer has lost. A peer with this leader's vote has
-    /// truncated nothing, so it must still have each of them, committed or not. (Openraft would end
-    /// this leader, because it takes such a loss for a broken invariant.)
-    pub(super) fn lost_entry(
-        &self,
-        hello: &Hello,
-        leadership: Option<LeaderPosition>,
-    ) -> Option<String> {
-        let ((vote, acked), now) = (self.acked?, leadership?.vote);
-        let lost = vote == now && hello.vote == Some(now) && hello.durable < Some(acked);
-        let lost = lost && !mutant::active(Mutant::OlderDiskAccepted);
-        lost.then(|| {
-            let end = describe_log_end(hello.durable);
-            format!(
-                "durable log ends at {end}, but it had acknowledged {acked}: its data directory was \
-                 restored"
-            )
-        })
+    /// Returns a reason to reject `hello` if the peer has lost an entry that it acknowledged to
+    /// this leader. Openraft would treat such a loss as a broken invariant, and shut the leader
+    /// down.
+    pub(super) fn detect_lost_entry(&self, hello: &Hello, leader_vote: Vote) -> Option<String> {
+        let acked = self.acked_to(leader_vote)?;
+
+        // Only a later leader could have truncated the peer's log. As long as the peer follows this
+        // one, it must have every acknowledged entry, committed or not.
+        let is_lost = hello.vote == Some(leader_vote) && hello.durable < Some(acked);
+        if !is_lost || mutant::active(Mutant::OlderDiskAccepted) {
+            return None;
+        }
+
+        let end = describe_log_end(hello.durable);
+        Some(format!(
+            "durable log ends at {end}, but it had acknowledged {acked}: its data directory was \
+             restored"
+        ))
     }
 
+    /// Accepts a hello, and makes its boot the trusted one.
     pub(super) fn trust(&mut self, received: &ReceivedHello) {
         let boot = received.hello.boot;
-        let before = self.hello.as_ref().map(|hello| &hello.address);
-        if before != Some(&received.hello.address) {
-            self.address = None; // it has moved
+
+        // If the peer has moved, forget where it used to respond.
+        let previous_address = self.hello.as_ref().map(|hello| &hello.address);
+        if previous_address != Some(&received.hello.address) {
+            self.address = None;
         }
-        // If the same boot still sends hellos, a firewall made it look ended.
-        let is_same = self.trusted.replace(boot) == Some(boot);
-        self.exited_at = self
-            .exited_at
-            .filter(|at| is_same && at.elapsed() < LATE_HELLO_WINDOW);
-        if !is_same {
+
+        if self.trusted != Some(boot) {
+            self.trusted = Some(boot);
+            self.exited_at = None;
             self.malformed.clear();
+        } else if let Some(exited_at) = self.exited_at
+            && exited_at.elapsed() >= LATE_HELLO_WINDOW
+        {
+            // The process is evidently still running. A firewall that rejects connections can make
+            // it appear to have exited.
+            self.exited_at = None;
         }
+
         self.extensions = Arc::clone(&received.extensions);
         self.sequence = received.sequence;
         self.hello = Some(received.hello.clone());
         self.hello_at = Some(Instant::now());
-        // While a second process has the same key, operators keep seeing why it is not trusted.
-        let settled = |untrusted: Boot| untrusted == boot || untrusted.counter < boot.counter;
-        if self.untrusted.is_none_or(settled) {
+
+        // Keep showing operators why a possible clone was rejected, until it is either accepted or
+        // superseded by a later boot.
+        let is_resolved = self
+            .untrusted
+            .is_none_or(|untrusted| untrusted == boot || untrusted.counter < boot.counter);
+        if is_resolved {
             self.untrusted = None;
             self.untrusted_because = None;
         }
     }
 
-    /// **Invariant:** this does not change whether another boot is trusted.
+    /// Rejects a boot.
+    ///
+    /// **Invariant:** this never affects the trust in another boot, so a clone can't displace the
+    /// original.
     pub(super) fn distrust(&mut self, boot: Boot, reason: &str) {
         if self.trusted == Some(boot) {
             self.trusted = None;
         }
+
         self.untrusted = Some(boot);
         self.untrusted_because = Some(reason.to_owned());
+    }
+}
+
+/// A vote that the peer granted to this node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GrantedVote {
+    pub(super) term: u64,
+    /// The peer's last entry at the time, which this node's log also contains.
+    pub(super) log_end: LogId,
+}
+
+/// A boot that lost data while it was trusted, and must never be trusted again.
+#[derive(Clone, Debug)]
+pub(super) struct RestoredBoot {
+    pub(super) boot: Boot,
+    pub(super) reason: String,
+}
+
+/// Formats the last entry of a possibly empty log, for use in messages.
+pub(crate) fn describe_log_end(last: Option<LogId>) -> String {
+    match last {
+        Some(log_id) => log_id.to_string(),
+        None => "nothing".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Which hellos a node trusts, and where it looks for a peer.
+//! Tests how the peer table handles reordered hellos, malformed extensions and address changes.
 
 use super::*;
 use crate::hello::Tag;
@@ -19,8 +19,9 @@ fn a_peer_that_moved_is_found_through_another_peer() {
     let possible = table.possible_addresses(3, &member);
     assert_eq!(
         possible,
-        ["old:7101", "new:7101"].map(|it| it.parse().unwrap())
+        ["old:7101", "new:7101"].map(|address| address.parse().unwrap())
     );
+
     let round_trip = Duration::ZERO;
     table.record_exchange(
         3,
@@ -34,34 +35,40 @@ fn a_peer_that_moved_is_found_through_another_peer() {
 #[test]
 fn a_delayed_hello_after_a_local_restart_is_not_a_rollback_r11() {
     let records = PeerRecords::default();
-    let boots = |table: &PeerTable, (sequence, committed)| {
+    let receive = |table: &PeerTable, (sequence, committed)| {
         let hello = hello(2, committed, committed);
         let key = hello.fingerprint;
         let numbered = NumberedHello { sequence, hello };
         table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None)
     };
-    let (early, late) = ((1, id(1, 5)), (2, id(1, 6)));
+    let early = (1, id(1, 5));
+    let late = (2, id(1, 6));
+
     let before = PeerTable::new(records.clone(), Duration::ZERO);
-    assert_eq!(boots(&before, late), PeerTrust::Trusted);
+    assert_eq!(receive(&before, late), PeerTrust::Trusted);
+
     let restarted = PeerTable::new(records, Duration::ZERO);
-    let trust = boots(&restarted, early);
+    let trust = receive(&restarted, early);
     assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
     assert!(!restarted.is_trusted(2));
-    assert_eq!(boots(&restarted, late), PeerTrust::Trusted);
+    assert_eq!(receive(&restarted, late), PeerTrust::Trusted);
 }
 
 #[test]
 fn reordered_hellos_from_two_boots_are_not_a_rollback_r11() {
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
-    let (vote, committed) = (Vote::new(1, 1), id(1, 9));
+    let vote = Vote::new(1, 1);
+    let committed = id(1, 9);
     let receive = |counter, sequence| {
         let mut hello = hello(2, id(1, 5), id(1, 5));
         hello.boot.counter = counter;
-        let (key, leadership) = (hello.fingerprint, Some(LeaderPosition { vote, committed }));
+        let key = hello.fingerprint;
+        let leadership = Some(LeaderPosition { vote, committed });
         let numbered = NumberedHello { sequence, hello };
         table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), leadership)
     };
     assert_eq!(receive(2, 1), PeerTrust::Trusted);
+
     table.record_ack(2, vote, committed.unwrap());
     assert_ne!(receive(1, 7), PeerTrust::Trusted);
     assert_eq!(receive(2, 2), PeerTrust::Trusted);

@@ -1,4 +1,4 @@
-//! Which keys may connect, and what is logged about the others (R22).
+//! Tests that only pinned keys can connect, and that rejections are logged (R22).
 
 use super::*;
 
@@ -29,8 +29,8 @@ async fn a_server_with_another_key_is_refused() {
     let port = start_port().await;
     let old = NodeKey::generate().unwrap().fingerprint();
     let client = port.client(&port.nodes[&2], 1, old);
-    let now = port.nodes[&1].fingerprint();
-    let expected = format!("node 1 is pinned to {old}, but the server's key is {now}");
+    let actual = port.nodes[&1].fingerprint();
+    let expected = format!("node 1 is pinned to {old}, but the server's key is {actual}");
     port.assert_refused(&client, &expected, "CertificateUnknown")
         .await;
 }
@@ -72,6 +72,7 @@ async fn a_client_without_a_key_is_refused() {
     let mut tls = port.connect(Arc::new(config.clone())).await;
     let error = read_byte(&mut tls).await.unwrap_err().to_string();
     assert!(error.contains("CertificateRequired"), "{error}");
+
     port.log.wait_for("peer sent no certificates").await;
 
     config.client_auth_cert_resolver = Arc::new(NoKey { offer: false });
@@ -83,6 +84,7 @@ async fn a_client_without_a_key_is_refused() {
             .await
             .is_err()
     );
+
     port.log.wait_for("IncorrectCertificateTypeExtension").await;
 }
 
@@ -107,8 +109,8 @@ impl ResolvesClientCert for Impostor {
 #[tokio::test]
 async fn a_client_without_its_private_key_is_refused() {
     let port = start_port().await;
-    let own = NodeKey::generate().unwrap();
-    let private = rustls::pki_types::PrivatePkcs8KeyDer::from(own.pkcs8().to_vec());
+    let own_key = NodeKey::generate().unwrap();
+    let private = rustls::pki_types::PrivatePkcs8KeyDer::from(own_key.pkcs8().to_vec());
     let provider = rustls::crypto::ring::default_provider().key_provider;
     let private = provider.load_private_key(private.into()).unwrap();
     let stolen = CertifiedKey::new(vec![port.nodes[&2].spki().into()], private);
@@ -117,33 +119,41 @@ async fn a_client_without_its_private_key_is_refused() {
     let mut tls = port.connect(Arc::new(config)).await;
     let error = read_byte(&mut tls).await.unwrap_err().to_string();
     assert!(error.contains("DecryptError"), "{error}");
+
     port.log.wait_for("BadSignature").await;
 }
 
 #[tokio::test]
 async fn pins_change_without_a_restart() {
     let port = start_port().await;
-    let (two, three) = (port.client_for(2), port.client_for(3));
-    assert_eq!(send(&two, WHO_AM_I).await.unwrap(), "2");
-    let busy = tokio::spawn(async move { (send(&three, HANG).await, three) });
+    let client_2 = port.client_for(2);
+    let client_3 = port.client_for(3);
+    assert_eq!(send(&client_2, WHO_AM_I).await.unwrap(), "2");
+
+    let busy = tokio::spawn(async move { (send(&client_3, HANG).await, client_3) });
     port.request_hanging.notified().await;
 
     port.pins.replace(pinned(&port.nodes, &[1, 2]));
-    let (lost, three) = timeout(TIMEOUT / 2, busy)
+    let (lost, client_3) = timeout(TIMEOUT / 2, busy)
         .await
-        .expect("closed at once")
+        .expect("the connection must close immediately")
         .unwrap();
     assert!(lost.is_err(), "{lost:?}");
-    port.log.wait_for("is no longer pinned for node 3").await;
-    port.assert_refused(&three, "CertificateUnknown", "is not pinned for any node")
-        .await;
-    assert_eq!(send(&two, WHO_AM_I).await.unwrap(), "2");
 
-    let four = NodeKey::generate().unwrap();
+    port.log.wait_for("is no longer pinned for node 3").await;
+    port.assert_refused(
+        &client_3,
+        "CertificateUnknown",
+        "is not pinned for any node",
+    )
+    .await;
+    assert_eq!(send(&client_2, WHO_AM_I).await.unwrap(), "2");
+
+    let key_4 = NodeKey::generate().unwrap();
     let mut pins = pinned(&port.nodes, &[1, 2]);
-    pins.insert(four.fingerprint(), 4);
+    pins.insert(key_4.fingerprint(), 4);
     port.pins.replace(pins);
-    let client = port.client(&four, 1, port.nodes[&1].fingerprint());
+    let client = port.client(&key_4, 1, port.nodes[&1].fingerprint());
     assert_eq!(send(&client, WHO_AM_I).await.unwrap(), "4");
 }
 
@@ -153,6 +163,7 @@ async fn no_session_is_resumed() {
     let mut config = port.config_for(2);
     config.resumption = Resumption::in_memory_sessions(8);
     let config = Arc::new(config);
+
     for _ in 0..2 {
         let tls = port.connect_and_request(Arc::clone(&config)).await;
         assert_eq!(tls.get_ref().1.handshake_kind(), Some(HandshakeKind::Full));
@@ -182,7 +193,8 @@ async fn a_resumed_session_of_a_removed_peer_is_closed() {
     );
     assert!(
         read_byte(&mut resumed).await.is_err(),
-        "the connection stays open"
+        "the connection must be closed"
     );
+
     port.log.wait_for("is no longer pinned").await;
 }

@@ -1,4 +1,5 @@
-//! Calls between nodes, and limits for strangers.
+//! Tests the peer port over real TLS connections: multiplexing, version mismatches and connection
+//! limits.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -27,9 +28,10 @@ use tracing::subscriber::DefaultGuard;
 
 use super::accept::{ServerConfigs, serve};
 use super::addresses::Addresses;
+use super::diagnosis::OTHER_VERSION;
+use super::peer_client::PeerClient;
 use super::pins::{PinSet, Pins};
 use super::tls::{OwnKey, client_config};
-use super::tls_transport::{OTHER_VERSION, PeerClient};
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 
 mod dns;
@@ -40,9 +42,9 @@ const BOOT: Boot = Boot {
     counter: 1,
     nonce: [1; 16],
 };
-/// Returns the id of the peer that asks.
+/// The mock service responds to this request with the caller's node ID.
 const WHO_AM_I: RequestKind = RequestKind::Hello;
-/// Gets no response.
+/// The mock service never responds to this request.
 const HANG: RequestKind = RequestKind::Raft;
 
 /// The peer port of node 1. Nodes 2 and 3 are its peers.
@@ -51,12 +53,13 @@ struct PeerPort {
     pins: PinSet,
     members: Addresses,
     address: SocketAddr,
+    /// Notified when a [`HANG`] request reaches the service.
     request_hanging: Arc<Notify>,
     log: Log,
     _tracing: DefaultGuard,
 }
 
-/// The log of this thread.
+/// Captures the log output of the test's thread.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -74,7 +77,11 @@ impl Log {
     async fn wait_for(&self, expected: &str) {
         let is_logged = || async {
             let text = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
-            text.contains(expected).then_some(()).ok_or(text)
+            if text.contains(expected) {
+                Ok(())
+            } else {
+                Err(text)
+            }
         };
         wait_for(&format!("{expected:?} in the log"), TIMEOUT, is_logged)
             .await
@@ -93,7 +100,7 @@ impl PeerService for Service {
         (key, _): (Fingerprint, Option<std::net::IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
-        self.handle(Peer { id: 0, key }, request)
+        self.handle(Peer::stranger(key), request)
     }
 
     fn check(&self, _: Peer, _: RequestKind, _: Boot) -> Result<(), CallError> {
@@ -128,6 +135,7 @@ async fn start_port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Peer
         .with_ansi(false)
         .with_writer(move || sink.clone());
     let tracing = tracing::subscriber::set_default(subscriber.finish());
+
     let nodes: BTreeMap<_, _> = (1..=3)
         .map(|id| (id, NodeKey::generate().unwrap()))
         .collect();
@@ -138,8 +146,9 @@ async fn start_port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Peer
     let service = Arc::new(Service {
         request_hanging: Arc::clone(&request_hanging),
     });
+
     let mut tls = ServerConfigs::new(&OwnKey::new(&nodes[&1]).unwrap(), &pins).unwrap();
-    change(Arc::make_mut(&mut tls.peers));
+    change(Arc::make_mut(&mut tls.cluster));
     let members = Addresses::default();
     tokio::spawn(serve(listener, tls, pins.clone(), members.clone(), service));
     PeerPort {
@@ -183,15 +192,14 @@ impl PeerPort {
         client_config(&key, 1, self.nodes[&1].fingerprint()).unwrap()
     }
 
-    /// Opens a TLS connection without a client.
+    /// Opens a raw TLS connection, bypassing [`PeerClient`].
     async fn connect(&self, config: Arc<ClientConfig>) -> TlsStream<TcpStream> {
         let tcp = TcpStream::connect(self.address).await.unwrap();
         let name = ServerName::from(self.address.ip());
         TlsConnector::from(config).connect(name, tcp).await.unwrap()
     }
 
-    /// Opens a connection and waits for a response. The server would send session tickets before
-    /// it.
+    /// Opens a connection and waits for a response, by which time any session tickets have arrived.
     async fn connect_and_request(&self, config: Arc<ClientConfig>) -> TlsStream<TcpStream> {
         let mut tls = self.connect(config).await;
         assert_eq!(raw_request(&mut tls, super::FORMAT).await, "2");
@@ -210,19 +218,18 @@ impl PeerPort {
         strangers
     }
 
-    async fn assert_refused(&self, client: &PeerClient, client_says: &str, server_says: &str) {
+    async fn assert_refused(&self, client: &PeerClient, client_error: &str, server_log: &str) {
         let error = send(client, WHO_AM_I).await.expect_err("must be refused");
-        assert!(error.contains(client_says), "{error}");
-        self.log.wait_for(server_says).await;
+        assert!(error.contains(client_error), "{error}");
+        self.log.wait_for(server_log).await;
     }
 }
 
-/// Reads the next byte.
 async fn read_byte(tls: &mut TlsStream<TcpStream>) -> io::Result<u8> {
     timeout(TIMEOUT, tls.read_u8()).await.expect("no data")
 }
 
-/// Sends a hello without a body in this format, and returns the body of the response.
+/// Sends an empty hello with the given protocol version, and returns the body of the response.
 async fn raw_request(tls: &mut TlsStream<TcpStream>, format: u16) -> String {
     let mut frame = [0; 35];
     frame[4..6].copy_from_slice(&format.to_le_bytes());
@@ -235,13 +242,15 @@ async fn raw_request(tls: &mut TlsStream<TcpStream>, format: u16) -> String {
 }
 
 async fn send(client: &PeerClient, kind: RequestKind) -> Result<String, String> {
-    let (boot, body) = (BOOT, vec![]);
-    let message = PeerMessage { boot, body };
-    let answer = client
+    let message = PeerMessage {
+        boot: BOOT,
+        body: vec![],
+    };
+    let response = client
         .call(PeerRequest { kind, message }, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
-    Ok(String::from_utf8(answer.body).unwrap())
+    Ok(String::from_utf8(response.body).unwrap())
 }
 
 #[tokio::test]
@@ -258,6 +267,7 @@ async fn a_hung_request_does_not_block_its_connection() {
     let other = Arc::clone(&client);
     let hanging = tokio::spawn(async move { send(&other, HANG).await });
     port.request_hanging.notified().await;
+
     // Both use the same connection.
     assert_eq!(send(&client, WHO_AM_I).await.unwrap(), "2");
     assert!(!hanging.is_finished());
@@ -272,10 +282,14 @@ async fn an_unsupported_message_format_gets_a_clear_error() {
         text.contains("peer format 2") && text.contains("uses format 1"),
         "{text}"
     );
-    assert_eq!(raw_request(&mut tls, 1).await, "2", "it stays open");
+    assert_eq!(
+        raw_request(&mut tls, 1).await,
+        "2",
+        "the connection must remain usable"
+    );
 }
 
-/// 5d0fd31 speaks HTTP between nodes.
+/// The pre-release build 5d0fd31 uses HTTP between nodes.
 #[tokio::test]
 async fn a_peer_with_another_protocol_gets_a_clear_error_r34() {
     let port = start_port_with(|tls| tls.alpn_protocols = vec![b"http/1.1".to_vec()]).await;
@@ -293,7 +307,8 @@ async fn a_connection_flood_from_one_address_does_not_block_peers() {
 #[tokio::test]
 async fn a_connection_flood_from_many_addresses_does_not_block_members() {
     let port = start_port().await;
-    // A call to a host name makes its addresses known. Here the name leads to node 1 itself.
+    // Dialing a member marks its addresses as known, even though this call fails because it reaches
+    // node 1 itself.
     let member = Member {
         address: format!("localhost:{}", port.address.port())
             .parse()
@@ -313,6 +328,7 @@ async fn one_member_cannot_block_another_r43() {
     let port = start_port().await;
     let config = Arc::new(port.config_for(3));
     let mut connections = Vec::new();
+
     for _ in 0..250 {
         connections.push(port.connect(Arc::clone(&config)).await);
     }

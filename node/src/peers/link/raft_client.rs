@@ -1,0 +1,134 @@
+//! Performs individual Raft RPCs with one peer, and detects when it has lost acknowledged entries.
+
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use raft_store::codec::{self, Request, Response};
+use raft_store::types::{LogId, Types};
+use rules::member::Member;
+use rules::mutant::{self, Mutant};
+
+use super::clients::Clients;
+use crate::peers::peer_table::PeerState;
+use crate::peers::transport::RequestKind;
+
+#[derive(Clone, Debug)]
+pub(super) struct RaftClient {
+    pub(super) clients: Clients,
+    pub(super) target: u64,
+    pub(super) member: Member,
+}
+
+impl RaftClient {
+    /// Sends entries or a heartbeat, and records what the peer acknowledges.
+    ///
+    /// **Invariant:** openraft never sees a conflict at an entry that the peer has acknowledged. It
+    /// would shut down this leader, even though it is the peer that has lost data.
+    pub(super) async fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        timeout: Duration,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let vote = request.vote;
+        let previous = request.prev_log_id;
+        let last = last_log_id(&request);
+
+        // Read this before sending. An acknowledgment that arrives during the call says nothing
+        // about what the peer had when it handled this request.
+        let known_stored =
+            self.read_peer(|peer| peer.acked_to(vote).max(peer.log_end_at_vote(vote)));
+
+        let Response::Append(response) = self.call(&Request::Append(request), timeout).await?
+        else {
+            return Err(self.unexpected_response());
+        };
+        tracing::trace!(
+            peer = self.target,
+            before = ?previous,
+            ?last,
+            known = ?known_stored,
+            ?response,
+            "response to an append"
+        );
+
+        let acked = match &response {
+            AppendEntriesResponse::Success => last,
+            AppendEntriesResponse::PartialSuccess(stored) => *stored,
+            AppendEntriesResponse::Conflict
+                if previous <= known_stored && !mutant::active(Mutant::LostEntryPassedOn) =>
+            {
+                let evidence = "it lacks an entry that it has acknowledged";
+                if let Some(boot) = self.read_peer(PeerState::running_boot) {
+                    self.clients
+                        .peers
+                        .record_restore(self.target, boot, evidence);
+                }
+                return Err(network_error(&io::Error::other(evidence)));
+            }
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
+        };
+
+        if let Some(acked) = acked {
+            self.clients.peers.record_ack(self.target, vote, acked);
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn call(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, RPCError<Types>> {
+        let body = codec::encode_form(request).map_err(|error| network_error(&error))?;
+        self.call_encoded(RequestKind::Raft, body, timeout).await
+    }
+
+    pub(super) async fn call_encoded(
+        &self,
+        kind: RequestKind,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Response, RPCError<Types>> {
+        let result = self
+            .clients
+            .call_trusted(self.target, &self.member, kind, body, timeout)
+            .await;
+
+        match result {
+            Ok(response) => codec::decode_form(&response).map_err(|error| network_error(&error)),
+            Err(error) => {
+                tracing::debug!(peer = self.target, %error, "no response to a Raft message");
+                Err(RPCError::Unreachable(Unreachable::new(&error)))
+            }
+        }
+    }
+
+    /// Calls `read` with the target's entry in the peer table.
+    pub(super) fn read_peer<T>(&self, read: impl FnOnce(&PeerState) -> T) -> T {
+        self.clients.peers.read(self.target, read)
+    }
+
+    pub(super) fn rtt(&self) -> Duration {
+        self.read_peer(PeerState::rtt)
+    }
+
+    pub(super) fn unexpected_response(&self) -> RPCError<Types> {
+        let text = format!("node {} sent a response of another kind", self.target);
+        network_error(&io::Error::other(text))
+    }
+}
+
+pub(super) fn network_error(error: &(impl Error + 'static)) -> RPCError<Types> {
+    RPCError::Network(NetworkError::new(error))
+}
+
+/// Returns the entry up to which a peer's log matches ours once it has accepted `request`.
+pub(super) fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    match request.entries.last() {
+        Some(entry) => Some(entry.log_id),
+        None => request.prev_log_id,
+    }
+}

@@ -1,0 +1,81 @@
+//! Restricts what a *stranger* can do: a client whose key hasn't been checked against the
+//! membership.
+//!
+//! Competing clusters must be able to discover each other, so anyone can connect with the discovery
+//! protocol. Such a connection is good for one exchange of cluster announcements, and nothing else.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::BoxFuture;
+use raft_store::hello::Boot;
+use rules::member::Fingerprint;
+
+use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
+
+/// Wraps the node's service for the duration of one stranger's connection.
+#[derive(Debug)]
+pub(super) struct StrangerService {
+    inner: Arc<dyn PeerService>,
+    remote_ip: IpAddr,
+    is_used: AtomicBool,
+}
+
+impl StrangerService {
+    pub(super) fn new(inner: Arc<dyn PeerService>, remote_ip: IpAddr) -> Self {
+        Self {
+            inner,
+            remote_ip,
+            is_used: AtomicBool::new(false),
+        }
+    }
+
+    /// Uses up the connection's only request, whether or not it turns out to be allowed.
+    fn admit(&self, peer: Peer, request: &PeerRequest) -> Result<(), CallError> {
+        let was_used = self.is_used.swap(true, Ordering::Relaxed);
+        if was_used {
+            return Err(CallError::NotHandled(
+                "a node of another cluster may send one request".to_owned(),
+            ));
+        }
+
+        self.check(peer, request.kind, request.message.boot)
+    }
+}
+
+impl PeerService for StrangerService {
+    fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
+        match kind {
+            RequestKind::Stop | RequestKind::Card => Ok(()),
+            RequestKind::Hello
+            | RequestKind::HelloDelta
+            | RequestKind::Raft
+            | RequestKind::Snapshot
+            | RequestKind::Forward
+            | RequestKind::Join
+            | RequestKind::Watch => Err(CallError::NotHandled(
+                "this node belongs to another cluster".to_owned(),
+            )),
+        }
+    }
+
+    fn handle(
+        &self,
+        peer: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+        match self.admit(peer, &request) {
+            Ok(()) => self.meet((peer.key, Some(self.remote_ip)), request),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    fn meet(
+        &self,
+        stranger: (Fingerprint, Option<IpAddr>),
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+        self.inner.meet(stranger, request)
+    }
+}
