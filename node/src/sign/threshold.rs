@@ -1,0 +1,363 @@
+//! Signs with a threshold key, of which each node holds only a share.
+//!
+//! The leader requests partial signatures from the other shareholders in parallel, and combines the
+//! first valid ones with its own. Only shares from the same *split* of the key can be combined. A
+//! node holds shares from two splits while the shares are being replaced, and signs with both.
+//!
+//! **Invariant:** every partial signature, including the leader's, comes from [`sign_with_shares`]
+//! and so requires a [`PartGrant`]. Otherwise, a compromised follower could forward a forged
+//! request to an honest leader, and supply the second partial signature itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::replica::{BakerRequest, Grant, PartGrant, Replica, Signed};
+use raft_store::runtime::within;
+use raft_store::state_machine::run_blocking;
+use rules::command::Refusal;
+use rules::mutant::{self, Mutant};
+use tezos::{Digest, Sharing, Signature};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::context::RequestContext;
+use super::signers::Signers;
+use crate::cluster::{Cluster, after};
+use crate::keys::share::Share;
+use crate::keys::{Keyring, SignError};
+use crate::peers::FORWARDED_MAX;
+use crate::request::reply::Reply;
+use crate::request::{PartRequest, Parts, SignRequest, SignerRequest};
+
+/// Implements both the leader's and the shareholder's side of threshold signing.
+#[derive(Debug)]
+pub(super) struct ThresholdSigner {
+    cluster: Cluster,
+    replica: Replica,
+    keyring: Arc<Keyring>,
+    /// Classifies failures the same way as for full keys.
+    signers: Signers,
+    sign_timeout: Duration,
+    /// Limits how many of the leader's requests can be waiting for their log entry to be applied.
+    waiting_requests: Semaphore,
+}
+
+/// An authenticated request for a threshold key, with this node's shares of that key.
+pub(super) struct ThresholdRequest<'request> {
+    /// The request as the baker sent it, which each shareholder authenticates for itself.
+    original: &'request SignRequest,
+    authenticated: BakerRequest,
+    shares: Vec<Arc<Share>>,
+}
+
+impl ThresholdSigner {
+    pub(super) fn new(
+        cluster: &Cluster,
+        replica: &Replica,
+        keyring: &Arc<Keyring>,
+        sign_timeout: Duration,
+    ) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            replica: replica.clone(),
+            keyring: Arc::clone(keyring),
+            signers: Signers::new(cluster, replica, keyring),
+            sign_timeout,
+            waiting_requests: Semaphore::new(FORWARDED_MAX),
+        }
+    }
+
+    /// Returns whether `request` asks an enrolled threshold key for something that shares never
+    /// sign.
+    pub(super) fn needs_full_key(&self, request: &SignerRequest) -> bool {
+        let key = request.key();
+        let is_unsupported = match request {
+            SignerRequest::Sign(_) => request.label() == "operation",
+            // The key's own proof of possession is stored with its shares.
+            SignerRequest::Prove(prove) => prove
+                .bls_pk
+                .as_ref()
+                .is_some_and(|public_key| public_key.hash() != key),
+            SignerRequest::Stop(_) => true,
+        };
+
+        is_unsupported
+            && self.keyring.is_shared(&key)
+            && self.replica.state().keys.contains_key(&key)
+    }
+
+    /// Loads the shares and authenticates the baker, or returns `None` if the key isn't a threshold
+    /// key. Call this before raising the watermark, so that a forged request can't use up a level.
+    pub(super) fn prepare<'request>(
+        &self,
+        context: &RequestContext<'request>,
+    ) -> Result<Option<ThresholdRequest<'request>>, Reply> {
+        let SignerRequest::Sign(request) = context.request else {
+            return Ok(None);
+        };
+        if !self.keyring.is_shared(&request.key) {
+            return Ok(None);
+        }
+
+        let shares = self
+            .keyring
+            .shares(&request.key)
+            .map_err(|error| self.signers.cannot_sign(request.key, &error))?;
+        let authenticated = self
+            .authenticate(&shares, request)
+            .map_err(|refusal| context.refuse(refusal))?;
+
+        Ok(Some(ThresholdRequest {
+            original: request,
+            authenticated,
+            shares,
+        }))
+    }
+
+    /// Signs a grant as the leader, collecting the partial signatures in one round trip.
+    pub(super) async fn sign(
+        &self,
+        mut grant: Grant,
+        request: ThresholdRequest<'_>,
+        context: &RequestContext<'_>,
+    ) -> Result<Signed, Reply> {
+        let own_id = self.replica.node_id();
+        let shares = request.shares;
+        let own_grant = self
+            .replica
+            .grant_part(request.authenticated, own_id)
+            .map_err(|refusal| context.refuse(refusal))?;
+
+        // Start the requests first, so that our own computation overlaps with the round trip.
+        let mut responses = self.request_partials(&shares, request.original, grant.entry().index);
+        let mut partials = PartialSignatures::default();
+        partials.add(own_id, Ok(sign_with_shares(&shares, &own_grant)));
+
+        while let Some(joined) = responses.join_next().await {
+            let Ok((node, response)) = joined else {
+                continue;
+            };
+            partials.add(node, response);
+
+            for share in &shares {
+                match partials.combine(grant, share.sharing()) {
+                    Ok(signed) => return Ok(signed),
+                    Err(unused_grant) => grant = *unused_grant,
+                }
+            }
+        }
+
+        // Shareholders decline a message once a later one has been granted. We don't take their
+        // word for it, and report a refusal only if our own state agrees.
+        self.replica
+            .check_granted(&grant)
+            .map_err(|refusal| context.refuse(refusal))?;
+
+        let error = partials.shortfall_error();
+        Err(self
+            .signers
+            .cannot_sign(context.request.key(), &error)
+            .into())
+    }
+
+    /// Requests partial signatures from the other shareholders. Dropping the result cancels the
+    /// calls that are still pending.
+    fn request_partials(
+        &self,
+        shares: &[Arc<Share>],
+        request: &SignRequest,
+        entry: u64,
+    ) -> JoinSet<(u64, Result<Parts, String>)> {
+        // They can't sign until they have applied the entry, so tell them now that it is committed.
+        self.cluster.announce(entry);
+
+        let request = PartRequest {
+            request: request.clone(),
+            entry,
+            splits: shares.iter().map(|share| share.sharing().id()).collect(),
+        };
+        let mut holders: BTreeSet<u64> = shares
+            .iter()
+            .flat_map(|share| share.sharing().holders())
+            .copied()
+            .collect();
+        holders.remove(&self.replica.node_id());
+
+        let mut responses = JoinSet::new();
+        let timeout = self.cluster.plus_round_trips(self.sign_timeout, 3);
+        for node in holders {
+            let cluster = self.cluster.clone();
+            let request = request.clone();
+            responses.spawn(within(async move {
+                (node, cluster.parts(node, request, timeout).await)
+            }));
+        }
+        responses
+    }
+
+    /// Produces this node's partial signatures for `peer`, or explains why it won't.
+    ///
+    /// The peer may be compromised, so this node checks everything itself, in the order that
+    /// `docs/dev/shared-keys.md` specifies.
+    pub(super) async fn sign_for_peer(
+        &self,
+        peer: u64,
+        request: PartRequest,
+        deadline: Instant,
+    ) -> Result<Parts, String> {
+        let PartRequest {
+            request,
+            entry,
+            splits,
+        } = request;
+
+        let mut shares = self
+            .keyring
+            .shares(&request.key)
+            .map_err(|error| error.what)?;
+        shares.retain(|share| splits.contains(&share.sharing().id()));
+        if shares.is_empty() {
+            return Err("its share is of another split".to_owned());
+        }
+
+        let authenticated = self
+            .authenticate(&shares, &request)
+            .map_err(|refusal| refusal.to_string())?;
+
+        self.wait_until_applied(entry, deadline).await?;
+        if self.cluster.has_retired() {
+            return Err("it can never sign again".to_owned());
+        }
+
+        let grant = self
+            .replica
+            .grant_part(authenticated, peer)
+            .map_err(|refusal| refusal.to_string())?;
+        Ok(sign_with_shares(&shares, &grant))
+    }
+
+    async fn wait_until_applied(&self, entry: u64, deadline: Instant) -> Result<(), String> {
+        // A connection serves a limited number of requests at once. If this node falls behind, the
+        // waiting ones must leave room for the leader's other requests.
+        let _permit = self
+            .waiting_requests
+            .try_acquire()
+            .map_err(|_full| "it is behind, or overloaded")?;
+
+        let deadline = deadline.min(after(self.cluster.plus_round_trips(self.sign_timeout, 2)));
+        if mutant::active(Mutant::PartBeforeApplied) {
+            return Ok(());
+        }
+
+        let is_applied = self.replica.applied(entry, deadline).await;
+        if !is_applied {
+            return Err(format!("it has not applied entry {entry} yet"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the request was signed by an authorized key that this node trusts locally. The
+    /// replicated policy isn't enough, because a compromised leader could edit it.
+    fn authenticate(
+        &self,
+        shares: &[Arc<Share>],
+        request: &SignRequest,
+    ) -> Result<BakerRequest, Refusal> {
+        let share = shares.first().ok_or(Refusal::UnknownKey)?;
+        let trusted_bakers = self.keyring.bakers(&request.key);
+
+        self.replica.check_baker(
+            &trusted_bakers,
+            share.sharing().public_key(),
+            &request.bytes,
+            request.authentication.as_deref(),
+        )
+    }
+}
+
+fn sign_with_shares(shares: &[Arc<Share>], grant: &PartGrant) -> Parts {
+    run_blocking(|| {
+        shares
+            .iter()
+            .filter_map(|share| Some((share.sharing().id(), share.sign(grant)?)))
+            .collect()
+    })
+}
+
+/// The responses that the leader has collected for one message.
+#[derive(Default)]
+struct PartialSignatures {
+    /// Keyed by split ID, and then by shareholder.
+    by_split: BTreeMap<Digest, BTreeMap<u64, Signature>>,
+    /// Why a node failed to contribute.
+    errors: BTreeMap<u64, String>,
+}
+
+impl PartialSignatures {
+    fn add(&mut self, node: u64, response: Result<Parts, String>) {
+        match response {
+            Ok(partials) => {
+                for (split, partial) in partials {
+                    self.by_split
+                        .entry(split)
+                        .or_default()
+                        .insert(node, partial);
+                }
+            }
+            Err(error) => {
+                self.errors.insert(node, error);
+            }
+        }
+    }
+
+    /// Combines the partial signatures of one split. Hands the grant back if there are too few, or
+    /// if the result is invalid.
+    fn combine(&mut self, grant: Grant, sharing: &Sharing) -> Result<Signed, Box<Grant>> {
+        let partials = self.by_split.entry(sharing.id()).or_default();
+        partials.retain(|node, _| sharing.holders().contains(node));
+        if partials.len() < sharing.threshold() {
+            return Err(Box::new(grant));
+        }
+
+        run_blocking(|| {
+            let grant = match grant.combine(sharing, partials) {
+                Ok(signed) => return Ok(signed),
+                Err(grant) => grant,
+            };
+
+            // Verifying a partial signature takes about a millisecond, so we look for the culprit
+            // only after the combined signature has turned out to be invalid.
+            let invalid = partials.extract_if(.., |node, partial| {
+                sharing
+                    .public_share(*node)
+                    .is_none_or(|key| key.verify(grant.message(), partial).is_err())
+            });
+            for (node, _) in invalid {
+                tracing::error!(
+                    node,
+                    key = %grant.key().hash(),
+                    "a node sent a wrong part of a signature; it may be hacked"
+                );
+                self.errors.insert(node, "its part is wrong".to_owned());
+            }
+            Err(grant)
+        })
+    }
+
+    /// Explains why the threshold wasn't reached.
+    fn shortfall_error(&self) -> SignError {
+        let details = self
+            .errors
+            .iter()
+            .map(|(node, error)| format!("node {node}: {error}"))
+            .collect::<Vec<_>>()
+            .join("; ");
+
+        SignError {
+            what: format!("too few nodes made their part ({details})"),
+            restarting: true,
+        }
+    }
+}
