@@ -27,7 +27,7 @@ impl FromStr for Endpoint {
         let ends_with_path = url.query().is_none() && url.fragment().is_none();
         if !is_http || !url.has_host() || !ends_with_path {
             return Err(format!(
-                "{text:?} is neither http:// nor https:// with a host and nothing after the path"
+                "{text:?} must be an http:// or https:// URL with a host and no query or fragment"
             ));
         }
 

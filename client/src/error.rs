@@ -30,7 +30,7 @@ pub enum ClientError {
     /// has no quorum.
     ///
     /// The message may or may not have been signed. Either way, it's safe to retry.
-    #[error("no node decided: {}", join_errors(attempts))]
+    #[error("all nodes failed: {}", join_errors(attempts))]
     AllNodesFailed {
         /// Each node's error, in the order that the nodes were tried.
         attempts: Vec<Self>,

@@ -154,7 +154,7 @@ fn error_text(body: &[u8]) -> String {
 /// Describes a network error with its chain of causes, which reqwest's own message omits.
 fn describe_failure(error: &reqwest::Error) -> String {
     let mut text = if error.is_timeout() {
-        "no response in time".to_owned()
+        "timed out".to_owned()
     } else {
         "no response".to_owned()
     };

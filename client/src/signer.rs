@@ -66,7 +66,7 @@ impl Client {
     /// Returns an error if `nodes` is empty, a certificate is invalid, or TLS can't be initialized.
     pub fn new(nodes: Vec<Endpoint>, options: Options) -> Result<Self, String> {
         if nodes.is_empty() {
-            return Err("there is no node to connect to".to_owned());
+            return Err("at least one node is required".to_owned());
         }
 
         let http = reqwest::Client::builder()
@@ -76,7 +76,7 @@ impl Client {
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
             .build()
-            .map_err(|error| format!("the HTTP client cannot start: {error}"))?;
+            .map_err(|error| format!("cannot initialize the HTTP client: {error}"))?;
 
         Ok(Self {
             nodes: Failover::new(http, nodes),
@@ -141,7 +141,7 @@ impl Client {
 
         let Reply { node, body } = self.nodes.get::<Body>(&format!("/keys/{key}")).await?;
         if body.public_key.hash() != *key {
-            let reason = format!("the public key is not that of {key}");
+            let reason = format!("the public key does not match {key}");
             return Err(ClientError::invalid(node, &reason));
         }
         Ok(body.public_key)
@@ -211,7 +211,7 @@ fn parse_and_verify(
         Ok(signature) if is_valid(&signature) => Ok(signature),
         Ok(_) => Err(ClientError::invalid(
             node,
-            &format!("the signature is not of {}", key.hash()),
+            &format!("the signature is not valid for {}", key.hash()),
         )),
         Err(error) => Err(ClientError::invalid(node, &error)),
     }

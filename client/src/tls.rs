@@ -15,7 +15,7 @@ pub(crate) fn config(trusted_pem: Option<&[u8]>) -> Result<ClientConfig, String>
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
-        .map_err(|error| format!("TLS cannot start: {error}"))?;
+        .map_err(|error| format!("cannot initialize TLS: {error}"))?;
 
     let mut roots = RootCertStore::empty();
     let Some(pem) = trusted_pem else {

@@ -228,7 +228,10 @@ async fn a_signature_by_another_key_is_never_returned() {
         .await
         .unwrap_err();
     assert!(
-        matches!(&error, ClientError::InvalidSignature { why, .. } if why.contains("not of tz1")),
+        matches!(
+            &error,
+            ClientError::InvalidSignature { why, .. } if why.contains("not valid for tz1")
+        ),
         "{error}"
     );
 }

@@ -28,7 +28,7 @@ pub struct Fingerprint(pub [u8; 32]);
 
 /// The input isn't 64 hexadecimal digits with an optional `sha256:` prefix.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("not a fingerprint: expected sha256: and 64 hexadecimal digits, found {found:?}")]
+#[error("invalid fingerprint {found:?}; expected sha256: followed by 64 hexadecimal digits")]
 pub struct ParseFingerprintError {
     /// The rejected input.
     pub found: String,

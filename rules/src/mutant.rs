@@ -5,7 +5,7 @@
 //! thread can activate one mutant at a time.
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
-compile_error!("the feature `mutants` builds faults into Quorate: a release build cannot have it");
+compile_error!("the `mutants` feature injects bugs, so it cannot be enabled in a release build");
 
 #[cfg(feature = "mutants")]
 pub use switch::{ActiveMutant, activate, active};
@@ -233,7 +233,7 @@ mod switch {
 
     /// A guard that deactivates the mutant when dropped. It must stay on the activating thread.
     #[derive(Debug)]
-    #[must_use = "the mutant is active as long as this lives"]
+    #[must_use = "dropping the guard deactivates the mutant"]
     pub struct ActiveMutant {
         _not_send: PhantomData<*const ()>,
     }

@@ -59,7 +59,7 @@ macro_rules! validated_string {
 
 validated_string! {
     /// `host:port`, with brackets around an IPv6 address.
-    Address, parse_address, "this is not HOST:PORT"
+    Address, parse_address, "invalid address; expected HOST:PORT"
 }
 
 validated_string! {
@@ -67,13 +67,12 @@ validated_string! {
     /// mistaken for a node ID or an IP address.
     NodeName,
     parse_node_name,
-    "this is no name; write a letter from a to z, then up to 31 such letters, digits and \
-     dashes"
+    "invalid node name; use up to 32 ASCII letters, digits and dashes, starting with a letter"
 }
 
 validated_string! {
     /// A Quorate version, such as `0.7.0`.
-    Version, parse_version, "this is no version"
+    Version, parse_version, "invalid version number"
 }
 
 fn parse_address(text: &str) -> Option<String> {
@@ -148,7 +147,7 @@ impl Address {
         if let Some((authority, path)) = text.split_once('/') {
             let is_prefix_length = path.parse::<u8>().is_ok();
             if !path.is_empty() && !is_prefix_length {
-                return Err("this address has a path; leave out the slash and what follows it");
+                return Err("this address has a path; remove the slash and everything after it");
             }
             text = authority;
         }
@@ -165,7 +164,7 @@ impl Address {
         format!("{text}:{default_port}")
             .parse()
             .map_err(|_invalid| {
-                "this is no address; write an IP address or a host name, as in 10.0.0.1 or \
+                "invalid address; use a host name or an IP address, such as 10.0.0.1 or \
              [fd00::1]:7101"
             })
     }

@@ -18,7 +18,7 @@ const TEXT_LEN_MAX: usize = 160;
 ///
 /// `label` names the value in errors. The result is zeroized on drop, because it may be a secret.
 pub(crate) fn decode(label: &'static str, text: &str) -> Result<Zeroizing<Vec<u8>>, ParseError> {
-    let not_base58 = ParseError::malformed(label, "is not base58, or too long");
+    let not_base58 = ParseError::malformed(label, "is too long or is not valid Base58");
     let text = trim(text);
     if text.len() > TEXT_LEN_MAX {
         return Err(not_base58);
@@ -35,7 +35,7 @@ pub(crate) fn decode(label: &'static str, text: &str) -> Result<Zeroizing<Vec<u8
         _ => {
             return Err(ParseError::malformed(
                 label,
-                "has a wrong checksum: it was mistyped or cut",
+                "has the wrong checksum, so it was probably mistyped or truncated",
             ));
         }
     };

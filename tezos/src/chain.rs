@@ -40,7 +40,7 @@ impl FromStr for ChainId {
 
         let wrong_prefix = ParseError::malformed(
             Self::NAME,
-            "does not start with Net; write mainnet, or the result of \
+            "does not start with Net; use mainnet, or the output of \
              `octez-client rpc get /chains/main/chain_id`",
         );
         // Check before decoding, so that a name like "ghostnet" gets this advice instead of a

@@ -22,13 +22,13 @@ pub enum ParseError {
         found: usize,
     },
     /// The bytes aren't a valid point or scalar for the curve.
-    #[error("these bytes are not a {curve} {what}")]
+    #[error("invalid {curve} {what}")]
     Invalid { what: &'static str, curve: Curve },
     /// This version does not know the curve.
-    #[error("{what} has the curve tag {tag}, this version knows 0 (tz1) to 3 (tz4)")]
+    #[error("{what} has unknown curve tag {tag}; expected 0 (tz1) to 3 (tz4)")]
     CurveTag { what: &'static str, tag: u8 },
     /// The number is too large.
-    #[error("{what} {value} is above {most}")]
+    #[error("{what} {value} exceeds the maximum of {most}")]
     Range {
         what: &'static str,
         value: u32,
@@ -41,10 +41,10 @@ pub enum ParseError {
         known: &'static str,
     },
     /// The byte isn't the code of any variant of an enum.
-    #[error("{code} is the code of no {what}")]
+    #[error("unknown {what} code {code}")]
     UnknownCode { what: &'static str, code: u8 },
     /// An unencrypted secret key was expected, but the key is encrypted.
-    #[error("this secret key is encrypted: it needs its password")]
+    #[error("this secret key is encrypted and requires a password")]
     Encrypted,
 }
 

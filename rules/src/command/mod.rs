@@ -279,12 +279,12 @@ impl fmt::Display for OperatorCommand {
                     "raise the watermarks of {key} on {chain} to level {level}"
                 )
             }
-            Self::Format { format } => write!(f, "use format {format}"),
+            Self::Format { format } => write!(f, "activate log format {format}"),
             Self::ChangeNodes { join, leave } => {
                 let join: Vec<_> = join.iter().map(|member| &member.address).collect();
                 write!(f, "add nodes {join:?} and remove nodes {leave:?}")
             }
-            Self::BackedUp { entry } => write!(f, "remember a backup up to entry {entry}"),
+            Self::BackedUp { entry } => write!(f, "record a backup up to entry {entry}"),
             Self::LostCluster { id, add, .. } => {
                 let nodes: Vec<_> = add
                     .nodes
@@ -295,8 +295,7 @@ impl fmt::Display for OperatorCommand {
                 let orders = add.orders.len();
                 write!(
                     f,
-                    "remember the nodes {nodes:?} and {orders} signed orders to stop the lost \
-                     cluster {id}"
+                    "record lost cluster {id} with nodes {nodes:?} and {orders} fencing orders"
                 )
             }
         }

@@ -94,8 +94,8 @@ pub enum Refusal {
     Closed { level_round: LevelRound },
     /// The request would raise the high watermark faster than the rate limit allows.
     #[error(
-        "{requested} is more than {limit} levels above level {watermark}; the limit rises by one \
-         each second"
+        "{requested} is more than {limit} levels above level {watermark}; the limit grows by one \
+         level per second"
     )]
     TooFarAhead {
         requested: LevelRound,
@@ -120,13 +120,13 @@ pub enum Refusal {
     #[error("ballot {ballot} is not allowed for this key")]
     BallotNotAllowed { ballot: Ballot },
     /// Only BLS keys have a proof of possession.
-    #[error("only a BLS key has a proof of possession")]
+    #[error("a proof of possession requires a BLS key")]
     NotBlsKey,
     /// The key has changed since the command was prepared.
-    #[error("the key has generation {actual}, not {expected}: it has changed")]
+    #[error("the command expects generation {expected}, but the key is at generation {actual}")]
     Generation { expected: u64, actual: u64 },
     /// Only a disabled key can be re-enrolled.
-    #[error("the key is enrolled already")]
+    #[error("the key is already enrolled")]
     AlreadyEnrolled,
     /// Watermarks can only be imported for a disabled key.
     #[error("the key is enabled, so watermarks cannot be imported")]
@@ -142,7 +142,7 @@ pub enum Refusal {
         watermark: LevelRound,
     },
     /// All selected watermarks are already at or above the requested level.
-    #[error("nothing to raise: the lowest high watermark is {watermark} already")]
+    #[error("nothing to raise: the lowest high watermark is already {watermark}")]
     AlreadyHigher {
         /// The lowest of the watermarks.
         watermark: LevelRound,
@@ -154,14 +154,14 @@ pub enum Refusal {
     #[error("a companion key must be a BLS key and may sign only attestations")]
     CompanionPolicy,
     /// The command would exceed a size limit.
-    #[error("{count} {item} are more than the maximum, {limit}")]
+    #[error("{count} {item} exceed the maximum of {limit}")]
     TooMany {
         item: LimitedItem,
         count: usize,
         limit: usize,
     },
     /// The cluster hasn't activated the entry's log format yet.
-    #[error("format {format} is not agreed yet, the cluster uses {agreed}")]
+    #[error("log format {format} is not active yet; the cluster uses format {agreed}")]
     FormatNotAgreed { format: u16, agreed: u16 },
     /// The message cannot be decoded.
     #[error("{reason}")]
@@ -188,13 +188,13 @@ pub enum Refusal {
     #[error("chain {chain} has no first level")]
     NoFirstLevel { chain: ChainId },
     /// A joining node has the TLS key of a node that is leaving or has been removed.
-    #[error("this is the key of node {id}, which was removed")]
+    #[error("this fingerprint belongs to node {id}, which was removed")]
     NodeRemoved { id: u64 },
     /// The node to remove has never been a member.
     #[error("there is no node {id}")]
     UnknownNode { id: u64 },
     /// The membership change would result in an unsupported cluster size.
-    #[error("the cluster would have {size} nodes, and 1, 3 or 5 are possible")]
+    #[error("the cluster would have {size} nodes, but it must have 1, 3 or 5")]
     ClusterSize {
         size: usize,
         /// The nodes that are still joining.
@@ -204,13 +204,13 @@ pub enum Refusal {
     #[error("{requested} is far above the head of the chain, {head}")]
     AboveHead { requested: LevelRound, head: Level },
     /// A threshold key was asked to sign a generic operation, or a proof for another key.
-    #[error("a shared key signs only blocks, preattestations and attestations")]
+    #[error("a threshold key signs only blocks, preattestations and attestations")]
     SharedKey,
     /// A request for a threshold key isn't signed by any key in this node's `bakers` setting.
-    #[error("no key of `bakers` in its node.toml has signed the request")]
+    #[error("the request is not signed by a key listed under `bakers` in the node's node.toml")]
     NotFromBaker,
     /// A redundant baker reached this level and round first.
-    #[error("{level_round} went to another baker")]
+    #[error("another baker reached {level_round} first")]
     OtherBaker {
         level_round: LevelRound,
         /// Whether the other baker was granted a different message in this very round, as opposed
@@ -218,7 +218,7 @@ pub enum Refusal {
         is_same_round: bool,
     },
     /// A redundant baker might be locked, and hasn't requested this preattestation yet.
-    #[error("{level_round} waits for baker {baker}")]
+    #[error("{level_round} is on hold until baker {baker} requests it too")]
     WaitsForBaker {
         level_round: LevelRound,
         baker: PublicKeyHash,

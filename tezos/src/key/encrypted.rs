@@ -37,7 +37,7 @@ pub enum DecryptError {
     #[error("wrong password for this {0} key, or the key was altered")]
     Password(Curve),
     /// The password is right, but the data is not a secret key of this curve.
-    #[error("the password is right, but what it opens is not a {0} secret key")]
+    #[error("the password is correct, but the decrypted data is not a valid {0} secret key")]
     NotAKey(Curve),
 }
 

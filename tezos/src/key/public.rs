@@ -23,7 +23,7 @@ pub struct Verified(());
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VerifyError {
     /// The signature and the key have different curves.
-    #[error("a {signature} signature cannot be of a {key} key")]
+    #[error("the signature uses {signature}, but the key uses {key}")]
     Curve {
         /// The curve of the key.
         key: Curve,
@@ -31,10 +31,10 @@ pub enum VerifyError {
         signature: Curve,
     },
     /// The ECDSA signature has a high s. [`Signature::normalized`] returns it with a low s.
-    #[error("this {0} signature has a high s, which is never released")]
+    #[error("the {0} signature is not normalized (high s)")]
     HighS(Curve),
     /// The signature was made with a different key, or for a different message.
-    #[error("the signature is not this key's signature of this message")]
+    #[error("the signature does not match this key and message")]
     Mismatch,
 }
 

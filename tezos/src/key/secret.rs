@@ -30,11 +30,11 @@ enum Secret {
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum RandomnessError {
     /// The generator failed.
-    #[error("the operating system's random source gave no bytes: {0}")]
+    #[error("the system's random number generator failed: {0}")]
     Source(getrandom::Error),
     /// The bytes are out of range for a secret key. This happens by chance to one seed in 2^32 for
     /// P-256, and one in 2^128 for secp256k1.
-    #[error("the operating system's random source gave bytes that are no secret key; try again")]
+    #[error("the generated random bytes are not a valid secret key; try again")]
     Unusable,
 }
 

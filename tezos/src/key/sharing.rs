@@ -75,7 +75,7 @@ pub enum SharingError {
     #[error("only a tz4 key can be split")]
     Curve,
     /// A holder has ID 0, or there are too many holders.
-    #[error("there may be at most {HOLDERS_MAX} nodes, and their ids start with 1")]
+    #[error("a key can be split among at most {HOLDERS_MAX} nodes, and node IDs start at 1")]
     Holders,
     /// The threshold is unreachable, or would let a single node or two disjoint groups sign.
     #[error("the threshold must be a majority of the nodes, and at least 2")]

@@ -90,7 +90,7 @@ fn read_fitness(reader: &mut Reader<'_>, level: Level) -> Result<Round, DecodeEr
     // The round is stored as -1 - round, which is its bitwise complement.
     let predecessor_round = !reader.u32("predecessor round")?;
     if Round::new(predecessor_round).is_none() {
-        let problem = "is not negative, as fitness stores it";
+        let problem = "must be encoded as a negative number";
         return Err(DecodeError::field("predecessor round", offset, problem));
     }
 

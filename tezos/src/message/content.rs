@@ -143,7 +143,7 @@ fn read_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
     let offset = reader.offset();
     let found = reader.u8("ballot")?;
     Ballot::from_code(found).map_err(|_unknown| {
-        DecodeError::unknown("ballot", offset, found, "0 (yay), 1 (nay) and 2 (pass)")
+        DecodeError::unknown("ballot", offset, found, "0 (yay), 1 (nay) or 2 (pass)")
     })
 }
 
@@ -176,7 +176,7 @@ const fn unsupported_operation(tag: u8) -> DecodeError {
         109 => "origination",
         111 => "register_global_constant",
         113 => "increase_paid_storage",
-        150..=157 => "an operation of transaction rollups, which no protocol has any more",
+        150..=157 => "an obsolete transaction rollup operation",
         158 => "transfer_ticket",
         200 => "smart_rollup_originate",
         201 => "smart_rollup_add_messages",

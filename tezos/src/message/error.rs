@@ -12,30 +12,30 @@ pub enum DecodeError {
     #[error("can't sign empty data")]
     Empty,
     /// The message ends within a field.
-    #[error("the message ends in its {field} at byte {offset}, short by {missing}")]
+    #[error("the message is truncated in the {field} at byte {offset}: {missing} byte(s) missing")]
     Truncated {
         field: &'static str,
         offset: usize,
         missing: usize,
     },
     /// The message continues after its last field.
-    #[error("the message should end at byte {offset} and is longer by {count}")]
+    #[error("the message should end at byte {offset}, but is {count} byte(s) longer")]
     Trailing { offset: usize, count: usize },
     /// The magic byte identifies a type of message that Quorate doesn't sign.
     #[error("magic byte 0x{magic:02X} not allowed: {reason}")]
     Magic { magic: u8, reason: String },
     /// The operation tag doesn't match the magic byte.
-    #[error("tag {tag} is no {expected} in any protocol this version knows ({PROTOCOLS})")]
+    #[error("tag {tag} is not a valid {expected} tag in any supported protocol ({PROTOCOLS})")]
     ConsensusTag { tag: u8, expected: Kind },
     /// A preattestation or attestation uses the layout for a different curve.
-    #[error("tag {tag} is for {signers} keys, and this key is {curve}")]
+    #[error("tag {tag} is for {signers} keys, but this key is {curve}")]
     ConsensusCurve {
         tag: u8,
         signers: &'static str,
         curve: Curve,
     },
     /// A block's fitness doesn't have the Tenderbake layout.
-    #[error("the fitness is not that of {PROTOCOLS}: its {field} at byte {offset} {problem}")]
+    #[error("the fitness does not match {PROTOCOLS}: its {field} at byte {offset} {problem}")]
     Fitness {
         field: &'static str,
         offset: usize,
@@ -55,13 +55,13 @@ pub enum DecodeError {
     #[error("the operation has no content")]
     NoContent,
     /// The operation is recognized, but Quorate doesn't sign it.
-    #[error("operation tag {tag} is {name}, which is never signed here")]
+    #[error("operation tag {tag} is {name}, which Quorate does not sign")]
     OperationRefused { tag: u8, name: &'static str },
     /// The operation tag isn't recognized.
-    #[error("operation tag {tag} is unknown: this version knows the operations of {PROTOCOLS}")]
+    #[error("operation tag {tag} is unknown; this version supports {PROTOCOLS}")]
     OperationUnknown { tag: u8 },
     /// A batch contains an operation that can't be batched.
-    #[error("{name} must be alone in its message, which has {count} operations")]
+    #[error("{name} cannot be batched, but the message contains {count} operations")]
     NotAlone { name: OperationName, count: usize },
 }
 
@@ -82,13 +82,13 @@ impl DecodeError {
     }
 
     pub(super) fn unsupported_magic(magic: u8) -> Self {
-        let obsolete = "which no protocol since 012 has; this version knows";
+        let obsolete = "obsolete since protocol 012; this version supports";
         let reason = match magic {
             0x01 => format!("an Emmy block, {obsolete} {PROTOCOLS}"),
             0x02 => format!("an Emmy endorsement, {obsolete} {PROTOCOLS}"),
             0x04 => "a signer authentication request".to_owned(),
             0x05 => "packed Micheline".to_owned(),
-            _ => format!("known are 0x03, 0x11, 0x12 and 0x13, of {PROTOCOLS}"),
+            _ => format!("expected 0x03, 0x11, 0x12 or 0x13, as in {PROTOCOLS}"),
         };
         Self::Magic { magic, reason }
     }
@@ -102,14 +102,14 @@ impl DecodeError {
     }
 
     pub(super) fn length(field: &'static str, offset: usize, found: usize, expected: &str) -> Self {
-        Self::field(field, offset, format!("has {found} bytes, not {expected}"))
-    }
-
-    pub(super) fn unknown(field: &'static str, offset: usize, found: u8, known: &str) -> Self {
         Self::field(
             field,
             offset,
-            format!("is {found}, this version knows {known}"),
+            format!("has {found} bytes; expected {expected}"),
         )
+    }
+
+    pub(super) fn unknown(field: &'static str, offset: usize, found: u8, known: &str) -> Self {
+        Self::field(field, offset, format!("is {found}; expected {known}"))
     }
 }

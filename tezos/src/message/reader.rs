@@ -7,7 +7,7 @@
 use super::DecodeError;
 use crate::{Curve, PublicKey, PublicKeyHash};
 
-const KNOWN_CURVES: &str = "the curves 0 (tz1) to 3 (tz4)";
+const KNOWN_CURVES: &str = "a curve tag from 0 (tz1) to 3 (tz4)";
 
 #[derive(Debug)]
 pub(super) struct Reader<'a> {

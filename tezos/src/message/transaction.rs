@@ -69,7 +69,7 @@ fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, De
             }
         }
         found => {
-            let known = "0 (an account) and 1 (a contract)";
+            let known = "0 (an account) or 1 (a contract)";
             Err(DecodeError::unknown(FIELD, offset, found, known))
         }
     }
@@ -83,7 +83,7 @@ fn read_entrypoint(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
     if tag == NAMED_ENTRYPOINT {
         read_entrypoint_name(reader)?;
     } else if usize::from(tag) >= TAGGED_ENTRYPOINTS.len() {
-        let known = "0 to 9 and 255 (a name)";
+        let known = "0 to 9, or 255 (a name)";
         return Err(DecodeError::unknown("entrypoint", offset, tag, known));
     }
     Ok(tag)
@@ -109,7 +109,7 @@ fn read_entrypoint_name(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         .iter()
         .any(|tagged| tagged.as_bytes() == name)
     {
-        let problem = "has a tag of its own and must be written by it";
+        let problem = "is reserved and must be encoded as its tag";
         return Err(DecodeError::field(FIELD, offset, problem));
     }
     Ok(())

@@ -80,7 +80,7 @@ fn an_encrypted_key_is_decrypted_only_with_its_password() {
             SecretKey::parse(&encrypted.to_string())
                 .unwrap_err()
                 .to_string(),
-            "this secret key is encrypted: it needs its password"
+            "this secret key is encrypted and requires a password"
         );
     }
 }
@@ -245,7 +245,7 @@ fn a_hash_of_an_unknown_curve_is_refused() {
     tz5[0] = 4;
     assert_eq!(
         PublicKeyHash::from_bytes(&tz5).unwrap_err().to_string(),
-        "public key hash has the curve tag 4, this version knows 0 (tz1) to 3 (tz4)"
+        "public key hash has unknown curve tag 4; expected 0 (tz1) to 3 (tz4)"
     );
 
     let encoded = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);

@@ -47,7 +47,7 @@ fn assert_refused(message: &[u8], changes: &[Change<'_>]) {
 
 #[test]
 fn a_fitness_error_names_the_invalid_field() {
-    const HEAD: &str = "the fitness is not that of {protocols}: its ";
+    const HEAD: &str = "the fitness does not match {protocols}: its ";
     for (offset, change, part) in [
         (
             83,
@@ -112,7 +112,7 @@ fn impossible_levels_and_rounds_are_refused_r35() {
             (
                 112,
                 &[0; 4],
-                "the predecessor round at byte 112 is not negative, as fitness stores it",
+                "the predecessor round at byte 112 must be encoded as a negative number",
             ),
             (120, &[0x80, 0, 0, 5], "the round at byte 120 is negative"),
             (
@@ -140,24 +140,40 @@ fn the_round_of_a_block_is_that_of_its_fitness() {
 
 #[test]
 fn attestations_with_a_wrong_tag_or_key_are_refused_r35() {
-    let no_such = "in any protocol this version knows ({protocols})";
+    let no_such = "tag in any supported protocol ({protocols})";
     assert_refused(
         &attestation(),
         &[
             (
                 0,
                 &[0x12],
-                &format!("tag 21 is no preattestation {no_such}"),
+                &format!("tag 21 is not a valid preattestation {no_such}"),
             ),
-            (37, &[20], &format!("tag 20 is no attestation {no_such}")),
-            (37, &[22], &format!("tag 22 is no attestation {no_such}")),
-            (37, &[0], &format!("tag 0 is no attestation {no_such}")),
-            (37, &[40], &format!("tag 40 is no attestation {no_such}")),
-            (37, &[41], "tag 41 is for tz4 keys, and this key is ed25519"),
+            (
+                37,
+                &[20],
+                &format!("tag 20 is not a valid attestation {no_such}"),
+            ),
+            (
+                37,
+                &[22],
+                &format!("tag 22 is not a valid attestation {no_such}"),
+            ),
+            (
+                37,
+                &[0],
+                &format!("tag 0 is not a valid attestation {no_such}"),
+            ),
+            (
+                37,
+                &[40],
+                &format!("tag 40 is not a valid attestation {no_such}"),
+            ),
+            (37, &[41], "tag 41 is for tz4 keys, but this key is ed25519"),
             (
                 37,
                 &[23],
-                "the message ends in its DAL bitset at byte 80, short by 1",
+                "the message is truncated in the DAL bitset at byte 80: 1 byte(s) missing",
             ),
             (40, &[0x80], "the level at byte 40 is negative"),
             (44, &[0xff], "the round at byte 44 is negative"),
@@ -204,11 +220,11 @@ fn a_dal_bitset_must_be_canonical() {
     }
     assert_eq!(
         decode_with_bitset(&[0x80]).unwrap_err().to_string(),
-        "the message ends in its DAL bitset at byte 81, short by 1"
+        "the message is truncated in the DAL bitset at byte 81: 1 byte(s) missing"
     );
     assert_eq!(
         decode_with_bitset(&[0x01, 0x00]).unwrap_err().to_string(),
-        "the message should end at byte 81 and is longer by 1"
+        "the message should end at byte 81, but is 1 byte(s) longer"
     );
 }
 
@@ -221,7 +237,7 @@ fn an_unsupported_magic_byte_is_named_in_the_error() {
     };
     assert_eq!(refused(&[]), "can't sign empty data");
 
-    let legacy = format!("which no protocol since 012 has; this version knows {PROTOCOLS}");
+    let legacy = format!("obsolete since protocol 012; this version supports {PROTOCOLS}");
     assert_eq!(
         refused(&[1; 200]),
         format!("magic byte 0x01 not allowed: an Emmy block, {legacy}")
@@ -243,7 +259,7 @@ fn an_unsupported_magic_byte_is_named_in_the_error() {
         assert_eq!(
             refused(&[magic; 80]),
             format!(
-                "magic byte 0x{magic:02X} not allowed: known are 0x03, 0x11, 0x12 and 0x13, of \
+                "magic byte 0x{magic:02X} not allowed: expected 0x03, 0x11, 0x12 or 0x13, as in \
                  {PROTOCOLS}"
             )
         );

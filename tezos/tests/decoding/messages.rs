@@ -151,7 +151,7 @@ fn emmy_blocks_are_refused() {
         let decoded = SignableMessage::decode(Curve::Bls12_381, bytes(&entry, "message_hex"));
         assert_eq!(
             decoded.unwrap_err().to_string(),
-            "the fitness is not that of 023 Seoul, 024 Tallinn and 025 Ushuaia: its length at \
+            "the fitness does not match 023 Seoul, 024 Tallinn and 025 Ushuaia: its length at \
              byte 83 is 17, not 33 or 37"
         );
     }

@@ -57,11 +57,11 @@ fn every_other_operation_is_refused_with_its_tag() {
     assert_eq!(by_name, 36);
     assert_eq!(
         operation(&[&[77]]).unwrap_err().to_string(),
-        format!("operation tag 77 is unknown: this version knows the operations of {PROTOCOLS}")
+        format!("operation tag 77 is unknown; this version supports {PROTOCOLS}")
     );
     assert_eq!(
         operation(&[&[109]]).unwrap_err().to_string(),
-        "operation tag 109 is origination, which is never signed here"
+        "operation tag 109 is origination, which Quorate does not sign"
     );
     assert_eq!(operation(&[]).unwrap_err(), DecodeError::NoContent);
 }
@@ -97,7 +97,7 @@ fn only_a_transaction_to_the_source_counts_as_staking() {
             operation(&[&transaction(&own_account(), &spelled.concat())])
                 .unwrap_err()
                 .to_string(),
-            "the entrypoint name at byte 84 has a tag of its own and must be written by it"
+            "the entrypoint name at byte 84 is reserved and must be encoded as its tag"
         );
     }
     assert_eq!(
@@ -118,7 +118,7 @@ fn only_manager_operations_can_be_batched() {
     for [first, second] in [[&drain, &transfer], [&transfer, &drain]] {
         assert_eq!(
             operation(&[first, second]).unwrap_err().to_string(),
-            "drain_delegate must be alone in its message, which has 2 operations"
+            "drain_delegate cannot be batched, but the message contains 2 operations"
         );
     }
 }
@@ -144,11 +144,11 @@ fn operation_fields_must_be_canonical() {
     );
     assert_eq!(
         delegation_error(&[&FEE_AND_LIMITS[..], &[0xff, 4], &[0; 20]].concat()),
-        "the delegate at byte 60 is 4, this version knows the curves 0 (tz1) to 3 (tz4)"
+        "the delegate at byte 60 is 4; expected a curve tag from 0 (tz1) to 3 (tz4)"
     );
     assert_eq!(
         delegation_error(&FEE_AND_LIMITS),
-        "the message ends in its delegate at byte 59, short by 1"
+        "the message is truncated in the delegate at byte 59: 1 byte(s) missing"
     );
 }
 
@@ -156,19 +156,19 @@ fn operation_fields_must_be_canonical() {
 fn a_transaction_error_names_the_invalid_field_r35() {
     assert_eq!(
         decode_error(&transaction(&[&[1][..], &[1; 20], &[9]].concat(), &[0])),
-        "the padding of the destination at byte 81 is 9, this version knows 0"
+        "the padding of the destination at byte 81 is 9; expected 0"
     );
     assert_eq!(
         decode_error(&transaction(&[2; 22], &[0])),
-        "the destination at byte 60 is 2, this version knows 0 (an account) and 1 (a contract)"
+        "the destination at byte 60 is 2; expected 0 (an account) or 1 (a contract)"
     );
     assert_eq!(
         decode_error(&transaction(&own_account(), &[0xff, 10])),
-        "the entrypoint at byte 83 is 10, this version knows 0 to 9 and 255 (a name)"
+        "the entrypoint at byte 83 is 10; expected 0 to 9, or 255 (a name)"
     );
     assert_eq!(
         decode_error(&transaction(&own_account(), &[0xff, 255, 32])),
-        "the entrypoint name at byte 84 has 32 bytes, not at most 31"
+        "the entrypoint name at byte 84 has 32 bytes; expected at most 31"
     );
 }
 
@@ -177,7 +177,7 @@ fn an_operation_error_names_the_invalid_field_r35() {
     let ballot = [&[6][..], &SOURCE, &[0, 0, 0, 1], &[5; 32], &[3]].concat();
     assert_eq!(
         decode_error(&ballot),
-        "the ballot at byte 91 is 3, this version knows 0 (yay), 1 (nay) and 2 (pass)"
+        "the ballot at byte 91 is 3; expected 0 (yay), 1 (nay) or 2 (pass)"
     );
 
     let period = [&[6][..], &SOURCE, &[0x80, 0, 0, 1], &[5; 32], &[2]].concat();
@@ -189,14 +189,15 @@ fn an_operation_error_names_the_invalid_field_r35() {
     let proposals = [&[5][..], &SOURCE, &[0, 0, 0, 1], &[0, 0, 0, 33], &[5; 33]].concat();
     assert_eq!(
         decode_error(&proposals),
-        "the proposals at byte 59 has 33 bytes, not a multiple of 32"
+        "the proposals at byte 59 has 33 bytes; expected a multiple of 32"
     );
 
     // A huge length prefix is rejected without allocating that much memory.
     let endless = [&[17][..], &[0xff; 4], &[5; 33]].concat();
     assert_eq!(
         decode_error(&endless),
-        "the message ends in its arbitrary bytes at byte 38, short by 4294967262"
+        "the message is truncated in the arbitrary bytes at byte 38: \
+         4294967262 byte(s) missing"
     );
 
     let reveal = [

@@ -143,7 +143,7 @@ fn levels_and_rounds_end_at_i32_max_r35() {
     assert_eq!(Round::ZERO.next(), Round::new(1));
     assert_eq!(
         "4294967295".parse::<Level>().unwrap_err().to_string(),
-        "level 4294967295 is above 2147483647"
+        "level 4294967295 exceeds the maximum of 2147483647"
     );
     assert_eq!(
         "x".parse::<Round>().unwrap_err().to_string(),
