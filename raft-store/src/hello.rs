@@ -92,21 +92,22 @@ pub struct PeerRecord {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerCheckError {
     /// The peer's node key has changed.
-    #[error("the fingerprint is {now}, it was {before}: a new node has this id")]
+    #[error("the fingerprint changed from {before} to {now}: a different node is using this ID")]
     OtherKey {
         before: Fingerprint,
         now: Fingerprint,
     },
     /// The peer has an older copy of its data directory.
     #[error(
-        "the boot counter is {now}, it was {before}: the data directory was restored or copied"
+        "the boot counter went back from {before} to {now}: the data directory was restored or \
+         copied"
     )]
     OlderBoot { before: u64, now: u64 },
     /// Two processes have the same boot counter.
     #[error("two processes have boot counter {counter}: a copy of the data directory is running")]
     ClonedBoot { counter: u64 },
     /// The peer lost a vote.
-    #[error("the vote is {now}, it was {before}: the data directory was restored")]
+    #[error("the vote went back from {before} to {now}: the data directory was restored")]
     OlderVote { before: String, now: String },
     /// The peer lost committed entries.
     #[error("the log ends at {now}, but {before} was committed: the data directory was restored")]

@@ -36,7 +36,7 @@ pub struct NodeKey {
 
 /// The key could not be created or decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not an Ed25519 key in PKCS#8")]
+#[error("not an Ed25519 key in PKCS#8 format")]
 pub struct NodeKeyError;
 
 impl NodeKey {

@@ -43,16 +43,16 @@ pub struct RollbackGuard {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RollbackError {
     /// The vote is older.
-    #[error("its vote is {now}, and the guard has {guard}")]
+    #[error("its vote is {now}, but the guard has {guard}")]
     Vote { guard: String, now: String },
     /// Synced writes are missing.
-    #[error("its last write is number {now}, and the guard has number {guard}")]
+    #[error("its last write is number {now}, but the guard has number {guard}")]
     Writes { guard: u64, now: u64 },
     /// Committed entries are missing.
-    #[error("its log ends at {now}, and the guard has {guard}")]
+    #[error("its log ends at {now}, but the guard has {guard}")]
     Log { guard: String, now: String },
     /// A committed entry has been replaced by one from a different term.
-    #[error("its log has entry {now}, and the guard has {guard}")]
+    #[error("its log has entry {now}, but the guard has {guard}")]
     Other { guard: String, now: String },
 }
 

@@ -29,7 +29,7 @@ impl<T: Send + 'static> Worker<T> {
         self.queue
             .as_ref()
             .and_then(|queue| queue.send(item).ok())
-            .ok_or_else(|| io::Error::other("the thread has ended"))
+            .ok_or_else(|| io::Error::other("the worker thread has exited"))
     }
 }
 

@@ -37,10 +37,10 @@ const HEADER_LEN: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The frame is larger than [`MAX_FRAME`].
-    #[error("the frame has {0} bytes, the maximum is {MAX_FRAME}")]
+    #[error("the frame is {0} bytes long, which exceeds the limit of {MAX_FRAME}")]
     TooLarge(usize),
     /// The frame is shorter than its header.
-    #[error("the frame has only {0} bytes")]
+    #[error("the frame is truncated after {0} bytes")]
     Short(usize),
     /// The frame is either from a newer version, or its first byte is corrupt.
     #[error("format {0} is unknown, and this version reads format {FORMAT}")]
@@ -50,7 +50,7 @@ pub enum CodecError {
     /// The body is not a value of the expected type.
     #[error("invalid body: {0}")]
     Body(String),
-    #[error("there are {0} bytes after the value")]
+    #[error("found {0} unexpected bytes after the value")]
     Trailing(usize),
     /// The decoded membership fails openraft's validation.
     #[error("invalid membership: {0}")]

@@ -19,19 +19,24 @@ const EXIT_IDENTITY: u8 = 66;
 pub const CREATE_AGAIN: &str =
     "create a new node here with `quorate init --again --join ADDRESS#FINGERPRINT`";
 
-const MUST_NOT_SIGN: &str = "this node must not sign. Never copy a data directory from another \
-                             node. If this disk lost its data, leave this node stopped";
+const MUST_NOT_SIGN: &str = "starting this node could lead to double signing. Never restore its \
+                             data directory or copy one from another node. If the data is lost, \
+                             leave this node stopped";
 
 /// The reason why a data directory can't be created, opened or bound to a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// The directory is missing or empty.
     #[error(
-        "{0}: no node here; check that its disk is mounted, or run `quorate init` for a new node"
+        "{0}: the data directory is missing or empty; check that its disk is mounted, or run \
+         `quorate init` to create a new node"
     )]
     Empty(PathBuf),
     /// The directory isn't empty, but contains no identity.
-    #[error("{path}: not a Quorate data directory, it contains {found}")]
+    #[error(
+        "{path}: not a Quorate data directory (it contains {found}, but no node identity); \
+             check the `data_dir` setting"
+    )]
     NotADataDir { path: PathBuf, found: String },
     #[error("{0}: `quorate init` was interrupted; run it again")]
     InitIncomplete(PathBuf),
@@ -41,14 +46,14 @@ pub enum DataDirError {
     #[error("{path}: {reason}")]
     UnsuitableFilesystem { path: PathBuf, reason: String },
     #[error(
-        "{0}: this node was removed from its cluster and cannot return; delete it with \
+        "{0}: this node was removed from its cluster and cannot rejoin it; delete it with \
          `quorate erase`, or {CREATE_AGAIN}"
     )]
     RemovedFromCluster(PathBuf),
     /// The node's peers have detected that its data was rolled back.
     #[error(
-        "{0}: other nodes have seen newer data of this node, so this directory was restored or its \
-         disk lost data; leave it stopped, or {CREATE_AGAIN}"
+        "{0}: other nodes have seen newer data from this node, so its directory was restored from \
+         a copy or its disk lost writes; leave the node stopped, or {CREATE_AGAIN}"
     )]
     Outdated(PathBuf),
     /// The node belongs to another cluster, or to one with other members.
@@ -61,8 +66,8 @@ pub enum DataDirError {
     },
     /// The member list gives a different fingerprint for this node's ID.
     #[error(
-        "{path}: this node's fingerprint is {own}, which is not that of member {id}; \
-         compare it with the output of `quorate init`"
+        "{path}: this node's fingerprint is {own}, which does not match member {id}; compare the \
+         member list with the output of `quorate init`"
     )]
     NotAMember {
         path: PathBuf,
@@ -70,15 +75,15 @@ pub enum DataDirError {
         own: Fingerprint,
     },
     /// Another process has opened the directory.
-    #[error("{0}: in use by another process; stop that first")]
+    #[error("{0}: in use by another process; stop that process first")]
     Locked(PathBuf),
     /// A file is missing or damaged.
     #[error("{path}: {reason}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
     Damaged { path: PathBuf, reason: String },
     /// The rollback guard's mirror is missing, possibly because its volume isn't mounted.
     #[error(
-        "{0}: the copy of the rollback guard is missing; mount its volume, which \
-         `rollback_guard_file` names. If the file is lost, {CREATE_AGAIN}"
+        "{0}: the second copy of the rollback guard (`rollback_guard_file`) is missing; mount its \
+         volume. If the file is lost, {CREATE_AGAIN}"
     )]
     MirrorMissing(PathBuf),
     /// The database is missing or damaged.

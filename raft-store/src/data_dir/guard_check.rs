@@ -92,7 +92,7 @@ fn decode_guard(path: &Path, bytes: &[u8], own: Fingerprint) -> Result<StoredGua
     let stored = StoredGuard::decode(path, bytes)?;
     if stored.guard.fingerprint != own {
         let reason = format!(
-            "it is the guard of another node, {}",
+            "this rollback guard belongs to another node ({})",
             stored.guard.fingerprint
         );
         return Err(DataDirError::damaged(path, reason));

@@ -99,7 +99,7 @@ impl DataDir {
         // If a volume was mounted in the meantime, our lock could be on the directory beneath it.
         if file_id(path) != id_before_lock {
             let path = path.display();
-            let message = format!("{path}: a volume was just mounted here; try again");
+            let message = format!("{path}: a volume was mounted while opening it; try again");
             return Err(io::Error::other(message).into());
         }
 
@@ -111,8 +111,9 @@ impl DataDir {
         if opened.guard.mirrored && mirror.is_none() {
             tracing::warn!(
                 path = %path.display(),
-                "the rollback guard had a second copy; without `rollback_guard_file` in the \
-                 configuration, a restored disk may not be noticed"
+                "`rollback_guard_file` is no longer set, so this node cannot detect a restored \
+                 data directory by itself; set it again to keep a second copy of the rollback \
+                 guard"
             );
         }
         Ok(opened)
@@ -321,13 +322,16 @@ fn record_boot(
     // The guard or its mirror can only be ahead if this file was restored from a copy.
     if last.counter < guard.boot {
         let reason = format!(
-            "the boot counter is {}, but the rollback guard has {}",
+            "the boot counter is {}, but the rollback guard recorded {}",
             last.counter, guard.boot
         );
         return Err(DataDirError::damaged(&path, reason));
     }
     let Some(counter) = last.counter.checked_add(1) else {
-        return Err(DataDirError::damaged(&path, "the boot counter is too high"));
+        return Err(DataDirError::damaged(
+            &path,
+            "the boot counter has overflowed",
+        ));
     };
 
     let boot = Boot { counter, nonce };

@@ -41,7 +41,7 @@ fn update_for(path: &Path, free: u64) -> DiskHealth {
         let created = fs::File::create(path)
             .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, RESERVE_BYTES)?));
         if let Err(error) = created {
-            tracing::warn!(%error, "cannot reserve space on the disk");
+            tracing::warn!(%error, "cannot reserve emergency disk space");
         }
     }
 
@@ -65,8 +65,8 @@ fn release(path: &Path, free: u64) {
     };
     tracing::error!(
         free,
-        "the disk is full, so this node now uses its reserve of {RESERVE_BYTES} bytes; \
-         make space before that is full too"
+        "the disk is full, so this node has released its emergency reserve of {RESERVE_BYTES} \
+         bytes; free up disk space now, or the node will stop"
     );
 }
 

@@ -77,12 +77,13 @@ impl Inventory {
 
             if id.index != last.next_index() {
                 let entry = rows::describe_log_key(&key);
-                let reason = format!("entries are missing between {last:?} and {entry}");
+                let last = display_or_none(last);
+                let reason = format!("entries are missing between {last} and {entry}");
                 return Err(StoreError::damaged(database.path(), reason));
             }
             if last.is_some_and(|last| id < last) {
                 let entry = rows::describe_log_key(&key);
-                let reason = format!("the term goes down to {id} in {entry}");
+                let reason = format!("{entry} ({id}) has a lower term than the entry before it");
                 return Err(StoreError::damaged(database.path(), reason));
             }
             last = Some(id);
@@ -108,25 +109,29 @@ impl Inventory {
         // The state can be ahead of the log only if it came from a snapshot.
         if applied > last && applied > snapshot {
             return Err(damaged(format!(
-                "entry {applied:?} is applied, but the log ends at {last:?}"
+                "entry {} is applied, but the log ends at {}",
+                display_or_none(applied),
+                display_or_none(last)
             )));
         }
 
         if purged > applied.max(snapshot) {
             let problem = if snapshot.is_some() {
-                "is older"
+                "ends before that entry"
             } else {
                 "is missing"
             };
             return Err(damaged(format!(
-                "the log is purged up to entry {}, and the file `snapshot` beside it {problem}",
+                "the log is purged up to entry {}, but the snapshot file {problem}",
                 display_or_none(purged)
             )));
         }
 
         if committed > last.max(applied) {
             return Err(damaged(format!(
-                "entry {committed:?} is committed, but the log ends at {last:?}"
+                "entry {} is committed, but the log ends at {}",
+                display_or_none(committed),
+                display_or_none(last)
             )));
         }
 
@@ -135,7 +140,9 @@ impl Inventory {
         let vote = self.vote.map(|vote| vote.leader_id.term);
         if term > vote {
             return Err(damaged(format!(
-                "the log has entries of term {term:?}, but the vote is for term {vote:?}"
+                "the log has entries of term {}, but the term of the stored vote is {}",
+                display_or_none(term),
+                display_or_none(vote)
             )));
         }
         Ok(())

@@ -29,7 +29,7 @@ use super::{Database, DurableExtent, Row, StoreError, TornTail};
 use crate::audit::{AuditedEntry, Auditor};
 use crate::codec::MAX_FRAME;
 use crate::runtime::run_blocking;
-use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote, log_contains};
+use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote, display_or_none, log_contains};
 
 /// The minimum number of purged rows to delete at a time. Many small tombstones slow down every
 /// seek.
@@ -270,7 +270,7 @@ impl Log {
 
         synced
             .await
-            .map_err(|_dropped| io::Error::other("the database was closed before the sync"))
+            .map_err(|_dropped| io::Error::other("the database closed before a write was synced"))
     }
 
     /// Reads the applied state that versions up to 0.4.0 kept in the database, sorted by row name.
@@ -458,7 +458,8 @@ fn check_truncation(committed: Option<LogId>, last: Option<LogId>) -> io::Result
         && !log_contains(last, committed)
     {
         return Err(io::Error::other(format!(
-            "refusing to truncate the log to {last:?}: {committed} is committed"
+            "refusing to truncate the log to {}, because entry {committed} is committed",
+            display_or_none(last)
         )));
     }
     Ok(())

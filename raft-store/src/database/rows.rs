@@ -101,7 +101,10 @@ pub(super) fn decode_entry(database: &Path, key: &[u8], value: &[u8]) -> Result<
 
     let entry: Entry = codec::decode_form(value).map_err(|error| damaged(error.to_string()))?;
     if log_key(entry.log_id.index) != key {
-        return Err(damaged(format!("it has entry {}", entry.log_id.index)));
+        return Err(damaged(format!(
+            "the row contains entry {} instead",
+            entry.log_id.index
+        )));
     }
     Ok(entry)
 }

@@ -32,7 +32,7 @@ pub fn exit_on_io_error(operation: &str, path: &Path, error: &dyn std::error::Er
     // Bypass `tracing`, whose background thread might not write the line before we exit.
     writeln!(
         io::stderr(),
-        "quorate: {operation} failed at {path}: {error}; stopping with exit code {EXIT_IO}"
+        "quorate: {operation} failed at {path}: {error}; exiting with code {EXIT_IO}"
     )
     .ok();
     std::process::exit(EXIT_IO.into())
@@ -240,18 +240,19 @@ fn advice(dir: &Path, kind: io::ErrorKind) -> String {
     match kind {
         io::ErrorKind::PermissionDenied if is_owned_by_current_user(dir) => {
             let dir = shell(dir);
-            format!("another user has created it: run `sudo chown -R --reference={dir} {dir}`")
+            format!("fix its ownership with `sudo chown -R --reference={dir} {dir}`")
         }
         io::ErrorKind::PermissionDenied => "run this as the user who owns it".to_owned(),
         io::ErrorKind::ReadOnlyFilesystem => format!(
-            "mount this disk writable. If it is, systemd protects it from this node: run \
-             `systemctl edit quorate`, and add the lines `[Service]` and `ReadWritePaths=-{}`",
+            "remount the disk read-write. If it is already writable, systemd is restricting the \
+             node's access: run `systemctl edit quorate` and add the lines `[Service]` and \
+             `ReadWritePaths=-{}`",
             shell(dir)
         ),
         io::ErrorKind::NotFound => "check that its disk is mounted".to_owned(),
-        io::ErrorKind::StorageFull => "make room on this disk".to_owned(),
-        io::ErrorKind::QuotaExceeded => "make room, or raise the quota".to_owned(),
-        _ => "check this disk with `dmesg`".to_owned(),
+        io::ErrorKind::StorageFull => "free up space on this disk".to_owned(),
+        io::ErrorKind::QuotaExceeded => "free up space or raise the disk quota".to_owned(),
+        _ => "check `dmesg` for disk errors".to_owned(),
     }
 }
 

@@ -267,7 +267,7 @@ impl MemoryDisk {
         let reason = state
             .failed
             .as_deref()
-            .unwrap_or("this process has crashed: its disk belongs to the next one");
+            .unwrap_or("this process has crashed and can no longer access its disk");
         Err(io::Error::other(reason))
     }
 }

@@ -20,8 +20,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 fn not_leader_message(leader: Option<u64>) -> String {
     match leader {
-        Some(leader) => format!("node {leader} is the leader, not this one"),
-        None => "there is no leader; check that a majority of the nodes is running".to_owned(),
+        Some(leader) => format!("this node is not the leader; node {leader} is"),
+        None => "there is no leader; check that a majority of the nodes are running".to_owned(),
     }
 }
 
@@ -36,12 +36,12 @@ pub enum CommitError {
         leader: Option<u64>,
     },
     /// This node lost leadership before the entry was committed.
-    #[error("this node lost leadership, so it is unknown whether the entry is committed")]
+    #[error("this node lost leadership; the entry may or may not have been committed")]
     LostLeadership {
         /// The new leader, if this node knows it.
         leader: Option<u64>,
     },
-    #[error("timed out waiting for a majority, so it is unknown whether the entry is committed")]
+    #[error("timed out waiting for a quorum; the entry may or may not have been committed")]
     TimedOut,
     /// Raft has shut down on this node, or produced a result that should be impossible.
     #[error("this node has stopped: {reason}")]

@@ -72,8 +72,8 @@ pub(super) fn truncate_torn_tail(
         readable = torn.readable,
         dropped = torn.dropped,
         synced,
-        "dropped the unreadable end of the write-ahead log, as expected after a power cut; \
-         every write up to the rollback guard is there"
+        "discarded the unreadable tail of the write-ahead log, which is normal after a power cut; \
+         all writes covered by the rollback guard are intact"
     );
     Ok(end)
 }
@@ -106,7 +106,8 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
             let length = older.length;
             let newer = newer.path.display();
             let reason = format!(
-                "writes are missing after byte {end} of {length}: {newer} starts with a later one"
+                "writes are missing after byte {end} of {length}: {newer} does not continue from \
+                 there"
             );
             return Err(StoreError::damaged(&older.path, reason));
         }
@@ -139,7 +140,8 @@ fn inspect_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
         if dropped <= FIRST_RECORD_LEN {
             return Ok(not_torn);
         }
-        let reason = "it is unreadable from its first record on, and there is no log before it";
+        let reason =
+            "the write-ahead log is unreadable from its first record, and there is no earlier log";
         return Err(StoreError::damaged(&newest.path, reason));
     };
 
@@ -190,7 +192,8 @@ fn try_truncation_on_copy(
         .map_err(|error| {
             let length = torn.readable.saturating_add(torn.dropped);
             let reason = format!(
-                "it is unreadable from byte {} of {length} on; without the rest, {error}",
+                "the write-ahead log is unreadable from byte {} of {length}, and synced data was \
+                 lost: {error}",
                 torn.readable
             );
             StoreError::damaged(&torn.path, reason)

@@ -126,7 +126,7 @@ fn check_format(proposal: &Proposal, log_id: LogId) -> io::Result<()> {
         && format > FORMAT
     {
         return Err(io::Error::other(format!(
-            "log entry {log_id} allows format {format}, and this version reads up to {FORMAT}; \
+            "log entry {log_id} activates format {format}, but this version reads up to {FORMAT}; \
              install the version of Quorate that the other nodes run"
         )));
     }

@@ -15,7 +15,9 @@ use super::rows::damaged;
 pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Result<()> {
     for (hash, old) in &current.keys {
         let Some(new) = incoming.keys.get(hash) else {
-            return Err(damaged(format_args!("a snapshot has no key {hash}")));
+            return Err(damaged(format_args!(
+                "the leader's snapshot lacks key {hash}"
+            )));
         };
         check_key(hash, old, new)?;
     }
@@ -27,7 +29,8 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
         });
         if !is_preserved {
             return Err(damaged(format_args!(
-                "a snapshot has another record of node {id}: {new:?} instead of {old:?}"
+                "the leader's snapshot has a conflicting record of node {id}: {new:?} instead of \
+                 {old:?}"
             )));
         }
     }
@@ -39,7 +42,7 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
         merged.merge(old);
         if new != Some(&merged) {
             return Err(damaged(format_args!(
-                "a snapshot has forgotten what is known of the lost cluster {}",
+                "the leader's snapshot lacks information about the lost cluster {}",
                 hex::encode(id)
             )));
         }
@@ -48,7 +51,7 @@ pub(super) fn check_no_regression(current: &State, incoming: &State) -> io::Resu
     // A state converted from the oldest pre-release build has format 0, which counts as format 1.
     if incoming.format.max(1) < current.format {
         return Err(damaged(format_args!(
-            "a snapshot moves the cluster from format {} back to {}",
+            "the leader's snapshot moves the cluster from format {} back to {}",
             current.format, incoming.format
         )));
     }
@@ -62,7 +65,7 @@ fn check_key(
 ) -> io::Result<()> {
     if incoming.generation < current.generation {
         return Err(damaged(format_args!(
-            "a snapshot moves key {hash} from generation {} back to {}",
+            "the leader's snapshot moves key {hash} from generation {} back to {}",
             current.generation, incoming.generation
         )));
     }
@@ -79,8 +82,9 @@ fn check_key(
             None => "nothing".to_owned(),
         };
         return Err(damaged(format_args!(
-            "a snapshot lowers or changes the watermark of key {hash} on chain {chain} for {kind} \
-             from {} to {regressed_to}; delete nothing: the node that sent it has lost entries",
+            "the leader's snapshot lowers or changes the watermark of key {hash} on chain {chain} \
+             for {kind} from {} to {regressed_to}; the leader has lost log entries, so do not \
+             delete this node's data",
             old.level_round
         )));
     }
@@ -99,7 +103,8 @@ fn check_bakers(
             let new = new_record.and_then(|record| record.given.get(kind));
             if new < Some(old) {
                 return Err(damaged(format_args!(
-                    "a snapshot has forgotten what baker {baker} of key {hash} got"
+                    "the leader's snapshot lacks signatures that baker {baker} received from key \
+                     {hash}"
                 )));
             }
         }

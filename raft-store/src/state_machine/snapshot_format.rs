@@ -80,7 +80,7 @@ pub(super) fn read_rows(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<Row
     };
     let last: Option<Form<LogId>> = frames.next()?.ok_or_else(|| unreadable("it is empty"))?;
     if last != meta.last_log_id.to_form() {
-        return Err(unreadable("its last entry is not that of its metadata"));
+        return Err(unreadable("its last entry does not match its metadata"));
     }
 
     let mut rows = Vec::new();
@@ -146,9 +146,9 @@ impl FrameReader<'_> {
 }
 
 fn truncated() -> io::Error {
-    unreadable("it is cut off")
+    unreadable("it is truncated")
 }
 
 fn unreadable(reason: &str) -> io::Error {
-    damaged(format_args!("a snapshot is unreadable: {reason}"))
+    damaged(format_args!("cannot read the snapshot: {reason}"))
 }

@@ -93,7 +93,10 @@ async fn a_gap_in_the_log_is_reported_with_its_index() {
 async fn an_entry_stored_under_the_wrong_index_is_refused() {
     let moved = codec::encode_form(&entry(1, 3)).unwrap();
     let text = open_error_after(|db| put(db, "log", &4u64.to_be_bytes(), &moved)).await;
-    assert!(text.contains("log entry 4: it has entry 3"), "{text}");
+    assert!(
+        text.contains("log entry 4: the row contains entry 3"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
@@ -149,9 +152,7 @@ async fn a_purged_log_without_its_snapshot_is_refused_r8() {
     let error = test_dir.open().unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
     assert!(
-        error
-            .to_string()
-            .contains("`snapshot` beside it is missing"),
+        error.to_string().contains("the snapshot file is missing"),
         "{error}"
     );
 }

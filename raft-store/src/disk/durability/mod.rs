@@ -124,7 +124,7 @@ pub fn check_mounted(path: &Path) -> io::Result<()> {
         return Ok(());
     };
     let point = shell(point);
-    let message = format!("{point}: the volume in /etc/fstab is missing; run `mount {point}`");
+    let message = format!("{point}: listed in /etc/fstab, but not mounted; run `mount {point}`");
     Err(io::Error::new(io::ErrorKind::NotFound, message))
 }
 
@@ -170,7 +170,7 @@ impl<'a> Host<'a> {
     fn check(&self, path: &Path, layers: usize) -> Result<(), DurabilityRisk> {
         let hidden = || {
             DurabilityRisk::unknown(format!(
-                "this process cannot see the disk of {}",
+                "Quorate cannot identify the disk that holds {}",
                 path.display()
             ))
         };
@@ -184,7 +184,7 @@ impl<'a> Host<'a> {
         }
         if ON_NETWORK.contains(&kind) {
             return Err(DurabilityRisk::certain(format!(
-                "{place} is on another machine"
+                "{place} is a network file system"
             )));
         }
 
@@ -192,7 +192,7 @@ impl<'a> Host<'a> {
             // f2fs appends a number, as in `checkpoint=disable:0`.
             let name = option.split(':').next().unwrap_or_default();
             if WITHOUT_FSYNC.contains(&name) {
-                let risk = DurabilityRisk::certain(format!("{place} has the option `{option}`"));
+                let risk = DurabilityRisk::certain(format!("{place} is mounted with `{option}`"));
                 return Err(risk.with_remedy(format!("mount it without `{option}`")));
             }
         }
@@ -208,7 +208,7 @@ impl<'a> Host<'a> {
                 read_attribute(&device.join("dev")).as_ref() == Some(&mount.device)
             }),
             _ => {
-                let reason = format!("{place} is a file system that Quorate does not know");
+                let reason = format!("{place} is an unrecognized file system");
                 return Err(DurabilityRisk::unknown(reason));
             }
         };
@@ -306,16 +306,15 @@ impl<'a> Host<'a> {
         }
 
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        let unknown =
-            || DurabilityRisk::unknown(format!("this process cannot see where {name} stores data"));
+        let unknown = || {
+            DurabilityRisk::unknown(format!("Quorate cannot determine where {name} stores data"))
+        };
         let layers = layers.checked_sub(1).ok_or_else(unknown)?;
 
         let driver = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let model = read_attribute(&dir.join("device/model")).unwrap_or_default();
         if RAM_DISKS.contains(&driver) || RAM_DISK_MODELS.contains(&&*model) {
-            return Err(DurabilityRisk::certain(format!(
-                "{name} is a disk in memory"
-            )));
+            return Err(DurabilityRisk::certain(format!("{name} is a RAM disk")));
         }
         if USERSPACE_DEVICES.contains(&driver) {
             return Err(unknown());
@@ -329,7 +328,7 @@ impl<'a> Host<'a> {
             return self
                 .check(Path::new(&file), layers)
                 .map_err(|below| DurabilityRisk {
-                    reason: format!("{name} is the file {file}, and {}", below.reason),
+                    reason: format!("{name} is backed by {file}, and {}", below.reason),
                     ..below
                 });
         }
@@ -340,7 +339,7 @@ impl<'a> Host<'a> {
         for part in &parts {
             self.check_device(part, layers)
                 .map_err(|below| DurabilityRisk {
-                    reason: format!("{name} uses another device, and {}", below.reason),
+                    reason: format!("{name} is backed by another device, and {}", below.reason),
                     ..below
                 })?;
         }

@@ -172,12 +172,12 @@ const CASES: [Case; 45] = [
     Case {
         mounts: "29 28 0:27 /@ /q rw shared:1 - btrfs /dev/sda rw,ssd",
         path: "/q",
-        expected: Unsafe("zram0 is a disk in memory"),
+        expected: Unsafe("zram0 is a RAM disk"),
     },
     Case {
         mounts: "29 28 0:27 /@ /q rw shared:1 - btrfs /dev/root rw,ssd",
         path: "/q",
-        expected: Unsafe("zram0 is a disk in memory"),
+        expected: Unsafe("zram0 is a RAM disk"),
     },
     // The overlay that `raspi-config` sets up, in its current and its older form.
     Case {
@@ -257,22 +257,22 @@ const CASES: [Case; 45] = [
     Case {
         mounts: "29 28 252:0 / /q rw - ext4 /dev/zram0 rw",
         path: "/q",
-        expected: Unsafe("zram0 is a disk in memory"),
+        expected: Unsafe("zram0 is a RAM disk"),
     },
     Case {
         mounts: "29 28 252:1 / /q rw - ext4 /dev/zram0p1 rw",
         path: "/q",
-        expected: Unsafe("zram0 is a disk in memory"),
+        expected: Unsafe("zram0 is a RAM disk"),
     },
     Case {
         mounts: "29 28 1:1 / /q rw - ext2 /dev/ram1 rw",
         path: "/q",
-        expected: Unsafe("ram1 is a disk in memory"),
+        expected: Unsafe("ram1 is a RAM disk"),
     },
     Case {
         mounts: "29 28 8:16 / /q rw - ext4 /dev/sdb rw",
         path: "/q",
-        expected: Unsafe("sdb is a disk in memory"),
+        expected: Unsafe("sdb is a RAM disk"),
     },
     Case {
         mounts: "29 28 8:32 / /q rw - ext4 /dev/sdc rw",
@@ -282,18 +282,18 @@ const CASES: [Case; 45] = [
     Case {
         mounts: "29 28 43:0 / /q rw - ext4 /dev/nbd0 rw",
         path: "/q",
-        expected: Unknown("cannot see where nbd0 stores data"),
+        expected: Unknown("cannot determine where nbd0 stores data"),
     },
     Case {
         mounts: "29 28 8:99 / /q rw - ext4 /dev/sdz rw",
         path: "/q",
-        expected: Unknown("cannot see the disk of /q"),
+        expected: Unknown("cannot identify the disk that holds /q"),
     },
     Case {
         mounts: "29 28 7:0 / /q rw - ext4 /dev/loop0 rw\n\
                  30 28 0:30 / /etc rw - tmpfs tmpfs rw",
         path: "/q",
-        expected: Unsafe("loop0 is the file /etc/passwd, and tmpfs on /etc is in memory"),
+        expected: Unsafe("loop0 is backed by /etc/passwd, and tmpfs on /etc is in memory"),
     },
     Case {
         mounts: "29 28 7:1 / /q rw - ext4 /dev/loop1 rw",
@@ -303,7 +303,7 @@ const CASES: [Case; 45] = [
     Case {
         mounts: "29 28 7:2 / /q rw - ext4 /dev/loop2 rw",
         path: "/q",
-        expected: Unknown("cannot see where loop2 stores data"),
+        expected: Unknown("cannot determine where loop2 stores data"),
     },
     Case {
         mounts: "29 28 253:0 / /q rw - ext4 /dev/dm-0 rw",
@@ -313,12 +313,12 @@ const CASES: [Case; 45] = [
     Case {
         mounts: "29 28 253:1 / /q rw - ext4 /dev/dm-1 rw",
         path: "/q",
-        expected: Unsafe("dm-1 uses another device, and zram0 is"),
+        expected: Unsafe("dm-1 is backed by another device, and zram0 is"),
     },
     Case {
         mounts: "29 28 253:2 / /q rw - ext4 /dev/dm-2 rw",
         path: "/q",
-        expected: Unknown("cannot see where dm-2 stores data"),
+        expected: Unknown("cannot determine where dm-2 stores data"),
     },
     Case {
         mounts: "29 28 8:1 / /q rw - ext4 /dev/sda1 rw,nobarrier",
@@ -348,22 +348,22 @@ const CASES: [Case; 45] = [
     Case {
         mounts: "29 28 0:45 / /q rw - nfs4 nas:/q rw,vers=4.2,hard,proto=tcp",
         path: "/q",
-        expected: Unsafe("on another machine"),
+        expected: Unsafe("is a network file system"),
     },
     Case {
         mounts: "29 28 0:45 / /q rw - fuse.glusterfs gfs1:/q rw,user_id=0",
         path: "/q",
-        expected: Unsafe("on another machine"),
+        expected: Unsafe("is a network file system"),
     },
     Case {
         mounts: "29 28 0:45 / /q rw - fuse.mergerfs a:b rw,user_id=0",
         path: "/q",
-        expected: Unknown("does not know"),
+        expected: Unknown("unrecognized file system"),
     },
     Case {
         mounts: "29 28 0:45 / /q rw - virtiofs shared rw",
         path: "/q",
-        expected: Unknown("does not know"),
+        expected: Unknown("unrecognized file system"),
     },
     Case {
         mounts: "29 28 0:45 / /q rw - aufs none rw,si=1",

@@ -145,7 +145,7 @@ assert_not_impl_any!(Released: Clone, Default, Serialize, DeserializeOwned);
 
 /// A keystore returned a signature that isn't valid for the enrolled key.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the signature does not verify with {key}")]
+#[error("the signature is not valid for key {key}")]
 pub struct SignatureError {
     pub key: PublicKeyHash,
 }

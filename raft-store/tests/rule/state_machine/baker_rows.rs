@@ -38,5 +38,5 @@ fn a_snapshot_preserves_baker_records_and_their_encoding_r34() {
 
     let (meta, bytes) = snapshot(&mut machine_with_two_bakers(&["A att 1.0 X"]));
     let error = install(&mut both, &meta, &bytes).unwrap_err().to_string();
-    assert!(error.contains("has forgotten what baker"), "{error}");
+    assert!(error.contains("lacks signatures that baker"), "{error}");
 }

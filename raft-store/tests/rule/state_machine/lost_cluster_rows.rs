@@ -21,7 +21,7 @@ fn a_snapshot_preserves_lost_cluster_records() {
 
     let mut ahead = machine_with(actions(knows(1, true, 6)));
     let refused = install(&mut ahead, &meta, &bytes).unwrap_err().to_string();
-    assert!(refused.contains("has forgotten"), "{refused}");
+    assert!(refused.contains("lacks information"), "{refused}");
 
     let mut behind = machine_with(vec![]);
     install(&mut behind, &meta, &bytes).unwrap();

@@ -261,7 +261,7 @@ fn an_entry_of_a_later_format_stops_the_node_r36() {
     let error = apply(&mut machine, &[later, after])
         .unwrap_err()
         .to_string();
-    let expected = format!("allows format {format}, and this version reads up to {FORMAT}");
+    let expected = format!("activates format {format}, but this version reads up to {FORMAT}");
     assert!(error.contains(&expected), "{error}");
     assert_eq!(applied(&machine), 1);
 }

@@ -33,7 +33,7 @@ fn a_damaged_snapshot_is_refused_r8() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("its last entry is not that of its metadata"),
+        error.contains("its last entry does not match its metadata"),
         "{error}"
     );
 }
@@ -113,7 +113,7 @@ fn a_snapshot_without_a_key_or_generation_is_refused_r2() {
     let error = install(&mut receiver, &meta, &bytes)
         .unwrap_err()
         .to_string();
-    assert!(error.contains(&format!("has no key {}", hash())), "{error}");
+    assert!(error.contains(&format!("lacks key {}", hash())), "{error}");
 
     let disable = Action::Command(OperatorCommand::Disable {
         key: hash(),

@@ -93,7 +93,7 @@ fn a_missing_or_damaged_row_is_refused_r8() {
         (
             "no key",
             vec![cluster.clone(), watermark.clone()],
-            "the row of key",
+            "the row for key",
         ),
         (
             "key damaged",
@@ -108,7 +108,7 @@ fn a_missing_or_damaged_row_is_refused_r8() {
         (
             "another key",
             vec![cluster.clone(), renamed(key, 0)],
-            "has another key",
+            "contains a different key",
         ),
         (
             "no such kind",

@@ -82,7 +82,7 @@ async fn a_guard_mirror_detects_a_restored_directory() {
     assert_refused(
         DataDir::open(&test_dir.path, Some(&mirror)),
         65,
-        &["boot counter is 1, but the rollback guard has 2"],
+        &["boot counter is 1, but the rollback guard recorded 2"],
     );
 }
 
@@ -105,7 +105,7 @@ async fn a_missing_or_foreign_copy_of_the_guard_is_refused() {
     assert_refused(
         DataDir::open(&test_dir.path, Some(&mirror)),
         65,
-        &["guard of another node"],
+        &["guard belongs to another node"],
     );
 
     fs::write(&mirror, intact).unwrap();
