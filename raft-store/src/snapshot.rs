@@ -79,6 +79,9 @@ fn read(path: &Path) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
 /// Checks and decodes a snapshot file.
 pub(crate) fn decode(file: &[u8]) -> io::Result<(SnapshotMeta, Vec<u8>)> {
     parse(file).map_err(|error| {
+        if let Some(newer) = error.newer_format() {
+            return newer.into();
+        }
         let text = format!("damaged snapshot: {error}");
         io::Error::new(io::ErrorKind::InvalidData, text)
     })

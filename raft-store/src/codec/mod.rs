@@ -20,10 +20,12 @@ use std::io;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use self::forms::Form;
 pub use self::{
     forms::SerdeForm,
     rpc::{Request, Response},
 };
+use crate::types::LogId;
 
 /// The format that this version reads and writes: the first byte of every frame.
 pub const FORMAT: u8 = 1;
@@ -43,7 +45,7 @@ pub enum CodecError {
     #[error("the frame is truncated after {0} bytes")]
     Short(usize),
     /// The frame is either from a newer version, or its first byte is corrupt.
-    #[error("format {0} is unknown, and this version reads format {FORMAT}")]
+    #[error("format {0} is unknown; this version reads up to format {FORMAT}")]
     Format(u8),
     #[error("checksum mismatch")]
     Checksum,
@@ -55,6 +57,46 @@ pub enum CodecError {
     /// The decoded membership fails openraft's validation.
     #[error("invalid membership: {0}")]
     Membership(String),
+}
+
+impl CodecError {
+    /// Returns the details if this error means that a newer version wrote the frame.
+    pub(crate) fn newer_format(&self) -> Option<NewerFormat> {
+        let Self::Format(format) = *self else {
+            return None;
+        };
+        NewerFormat::check(format.into(), FORMAT.into()).err()
+    }
+}
+
+/// Stored data that was written by a newer version of Quorate.
+///
+/// This is kept distinct from corruption because the data is most likely intact, so the operator
+/// must not be told to replace the node. The runbook quotes "this version reads up to".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the data is in format {found}, but this version reads up to format {supported}; reinstall \
+     the newer version of Quorate that wrote it, and keep the data directory as it is"
+)]
+pub struct NewerFormat {
+    found: u16,
+    supported: u16,
+}
+
+impl NewerFormat {
+    /// Fails if the format `found` is newer than the latest `supported` one.
+    pub(crate) fn check(found: u16, supported: u16) -> Result<(), Self> {
+        if found > supported {
+            return Err(Self { found, supported });
+        }
+        Ok(())
+    }
+}
+
+impl From<NewerFormat> for io::Error {
+    fn from(error: NewerFormat) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
 }
 
 impl From<CodecError> for io::Error {
@@ -91,6 +133,25 @@ pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, CodecError> {
     match body.len().saturating_sub(used) {
         0 => Ok(value),
         trailing => Err(CodecError::Trailing(trailing)),
+    }
+}
+
+/// Returns the log format of the proposal in an encoded entry, even if this version can't decode
+/// the rest of it. Returns `None` if the frame is invalid or holds no proposal.
+pub(crate) fn proposal_format(frame: &[u8]) -> Option<u16> {
+    /// The start of a [`forms::PayloadForm`]. Every proposal begins with its format.
+    #[derive(Deserialize)]
+    enum PayloadPrefix {
+        Blank,
+        Normal(u16),
+    }
+
+    let body = verify(frame).ok()?;
+    let ((_log_id, payload), _used): ((Form<LogId>, PayloadPrefix), _) =
+        bincode::serde::decode_from_slice(body, config()).ok()?;
+    match payload {
+        PayloadPrefix::Blank => None,
+        PayloadPrefix::Normal(format) => Some(format),
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use rules::member::Fingerprint;
 
 use super::layout;
+use crate::codec::{CodecError, NewerFormat};
 use crate::database::StoreError;
 use crate::disk::EXIT_IO;
 use crate::rollback_guard::RollbackError;
@@ -35,7 +36,7 @@ pub enum DataDirError {
     /// The directory isn't empty, but contains no identity.
     #[error(
         "{path}: not a Quorate data directory (it contains {found}, but no node identity); \
-             check the `data_dir` setting"
+         check the `data_dir` setting"
     )]
     NotADataDir { path: PathBuf, found: String },
     #[error("{0}: `quorate init` was interrupted; run it again")]
@@ -80,6 +81,9 @@ pub enum DataDirError {
     /// A file is missing or damaged.
     #[error("{path}: {reason}; {MUST_NOT_SIGN}, or {CREATE_AGAIN}")]
     Damaged { path: PathBuf, reason: String },
+    /// A newer version wrote the file, so the node has probably been downgraded.
+    #[error("{path}: {error}")]
+    NewerVersion { path: PathBuf, error: NewerFormat },
     /// The rollback guard's mirror is missing, possibly because its volume isn't mounted.
     #[error(
         "{0}: the second copy of the rollback guard (`rollback_guard_file`) is missing; mount its \
@@ -108,6 +112,7 @@ impl DataDirError {
             | Self::MirrorMissing(_)
             | Self::Store(_)
             | Self::RolledBack { .. }
+            | Self::NewerVersion { .. }
             | Self::Outdated(_) => EXIT_DAMAGED,
             Self::Empty(_)
             | Self::NotADataDir { .. }
@@ -142,7 +147,23 @@ impl DataDirError {
             | Self::NotAMember { .. }
             | Self::Damaged { .. }
             | Self::Store(_)
+            | Self::NewerVersion { .. }
             | Self::RolledBack { .. } => false,
+        }
+    }
+
+    pub(super) fn newer_version(path: &Path, error: NewerFormat) -> Self {
+        Self::NewerVersion {
+            path: path.to_owned(),
+            error,
+        }
+    }
+
+    /// Classifies a failure to decode the file at `path`.
+    pub(super) fn undecodable(path: &Path, error: &CodecError) -> Self {
+        match error.newer_format() {
+            Some(newer) => Self::newer_version(path, newer),
+            None => Self::damaged(path, error),
         }
     }
 
@@ -158,6 +179,7 @@ impl From<StoreError> for DataDirError {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Io(error) => Self::Io(error),
+            StoreError::NewerVersion { path, error } => Self::NewerVersion { path, error },
             error @ StoreError::Damaged { .. } => Self::Store(error),
         }
     }

@@ -65,7 +65,7 @@ impl dyn Files + '_ {
         name: &'static str,
     ) -> Result<T, DataDirError> {
         codec::decode(&self.read(name)?)
-            .map_err(|error| DataDirError::damaged(&self.path().join(name), error))
+            .map_err(|error| DataDirError::undecodable(&self.path().join(name), &error))
     }
 
     /// Encodes a value and replaces a file with it.

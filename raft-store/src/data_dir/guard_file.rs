@@ -17,9 +17,10 @@ use super::DataDirError;
 use super::files::Files;
 use super::layout::GUARD;
 use super::slots::{self, Slots, Update};
+use crate::codec::{self, NewerFormat};
+use crate::disk;
 use crate::hello::PeerRecord;
 use crate::rollback_guard::RollbackGuard;
-use crate::{codec, disk};
 
 /// The decoded contents of a guard file.
 #[derive(Debug)]
@@ -48,12 +49,9 @@ pub(super) struct GuardFile {
 impl StoredGuard {
     /// Decodes either format. `path` is only used in messages.
     pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Self, DataDirError> {
-        if let Some(format) = bytes.first().filter(|format| **format > slots::FORMAT) {
-            let reason = format!(
-                "it has format {format}, and this version reads up to {}",
-                slots::FORMAT
-            );
-            return Err(DataDirError::damaged(path, reason));
+        if let Some(&format) = bytes.first() {
+            NewerFormat::check(format.into(), slots::FORMAT.into())
+                .map_err(|error| DataDirError::newer_version(path, error))?;
         }
         if bytes.first() != Some(&slots::FORMAT) {
             let guard = codec::decode(bytes).map_err(|error| DataDirError::damaged(path, error))?;
@@ -68,8 +66,8 @@ impl StoredGuard {
                  using the other slot"
             );
         }
-        let (guard, peers) =
-            codec::decode(newest.record).map_err(|error| DataDirError::damaged(path, error))?;
+        let (guard, peers) = codec::decode(newest.record)
+            .map_err(|error| DataDirError::undecodable(path, &error))?;
         Ok(Self {
             guard,
             peers: Some(peers),

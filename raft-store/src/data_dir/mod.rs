@@ -126,7 +126,7 @@ impl DataDir {
         nonce: [u8; 16],
     ) -> Result<Self, DataDirError> {
         let identity = Identity::decode(&Zeroizing::new(files.read(IDENTITY)?))
-            .map_err(|error| DataDirError::damaged(&files.path().join(IDENTITY), error))?;
+            .map_err(|error| DataDirError::undecodable(&files.path().join(IDENTITY), &error))?;
         check_not_retired(files.path(), &identity.cluster)?;
 
         let path = files.path().join(GUARD);

@@ -8,6 +8,7 @@ use std::{
 
 use rocksdb::ErrorKind;
 
+use crate::codec::{CodecError, NewerFormat};
 use crate::disk;
 
 /// A failure to open or read the database.
@@ -16,6 +17,8 @@ pub enum StoreError {
     /// Data is missing or corrupt. We never attempt a repair, which could lose a high watermark.
     #[error("{path}: {reason}")]
     Damaged { path: PathBuf, reason: String },
+    #[error("{path}: {error}")]
+    NewerVersion { path: PathBuf, error: NewerFormat },
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -25,6 +28,21 @@ impl StoreError {
         Self::Damaged {
             path: path.to_owned(),
             reason: reason.into(),
+        }
+    }
+
+    pub(super) fn newer_version(path: &Path, error: NewerFormat) -> Self {
+        Self::NewerVersion {
+            path: path.to_owned(),
+            error,
+        }
+    }
+
+    /// Classifies a failure to decode the row that `row` describes.
+    pub(super) fn undecodable(path: &Path, row: &str, error: &CodecError) -> Self {
+        match error.newer_format() {
+            Some(newer) => Self::newer_version(path, newer),
+            None => Self::damaged(path, format!("{row}: {error}")),
         }
     }
 
@@ -53,12 +71,20 @@ impl StoreError {
                 path: path.to_string_lossy().replace(&copy, &original).into(),
                 reason: reason.replace(&copy, &original),
             },
+            Self::NewerVersion { path, error } => Self::NewerVersion {
+                path: path.to_string_lossy().replace(&copy, &original).into(),
+                error,
+            },
             other @ Self::Io(_) => other,
         }
     }
 
     /// Classifies an error from reading one of our own files, such as the snapshot.
     pub(crate) fn from_read(path: &Path, error: io::Error) -> Self {
+        if let Some(newer) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            return Self::newer_version(path, *newer);
+        }
+
         if error.kind() == io::ErrorKind::InvalidData {
             Self::damaged(path, error.to_string())
         } else {
@@ -71,8 +97,8 @@ impl From<StoreError> for io::Error {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Io(error) => error,
-            damaged @ StoreError::Damaged { .. } => {
-                Self::new(io::ErrorKind::InvalidData, damaged.to_string())
+            StoreError::Damaged { .. } | StoreError::NewerVersion { .. } => {
+                Self::new(io::ErrorKind::InvalidData, error.to_string())
             }
         }
     }

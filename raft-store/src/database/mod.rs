@@ -69,7 +69,7 @@ impl dyn Database + '_ {
         let value = codec::decode_form(&frame).map_err(|error| {
             let name = String::from_utf8_lossy(key);
             let family = family.name();
-            StoreError::damaged(self.path(), format!("row {name} of {family}: {error}"))
+            StoreError::undecodable(self.path(), &format!("row {name} of {family}"), &error)
         })?;
         Ok(Some(value))
     }

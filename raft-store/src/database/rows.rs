@@ -3,8 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use rules::command::FORMAT;
+
 use super::StoreError;
-use crate::codec::{self, SerdeForm};
+use crate::codec::{self, CodecError, NewerFormat, SerdeForm};
 use crate::types::Entry;
 
 /// A column family. RocksDB also needs `default`, which is empty.
@@ -95,18 +97,26 @@ pub(super) const fn log_key(index: u64) -> [u8; 8] {
 
 /// Decodes a log entry, and checks that its index matches the key that it was stored under.
 pub(super) fn decode_entry(database: &Path, key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
-    let damaged = |reason: String| {
-        StoreError::damaged(database, format!("{}: {reason}", describe_log_key(key)))
-    };
+    let entry: Entry =
+        codec::decode_form(value).map_err(|error| entry_error(database, key, value, &error))?;
 
-    let entry: Entry = codec::decode_form(value).map_err(|error| damaged(error.to_string()))?;
-    if log_key(entry.log_id.index) != key {
-        return Err(damaged(format!(
-            "the row contains entry {} instead",
-            entry.log_id.index
-        )));
+    let index = entry.log_id.index;
+    if log_key(index) != key {
+        let row = describe_log_key(key);
+        let reason = format!("{row}: the row contains entry {index} instead");
+        return Err(StoreError::damaged(database, reason));
     }
     Ok(entry)
+}
+
+fn entry_error(database: &Path, key: &[u8], value: &[u8], error: &CodecError) -> StoreError {
+    // serde reduces an unknown log format to a string, so read the format from the entry itself.
+    if let Some(format) = codec::proposal_format(value)
+        && let Err(newer) = NewerFormat::check(format, FORMAT)
+    {
+        return StoreError::newer_version(database, newer);
+    }
+    StoreError::undecodable(database, &describe_log_key(key), error)
 }
 
 /// Describes a key in [`Family::Log`] for an error message.

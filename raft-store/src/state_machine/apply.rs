@@ -127,7 +127,7 @@ fn check_format(proposal: &Proposal, log_id: LogId) -> io::Result<()> {
     {
         return Err(io::Error::other(format!(
             "log entry {log_id} activates format {format}, but this version reads up to {FORMAT}; \
-             install the version of Quorate that the other nodes run"
+             reinstall the newer version of Quorate that the other nodes run"
         )));
     }
     Ok(())

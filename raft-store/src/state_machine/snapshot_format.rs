@@ -18,7 +18,7 @@ use serde_bytes::ByteBuf;
 
 use super::StateHash;
 use super::rows::{self, damaged};
-use crate::codec::{self, SerdeForm as _, forms::Form};
+use crate::codec::{self, NewerFormat, SerdeForm as _, forms::Form};
 use crate::database::Row;
 use crate::types::{LogId, SnapshotMeta};
 
@@ -98,10 +98,9 @@ fn verified_body(bytes: &[u8]) -> io::Result<&[u8]> {
 
     let (format, rest) = rest.split_first_chunk::<2>().ok_or_else(truncated)?;
     let format = u16::from_le_bytes(*format);
+    NewerFormat::check(format, FORMAT)?;
     if format != FORMAT {
-        return Err(unreadable(&format!(
-            "it has format {format}, and this version reads format {FORMAT}"
-        )));
+        return Err(unreadable(&format!("format {format} is unknown")));
     }
 
     let (checksum, body) = rest

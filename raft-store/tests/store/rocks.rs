@@ -111,8 +111,25 @@ async fn a_corrupt_entry_fails_its_checksum() {
 async fn an_entry_of_an_unknown_format_is_refused_r36() {
     let mut frame = codec::encode_form(&entry(1, 4)).unwrap();
     frame[0] = 9;
-    let text = open_error_after(|db| put(db, "log", &4u64.to_be_bytes(), &frame)).await;
-    assert!(text.contains("format 9 is unknown"), "{text}");
+
+    // A valid frame with log ID 1/4, the payload variant for a proposal, and a future log format.
+    let proposal = codec::encode(&((1_u64, 4_u64), 1_u32, 99_u16, "unknown layout")).unwrap();
+
+    for (value, expected) in [(frame, "in format 9,"), (proposal, "in format 99,")] {
+        let test_dir = populated_store().await;
+        let db = DB::open_cf(&Options::default(), test_dir.db(), FAMILIES).unwrap();
+        put(&db, "log", &4u64.to_be_bytes(), &value);
+        drop(db);
+
+        let error = test_dir.open().unwrap_err();
+        assert!(
+            matches!(error, StoreError::NewerVersion { .. }),
+            "{error:?}"
+        );
+        let text = error.to_string();
+        assert!(text.contains(test_dir.db().to_str().unwrap()), "{text}");
+        assert!(text.contains(expected), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -316,6 +316,25 @@ fn a_corrupt_file_is_named_in_the_error_r8() {
     test_dir.open().unwrap();
 }
 
+#[test]
+fn data_from_a_newer_version_is_refused_with_advice_to_reinstall_it_r34() {
+    for name in ["identity", "boot", "rollback-guard", "peers", "snapshot"] {
+        let test_dir = TestDir::initialized();
+        let path = test_dir.file(name);
+        fs::write(&path, b"\x09an unknown layout").unwrap();
+
+        let error = test_dir
+            .open()
+            .and_then(|dir| dir.open_store(&Auditor::default()))
+            .unwrap_err();
+        let text = error.to_string();
+        assert_eq!(error.exit_code(), 65, "{text}");
+        assert!(text.contains(path.to_str().unwrap()), "{text}");
+        assert!(text.contains("reinstall the newer version"), "{text}");
+        assert!(!text.contains("init --again"), "{text}");
+    }
+}
+
 #[tokio::test]
 async fn peer_records_survive_a_restart_r11() {
     let test_dir = TestDir::initialized();
