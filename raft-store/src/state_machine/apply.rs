@@ -126,8 +126,8 @@ fn check_format(proposal: &Proposal, log_id: LogId) -> io::Result<()> {
         && format > FORMAT
     {
         return Err(io::Error::other(format!(
-            "log entry {log_id} allows format {format}, and this version reads up to {FORMAT}; \
-             install the version of Quorate that the other nodes run"
+            "log entry {log_id} activates format {format}, but this version reads up to {FORMAT}; \
+             reinstall the newer version of Quorate that the other nodes run"
         )));
     }
     Ok(())

@@ -18,7 +18,7 @@ use serde_bytes::ByteBuf;
 
 use super::StateHash;
 use super::rows::{self, damaged};
-use crate::codec::{self, SerdeForm as _, forms::Form};
+use crate::codec::{self, NewerFormat, SerdeForm as _, forms::Form};
 use crate::database::Row;
 use crate::types::{LogId, SnapshotMeta};
 
@@ -80,7 +80,7 @@ pub(super) fn read_rows(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Vec<Row
     };
     let last: Option<Form<LogId>> = frames.next()?.ok_or_else(|| unreadable("it is empty"))?;
     if last != meta.last_log_id.to_form() {
-        return Err(unreadable("its last entry is not that of its metadata"));
+        return Err(unreadable("its last entry does not match its metadata"));
     }
 
     let mut rows = Vec::new();
@@ -98,10 +98,9 @@ fn verified_body(bytes: &[u8]) -> io::Result<&[u8]> {
 
     let (format, rest) = rest.split_first_chunk::<2>().ok_or_else(truncated)?;
     let format = u16::from_le_bytes(*format);
+    NewerFormat::check(format, FORMAT)?;
     if format != FORMAT {
-        return Err(unreadable(&format!(
-            "it has format {format}, and this version reads format {FORMAT}"
-        )));
+        return Err(unreadable(&format!("format {format} is unknown")));
     }
 
     let (checksum, body) = rest
@@ -146,9 +145,9 @@ impl FrameReader<'_> {
 }
 
 fn truncated() -> io::Error {
-    unreadable("it is cut off")
+    unreadable("it is truncated")
 }
 
 fn unreadable(reason: &str) -> io::Error {
-    damaged(format_args!("a snapshot is unreadable: {reason}"))
+    damaged(format_args!("cannot read the snapshot: {reason}"))
 }
