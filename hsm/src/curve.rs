@@ -34,7 +34,7 @@ pub(crate) fn params(curve: Curve) -> Result<Vec<u8>, HsmError> {
     match PARAMS.iter().find(|(known, _)| *known == curve) {
         Some((_, params)) => Ok(params.to_vec()),
         None => Err(HsmError::unusable(format!(
-            "PKCS#11 has no keys on {curve}; use a [[keystore]] with backend = \"sealed\""
+            "PKCS#11 does not support {curve} keys; use a [[keystore]] with backend = \"sealed\""
         ))),
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmErr
     read(value).or_else(|| read(unwrapped)).ok_or_else(|| {
         let length = value.len();
         HsmError::unusable(format!(
-            "its CKA_EC_POINT ({length} bytes) is not a public key on {curve}"
+            "the key's CKA_EC_POINT ({length} bytes) is not a valid {curve} public key"
         ))
     })
 }
@@ -67,7 +67,12 @@ pub(crate) fn public_key(curve: Curve, value: &[u8]) -> Result<PublicKey, HsmErr
 /// Returns the `CKA_EC_POINT` of a public key: a DER octet string with the uncompressed point, or
 /// with the 32 bytes of an Ed25519 key (PKCS#11 v3.0, sections 2.3.3 and 2.3.5).
 pub(crate) fn point(key: &PublicKey) -> Result<Vec<u8>, HsmError> {
-    let invalid = || HsmError::unusable(format!("{} is not a point", key.hash()));
+    let invalid = || {
+        HsmError::unusable(format!(
+            "the public key of {} is not a valid curve point",
+            key.hash()
+        ))
+    };
     let point = convert_point(key.curve(), key.as_raw(), false).ok_or_else(invalid)?;
 
     // A point is at most 96 bytes long, so DER's one-byte length form is enough.
@@ -106,7 +111,8 @@ pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmErro
 
     let signature = Signature::from_raw(curve, &raw).map_err(|_invalid| {
         let length = value.len();
-        let message = format!("C_Sign returned {length} bytes that are not a signature on {curve}");
+        let message =
+            format!("C_Sign returned {length} bytes that are not a valid {curve} signature");
         HsmError::new(HsmErrorKind::Device, message)
     })?;
     Ok(signature.normalized())

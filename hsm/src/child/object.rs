@@ -61,11 +61,11 @@ pub(super) fn exactly_one(
     match objects {
         [object] => Ok(*object),
         [] => Err(HsmError::unusable(format!(
-            "the token has no private {name} on a curve of Tezos"
+            "the token has no private {name} on a curve that Tezos supports"
         ))),
         several => Err(HsmError::unusable(format!(
-            "the token has {} private keys that match the {name}; give each its own id, or name \
-             both id and label",
+            "the token has {} private keys that match the {name}; give each a unique ID, or \
+             specify both the ID and the label",
             several.len()
         ))),
     }
@@ -113,8 +113,8 @@ pub(super) fn check_name_is_free(session: &Session, name: &KeyName) -> Result<()
             if let Some(object) = found.first() {
                 let name = name_of(session, *object)?;
                 return Err(HsmError::unusable(format!(
-                    "the token already has a {name}, and nothing is overwritten; choose another \
-                     --id and --label"
+                    "the token already has a {name}, which will not be overwritten; choose a \
+                     different --id and --label"
                 )));
             }
         }
@@ -134,7 +134,7 @@ pub(super) fn check_protected(
     let expected = [Attribute::Sensitive(true), extractable.into()];
     if !expected.iter().all(|attribute| found.contains(attribute)) {
         return Err(HsmError::unusable(format!(
-            "the token does not protect the key as requested: it has {found:?}, not {expected:?}"
+            "the token did not protect the key as requested: found {found:?}, expected {expected:?}"
         )));
     }
     Ok(())

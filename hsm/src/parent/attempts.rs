@@ -107,9 +107,9 @@ impl LoginAttempts {
 
         if self.strikes >= STRIKES_MAX {
             let message = format!(
-                "logging in to {token} failed {STRIKES_MAX} times for an unclear reason, maybe a \
-                 wrong PIN ({error}); check the log of the HSM, then correct the PIN or run \
-                 `quorate key reload`"
+                "logging in to {token} failed {STRIKES_MAX} times, possibly because of a wrong \
+                 PIN ({error}); check the HSM's log, then correct the PIN or run `quorate key \
+                 reload`"
             );
             return Err(HsmError::new(HsmErrorKind::PinLocked, message));
         }

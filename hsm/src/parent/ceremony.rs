@@ -59,7 +59,7 @@ pub async fn initialize(
     pin: &Pin,
 ) -> Result<Token, HsmError> {
     let length = u8::try_from(so_pin.as_bytes().len()).map_err(|_long| {
-        HsmError::unusable("the PIN of the security officer has more than 255 bytes")
+        HsmError::unusable("the security officer's PIN is longer than 255 bytes")
     })?;
 
     // Reserve room for both PINs, because a reallocation would leave a copy in freed memory.
@@ -175,8 +175,8 @@ impl Ceremony {
         };
         if let Err(mut error) = self.call_exclusively::<()>(close, &[]).await {
             error.what = format!(
-                "the {} is stored, but its copy request may be left ({error}); run `quorate key \
-                 reload`",
+                "the {} was stored, but deleting its copy request failed ({error}); run `quorate \
+                 key reload` to load the key",
                 key.name
             );
             return Err(error);
@@ -213,7 +213,7 @@ impl Ceremony {
         let unsealed = self.unseal(label, "test", &sealed).await?;
         if unsealed.as_slice() != b"secret" {
             return Err(HsmError::unusable(format!(
-                "the key {label:?} of the token does not decrypt what it has encrypted"
+                "the sealing key {label:?} failed its self-test"
             )));
         }
         Ok(description)
@@ -312,7 +312,7 @@ impl Ceremony {
             Some(Ok(key)) if key == new.public_key => Ok(new),
             Some(Err(error)) => Err(error.context(format!("reading back the new {}", new.name))),
             Some(Ok(_)) | None => Err(HsmError::unusable(format!(
-                "the token has a different key as the new {}",
+                "the token returned a different key when reading back the new {}",
                 new.name
             ))),
         }
@@ -357,9 +357,7 @@ impl Ceremony {
                 // The previous attempt may be the real cause, for example if its leftovers now
                 // occupy the name.
                 return Err(match previous_error {
-                    Some(previous) => {
-                        error.context(format!("at the next try after \"{previous}\""))
-                    }
+                    Some(previous) => error.context(format!("while retrying after \"{previous}\"")),
                     None => error,
                 });
             }
@@ -370,7 +368,10 @@ impl Ceremony {
                 // rollback may have failed to log in, and that login must not be repeated.
                 return Err(HsmError {
                     permanence: Permanence::Outage,
-                    ..rollback_error.context(format!("{error}, and a part of a key may be left"))
+                    ..rollback_error.context(format!(
+                        "{error}; a partial key may remain on the token, because the cleanup also \
+                         failed"
+                    ))
                 });
             }
 

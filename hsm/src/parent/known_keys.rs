@@ -52,8 +52,8 @@ impl KnownKeys {
 
         if found != expected {
             return Err(format!(
-                "the token has {found} as the {name}, not {expected}; bring back the right token, \
-                 or correct node.toml"
+                "the {name} is {found} instead of the expected {expected}; reconnect the original \
+                 token, or correct node.toml"
             ));
         }
         Ok(key)

@@ -135,7 +135,7 @@ impl Module {
             .or_else(|| Some(self.connection.borrow().as_ref()?.number))
             .unwrap_or_default();
 
-        let message = format!("the token made an invalid signature with {key}");
+        let message = format!("the token produced an invalid signature for {key}");
         self.reconnect(number, HsmError::new(HsmErrorKind::Device, message));
     }
 
@@ -196,9 +196,8 @@ impl Module {
         }
 
         let error = self.status.borrow().error.clone();
-        Err(error.unwrap_or_else(|| {
-            HsmError::new(HsmErrorKind::Process, "the token is being opened again")
-        }))
+        Err(error
+            .unwrap_or_else(|| HsmError::new(HsmErrorKind::Process, "reconnecting to the token")))
     }
 }
 
@@ -209,6 +208,6 @@ impl Drop for Module {
 }
 
 fn busy() -> HsmError {
-    let message = "the token was busy with other requests until the timeout";
+    let message = "timed out while the token was busy with other requests";
     HsmError::new(HsmErrorKind::TimedOut, message)
 }

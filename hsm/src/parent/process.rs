@@ -204,7 +204,7 @@ async fn read_responses(
         };
 
         let Ok(requests) = &mut *pending.lock() else {
-            break "ended";
+            break "exited";
         };
         let Some(request) = requests.remove(&number) else {
             break "sent a response without a request";
@@ -217,7 +217,7 @@ async fn read_responses(
 
     // Get the exit status before killing the process, so that we don't report our own signal.
     let message = match timeout(EXIT_STATUS_TIMEOUT, exit).await {
-        Ok(Ok(Ok(status))) => format!("the module process ended ({status})"),
+        Ok(Ok(Ok(status))) => format!("the module process exited ({status})"),
         _ => format!("the module process {problem}"),
     };
     kill(&pidfd);

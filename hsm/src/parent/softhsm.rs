@@ -25,8 +25,8 @@ pub(super) fn sync(launch: &LaunchConfig, token: &Token) -> Result<(), HsmError>
 
     sync_files(launch, token).map_err(|error| {
         let message = format!(
-            "the change in {token} could be lost by a power cut, because its files cannot be \
-             fsynced ({error}); do not use it"
+            "the change to {token} could be lost in a power cut, because fsync failed ({error}); \
+             do not rely on it"
         );
         HsmError::new(HsmErrorKind::Device, message)
     })
@@ -110,7 +110,7 @@ fn token_dir(launch: &LaunchConfig) -> io::Result<PathBuf> {
         }
     }
 
-    let message = format!("{} has no directories.tokendir", file.display());
+    let message = format!("{} does not set directories.tokendir", file.display());
     Err(io::Error::new(io::ErrorKind::NotFound, message))
 }
 

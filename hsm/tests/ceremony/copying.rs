@@ -80,7 +80,7 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
         ..wrapped
     };
     let rejected = other.receive(forged, &created.name).await.unwrap_err();
-    assert!(rejected.what.contains("changed on its way"), "{rejected}");
+    assert!(rejected.what.contains("modified in transit"), "{rejected}");
     assert_eq!(other.keys().await.unwrap(), []);
 }
 

@@ -65,7 +65,7 @@ async fn a_taken_name_is_an_error_and_changes_nothing() {
     ];
     for result in results {
         let error = result.unwrap_err();
-        assert!(error.what.contains("nothing is overwritten"), "{error}");
+        assert!(error.what.contains("will not be overwritten"), "{error}");
     }
 
     let found = token.keys().await.unwrap();

@@ -77,6 +77,6 @@ async fn a_sealing_key_is_created_once() {
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
 
     let again = token.make_sealing_key("seal").await.unwrap_err();
-    assert!(again.what.contains("nothing is overwritten"), "{again}");
+    assert!(again.what.contains("will not be overwritten"), "{again}");
     assert!(token.unseal("seal", "tz4", &sealed).await.is_ok());
 }

@@ -249,7 +249,7 @@ async fn a_module_that_always_crashes_restarts_with_backoff_r28() {
         .faults
         .add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
     sign_and_verify(&module, key).await.unwrap_err();
-    wait_for_error(&module, "ended").await;
+    wait_for_error(&module, "exited").await;
 
     let started = Instant::now();
     let before = token.process_count();

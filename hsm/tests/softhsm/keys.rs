@@ -27,7 +27,7 @@ async fn a_different_key_under_a_known_name_is_rejected_r29() {
     };
     assert_eq!(rejected.name, wanted(1).name);
     assert!(
-        rejected.reason.contains("bring back the right token"),
+        rejected.reason.contains("reconnect the original token"),
         "{}",
         rejected.reason
     );
@@ -50,7 +50,7 @@ async fn a_public_key_of_another_private_key_is_rejected_r29() {
     assert_eq!(status.keys.len(), 2, "{status:?}");
     let reason = &status.rejected[0].reason;
     assert_eq!(status.rejected[0].name, wanted(1).name);
-    assert!(reason.contains("does not sign for"), "{reason}");
+    assert!(reason.contains("does not match the public key"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

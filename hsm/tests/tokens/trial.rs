@@ -132,7 +132,7 @@ pub(crate) async fn outages(device: &Device, name: &str) {
             wait_until_signing(&module, *key).await;
         }
     }
-    println!("{name} is missed when it is away, and signs again afterwards");
+    println!("{name}: outages are detected, and signing resumes afterward");
 }
 
 /// Checks that a wrong PIN is tried only once, even across a restart, and never if the token
