@@ -36,7 +36,7 @@ use crate::config::{Config, KeystoreConfig, PasswordSource, TokenSource};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-const WRONG_KEY: &str = "it got another key than the offered one";
+const WRONG_KEY: &str = "the receiving node was sent a different key from the one offered";
 
 /// A message from the sender.
 #[derive(Deserialize, Serialize)]
@@ -84,7 +84,8 @@ impl Source {
         }
 
         Err(
-            "it is sealed here, or missing; run `quorate key seal` or `quorate key import` there"
+            "the key is sealed or missing on the sending node; run `quorate key seal` or `quorate \
+             key import` on the receiving node"
                 .into(),
         )
     }
@@ -107,13 +108,13 @@ impl Source {
                     Ok(wrapped) => Ok(Delivery::Hsm(Box::new(wrapped))),
                     Err(error) if !error.is_refusal() => Err(error.into()),
                     Err(error) => Err(format!(
-                        "it cannot leave this HSM ({error}).\nCopy it with the tools of the HSM, \
-                         then run `quorate key reload` there"
+                        "the key cannot leave this HSM ({error}).\nCopy it with the vendor's \
+                         tools, then run `quorate key reload` on the receiving node"
                     )
                     .into()),
                 }
             }
-            _ => Err("that node gave a wrong answer".into()),
+            _ => Err("the receiving node sent an unexpected reply".into()),
         }
     }
 }
@@ -157,10 +158,9 @@ impl Inbox {
                 Ok(Receipt::ReadyForHsm(token.request().await?))
             }
             Delivery::File(sender_key, encrypted) => {
-                let private_key = self
-                    .offers
-                    .remove(&(sender, key))
-                    .ok_or("it got no offer; run `quorate key send`")?;
+                let private_key = self.offers.remove(&(sender, key)).ok_or(
+                    "the receiving node was not expecting this key; run `quorate key send` again",
+                )?;
                 let (dir, password) = destination_dir(config)?;
 
                 spawn_blocking(move || {
@@ -191,21 +191,23 @@ impl Inbox {
 }
 
 fn destination_dir(config: &Config) -> Result<(PathBuf, PasswordSource)> {
-    let (dir, password) = file_keystores(config)
-        .next()
-        .ok_or("it has no key files; run `quorate key import` or `quorate key seal` there")?;
+    let (dir, password) = file_keystores(config).next().ok_or(
+        "the receiving node has no file keystore; run `quorate key import` or `quorate key seal` \
+         on that node",
+    )?;
     Ok((dir.to_owned(), password.clone()))
 }
 
 async fn open_destination_token(config: &Config) -> Result<Ceremony> {
-    let source = tokens(config)
-        .next()
-        .ok_or("it has no HSM; add one as hsm.md says, then run `quorate key send`")?;
+    let source = tokens(config).next().ok_or(
+        "the receiving node has no HSM; configure one (see docs/hsm.md), then run `quorate key \
+         send`",
+    )?;
     open_token(config, source).await
 }
 
 fn generate_ephemeral_key() -> Result<(EphemeralPrivateKey, Vec<u8>)> {
-    let failed = |_unspecified| "no random numbers";
+    let failed = |_unspecified| "the system's random number generator failed";
     let private_key =
         EphemeralPrivateKey::generate(&X25519, &SystemRandom::new()).map_err(failed)?;
     let public_key = private_key.compute_public_key().map_err(failed)?;
@@ -215,7 +217,7 @@ fn generate_ephemeral_key() -> Result<(EphemeralPrivateKey, Vec<u8>)> {
 fn derive_password(private_key: EphemeralPrivateKey, peer_key: &[u8]) -> Result<Password> {
     let peer_key = UnparsedPublicKey::new(&X25519, peer_key);
     agree_ephemeral(private_key, &peer_key, Password::new)
-        .map_err(|_unspecified| "the X25519 key of the other node is invalid".into())
+        .map_err(|_unspecified| "the other node's X25519 key is invalid".into())
 }
 
 fn file_keystores(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> {

@@ -25,7 +25,7 @@ impl SignError {
 
     /// Creates the error for a signature that does not match the enrolled key.
     pub fn wrong_signature() -> Self {
-        Self::new("the keystore made an invalid signature, which was not released")
+        Self::new("the keystore produced an invalid signature, which was not released")
     }
 
     pub(super) fn no_proof_of_possession() -> Self {
@@ -61,7 +61,7 @@ pub(super) fn check_file_name(path: &Path, key: &PublicKeyHash) -> Result<(), Ex
 
     let extension = path.extension().unwrap_or_default().display();
     let message = format!(
-        "{} has the key {key}; rename it to {name}.{extension}",
+        "{} contains the key {key}; rename it to {name}.{extension}",
         path.display()
     );
     Err(ExitError::new(Exit::Damaged, message))

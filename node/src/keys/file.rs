@@ -49,8 +49,8 @@ pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     if line.starts_with("unencrypted:") {
         let path = shell(path);
         let message = format!(
-            "{path} has an unencrypted secret key; run `quorate key import < {path}` and destroy \
-             the file"
+            "{path} contains an unencrypted secret key; run `quorate key import < {path}`, then \
+             securely delete the file"
         );
         return Err(ExitError::new(Exit::Config, message));
     }
@@ -59,7 +59,7 @@ pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     }
 
     line.parse()
-        .map_err(|_parse| damaged(path, "it is not an encrypted secret key in base58check"))
+        .map_err(|_parse| damaged(path, "it does not contain a valid encrypted secret key"))
 }
 
 /// Decrypts a key that was read from `path`. The path is only used in error messages.
@@ -71,12 +71,12 @@ pub(super) fn decrypt(
     password.open(encrypted).map_err(|error| match error {
         DecryptError::Password(curve) => {
             let hint = match password.unseen() {
-                Some(oddity) => format!(". It has {oddity}"),
+                Some(oddity) => format!(". Note that the password has {oddity}"),
                 None => String::new(),
             };
             let message = format!(
-                "the password does not open {} (a {curve} key); correct it, or restore the file \
-                 from a backup{hint}",
+                "the password does not decrypt {} ({curve} key); correct the password, or restore \
+                 the file from a backup{hint}",
                 path.display()
             );
             ExitError::new(Exit::Password, message)

@@ -68,7 +68,7 @@ impl FileLock {
                 let mut owner = String::new();
                 file.take(OWNER_BYTES_MAX).read_to_string(&mut owner).ok();
                 if owner.is_empty() {
-                    "another process of this node".clone_into(&mut owner);
+                    "another process on this node".clone_into(&mut owner);
                 }
                 Ok(LoginLock::HeldBy(owner))
             }

@@ -124,6 +124,6 @@ async fn compute<T: Send + 'static>(
         Curve::Ed25519 => sign(),
         Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => spawn_blocking(sign)
             .await
-            .map_err(|_panic| SignError::new("the signing thread ended"))?,
+            .map_err(|_panic| SignError::new("the signing thread exited unexpectedly"))?,
     }
 }

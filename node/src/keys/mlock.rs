@@ -20,8 +20,8 @@ pub(super) fn lock_memory(secret: &SecretKey) {
         LOCK_WARNING.call_once(|| {
             tracing::warn!(
                 %error,
-                "secret keys may be written to the swap space; raise RLIMIT_MEMLOCK \
-                 (LimitMEMLOCK= in the systemd unit), or disable swap"
+                "cannot lock secret keys in memory, so they could be written to swap; raise \
+                 RLIMIT_MEMLOCK (LimitMEMLOCK= in the systemd unit), or disable swap"
             );
         });
     }

@@ -91,19 +91,19 @@ impl Password {
         let combining_accents = '\u{300}'..='\u{36f}';
 
         if text.contains(is_hidden) {
-            Some("a character that no editor shows")
+            Some("an invisible character")
         } else if text.starts_with(' ') {
-            Some("a space at its start")
+            Some("a leading space")
         } else if text.ends_with(' ') {
-            Some("a space at its end")
+            Some("a trailing space")
         } else if trim(&text) != text.as_str() {
             Some("quotes around it")
         } else if text.contains(char::REPLACEMENT_CHARACTER) {
-            Some("a letter that is not saved as UTF-8")
+            Some("a character that is not saved as UTF-8")
         } else if text.contains(|c| combining_accents.contains(&c)) {
-            Some("an accent that is saved apart from its letter")
+            Some("an accent stored as a separate combining character")
         } else if text.starts_with("{\\rtf") {
-            Some("the codes of an RTF file")
+            Some("RTF formatting codes")
         } else {
             None
         }

@@ -25,7 +25,7 @@ pub(super) fn read(
 ) -> Result<Zeroizing<Vec<u8>>, ExitError> {
     let unreadable = |error| {
         ExitError::io(format!(
-            "cannot read {}: {error}; check that its disk is mounted, and who may read it",
+            "cannot read {}: {error}; check its permissions and that its disk is mounted",
             path.display()
         ))
     };
@@ -41,7 +41,7 @@ pub(super) fn read(
     let metadata = file.metadata().map_err(unreadable)?;
     check_permissions(path, metadata.permissions().mode(), forbidden)?;
     if !metadata.is_file() {
-        return Err(damaged(path, "it is not a file"));
+        return Err(damaged(path, "it is not a regular file"));
     }
 
     input::bytes(file, bytes_max).map_err(|reason| damaged(path, &format!("it {reason}")))

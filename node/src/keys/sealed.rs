@@ -94,7 +94,8 @@ impl Sealed {
             .await?;
 
         let text = std::str::from_utf8(&plaintext).unwrap_or_default();
-        let secret = SecretKey::parse(text).map_err(|_parse| damaged("it has no secret key"))?;
+        let secret =
+            SecretKey::parse(text).map_err(|_parse| damaged("it contains no secret key"))?;
         if *secret.public_key() != self.public_key {
             return Err(damaged("its secret key does not match its public key"));
         }
@@ -112,7 +113,7 @@ impl Sealed {
             None => FORMAT_AES,
         };
         if sealed.format != expected {
-            let reason = format!("it has format {}, not {expected}", sealed.format);
+            let reason = format!("found format {}, expected {expected}", sealed.format);
             return Err(damaged(path, &reason));
         }
 

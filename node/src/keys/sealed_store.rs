@@ -122,7 +122,7 @@ impl Keystore for SealedKeystore {
     }
 
     fn name(&self) -> String {
-        format!("the token of the sealed files in {}", self.dir.display())
+        format!("the token for the sealed files in {}", self.dir.display())
     }
 }
 
@@ -344,7 +344,9 @@ async fn open_file(
 async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, String>, HsmError> {
     let Locked::Sealed(sealed) = &file.secret else {
         return Ok(Err(
-            "it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned(),
+            "the share is not sealed; move it out of the keystore, and run `quorate key \
+                       seal --file FILE`"
+                .to_owned(),
         ));
     };
 

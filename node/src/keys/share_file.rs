@@ -170,7 +170,10 @@ impl ShareFile {
     /// Decrypts a password-protected share. `path` is only used in error messages.
     pub fn decrypt(&self, path: &Path, password: &Password) -> Result<Share, ExitError> {
         let Locked::Encrypted(encrypted) = &self.secret else {
-            let message = format!("{} is sealed; move it to the sealed files", path.display());
+            let message = format!(
+                "{} is sealed; move it to the sealed keystore's directory",
+                path.display()
+            );
             return Err(ExitError::new(Exit::Config, message));
         };
 
@@ -250,10 +253,10 @@ impl ShareFile {
 /// Reports only the error's position, because serde's own message can quote the input.
 fn describe_json_error(error: serde_json::Error) -> String {
     if error.is_eof() {
-        return "its end is missing".to_owned();
+        return "it is truncated".to_owned();
     }
     format!(
-        "it is wrong at line {} column {}",
+        "it is invalid at line {} column {}",
         error.line(),
         error.column()
     )
@@ -286,7 +289,8 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
 fn read(path: &Path) -> Result<ShareFile, ExitError> {
     let invalid = |reason: String| {
         let message = format!(
-            "{} is damaged: {reason}; move it away, and import the share of this node again",
+            "{} is damaged: {reason}; move it out of the keystore, and import this node's share \
+             again",
             path.display()
         );
         ExitError::new(Exit::Damaged, message)

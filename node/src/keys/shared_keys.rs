@@ -240,8 +240,8 @@ fn read(path: &Path) -> Result<SharedKeys, ExitError> {
 
     // Not `Exit::Damaged`, which would advise the operator to replace the whole node.
     let message = format!(
-        "{} is damaged, or of a later version; move it away, then run `quorate key trust` for \
-         each shared key",
+        "{} is damaged or was written by a later version; move it aside, then run `quorate key \
+         trust` for each threshold key",
         path.display()
     );
     Err(ExitError::new(Exit::Config, message))

@@ -100,22 +100,28 @@ pub fn open_to_others(signer: &SignerAddress) -> Option<(String, String)> {
         if !is_world_writable(&path) {
             return None;
         }
-        exposed_to = "every user of this machine".to_owned();
+        exposed_to = "every user on this host".to_owned();
         fix = format!(
-            "Run `chmod o-w {}`, and start it with `UMask=0007` from now on",
+            "Run `chmod o-w {}`, and set `UMask=0007` in the signer's systemd unit",
             shell(&path)
         );
     } else {
         let listener = Listener::all()
             .into_iter()
             .find(|listener| listener.is_at(signer) && !listener.address.ip().is_loopback())?;
-        exposed_to = format!("other machines, at {}", listener.address);
-        fix = format!("Let it listen only on {}", signer.socket()?);
+        exposed_to = format!("other hosts at {}", listener.address);
+        fix = format!(
+            "Configure the signer to listen only on {}",
+            signer.socket()?
+        );
     }
 
     Some((
         format!("The signer at {signer} is open to {exposed_to}"),
-        format!("A baker that asks it directly gets you slashed. {fix}."),
+        format!(
+            "A baker that connects to it directly bypasses Quorate and could get you slashed for \
+             double signing. {fix}."
+        ),
     ))
 }
 

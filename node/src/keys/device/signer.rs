@@ -84,7 +84,8 @@ impl DeviceSigner {
     async fn sign_permit(self, permit: Permit) -> Result<Released, SignError> {
         if permit.is_possession() {
             return Err(SignError::new(
-                "it is in a device; get the proof of possession from the tools of that device",
+                "the key is in a device; create the proof of possession with the device's own \
+                 tools",
             ));
         }
 
@@ -96,7 +97,8 @@ impl DeviceSigner {
             .await
             .map_err(|error| {
                 SignError::new(format!(
-                    "{} did not sign the operation ({error}); most devices only bake",
+                    "{} did not sign the operation ({error}); most devices sign only consensus \
+                     messages",
                     self.device.name()
                 ))
             })?;
@@ -112,7 +114,7 @@ impl DeviceSigner {
             .unless_unreachable(self.device.lock_queue())
             .await
             .map_err(|error| SignError {
-                what: format!("{} does not answer ({error})", self.device.name()),
+                what: format!("{} is not responding ({error})", self.device.name()),
                 restarting: true,
             })
     }
@@ -195,8 +197,8 @@ impl DeviceSigner {
     fn record_failure(&self, request: &ConsensusRequest, reason: &str) -> SignError {
         let hash = self.key.hash();
         let message = format!(
-            "{} did not sign {} ({reason}); check its device, which Quorate will retry by itself \
-             (`quorate key reload` on that node clears this error without a retry)",
+            "{} did not sign {} ({reason}); check its device, which Quorate will retry \
+             automatically (`quorate key reload` on that node clears this error without a retry)",
             self.device.name(),
             request.describe()
         );

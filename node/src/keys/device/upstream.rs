@@ -86,14 +86,15 @@ impl Device {
 
         if let Some(outage) = &state.outage {
             let problem = format!(
-                "does not answer ({}); it is stopped, or its device is slow or hung",
+                "is not responding ({}); check that it is running and that its device is not slow \
+                 or hung",
                 outage.reason
             );
             return Some(error(&problem, outage.since.elapsed() < RESPONSE_TIME_MAX));
         }
 
         match &key.last_check {
-            None => Some(error("is not checked yet", true)),
+            None => Some(error("has not been checked yet", true)),
             Some(Err(cause)) => Some(error(&describe_failed_check(hash, cause), false)),
             Some(Ok(_)) => key
                 .failure()
@@ -117,7 +118,7 @@ impl Device {
             Ok(response) => response,
             Err(_elapsed) => {
                 // Declaring an outage releases the callers that wait in `unless_unreachable`.
-                let reason = format!("nothing within {} ms", self.timeout.as_millis());
+                let reason = format!("timed out after {} ms", self.timeout.as_millis());
                 self.update_and_notify(|state| {
                     state.set_outage(Some(reason.clone()));
                     state.timing.overdue_request = Some(started);
@@ -224,7 +225,7 @@ impl Device {
             match &result {
                 Ok(_) => tracing::info!(key = %hash, "{} is ready", self.name()),
                 Err(error) => {
-                    tracing::warn!(key = %hash, %error, "{} failed its check", self.name())
+                    tracing::warn!(key = %hash, %error, "{} failed its health check", self.name())
                 }
             }
         }
@@ -235,20 +236,19 @@ impl Device {
 /// Completes a sentence that starts with the device's name.
 fn describe_failed_check(hash: &PublicKeyHash, error: &WireError) -> String {
     match error.http_status() {
-        Some(401) => {
-            "wants signed requests; turn that off there, because Quorate checks those of your baker"
-                .to_owned()
-        }
+        Some(401) => "requires request authentication; disable it on that signer, because Quorate \
+                      authenticates your baker's requests itself"
+            .to_owned(),
         Some(404) => {
             format!("cannot use {hash}; unlock its device, and check that it has this key")
         }
         Some(403) => format!(
-            "failed its check of {hash} ({error}); check that its configuration lists the key and \
-             allows failing_noop, and that it can access its vault"
+            "failed its health check for {hash} ({error}); check that its configuration lists the \
+             key and allows failing_noop, and that it can access its vault"
         ),
         _ => format!(
-            "failed its check of {hash} ({error}); plug in and unlock the device with this key, \
-             and see devices.md"
+            "failed its health check for {hash} ({error}); plug in and unlock the device that \
+             holds this key (see docs/devices.md)"
         ),
     }
 }

@@ -204,7 +204,7 @@ impl Keyring {
             match done.recv_timeout(remaining) {
                 Ok(()) => problems.extend(store.problems()),
                 Err(_) => problems.errors.push(format!(
-                    "{} did not open within {timeout:?}; check it later with `quorate key check`",
+                    "{} was not ready within {timeout:?}; check it later with `quorate key check`",
                     store.name()
                 )),
             }
@@ -235,8 +235,8 @@ impl Keyring {
             && !mutant::active(Mutant::AnyKeystoreSigns)
         {
             return Err(SignError::new(format!(
-                "{key} is set to `deterministic` signatures, but the keystore of this node cannot \
-                 repeat a signature; run `quorate key edit {key} --signatures recorded`"
+                "{key} is set to `deterministic` signatures, but this node's keystore does not \
+                 sign deterministically; run `quorate key edit {key} --signatures recorded`"
             )));
         }
 
@@ -261,7 +261,7 @@ impl Keyring {
                 restarting: problems.restarting,
             })
         } else if self.votes_only() {
-            Err(SignError::new("this node only votes"))
+            Err(SignError::new("this is a voting-only node"))
         } else {
             Err(SignError::new("this node does not have the secret key"))
         }
@@ -411,8 +411,8 @@ impl Keyring {
             .filter(|key| self.files.signer(key).is_ok())
             .map(|key| {
                 format!(
-                    "a key file has {key} too, so its device is not asked; move that file and a \
-                     copy of its password to an offline medium, then run `quorate key reload`"
+                    "{key} is also in a key file, so its device is not being used; move that file \
+                     and a copy of its password to offline storage, then run `quorate key reload`"
                 )
             })
     }
@@ -447,7 +447,7 @@ impl Keyring {
         }
         if shares.is_empty() {
             return Err(SignError::new(format!(
-                "this node has only the share of node {newest_holder}"
+                "this node's share belongs to node {newest_holder}"
             )));
         }
 
@@ -551,8 +551,8 @@ impl Keyring {
         let bakers = self.bakers(key);
         if let Some(baker) = bakers.iter().find(|baker| self.has_full_key(&baker.hash())) {
             return Err(SignError::new(format!(
-                "this node has the secret key of {baker}, which signs requests, so it could pass \
-                 as your baker; create another key on the baker's machine"
+                "this node has the secret key of the authorized key {baker}, so it could \
+                 impersonate your baker; create a new authorized key on the baker host"
             )));
         }
 
@@ -586,7 +586,7 @@ impl Keyring {
 
         let keys = status::words::and(full_keys);
         Some(format!(
-            "it has the whole key of {keys}; see `quorate key check`"
+            "this node holds the full key for {keys}; run `quorate key check` for details"
         ))
     }
 

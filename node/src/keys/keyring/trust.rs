@@ -94,7 +94,7 @@ impl TrustStore {
         });
 
         if let Err(error) = result {
-            tracing::error!(%error, "cannot store what is known of shared keys");
+            tracing::error!(%error, "cannot save the trust state for threshold keys");
         }
     }
 
@@ -133,13 +133,14 @@ pub(super) fn check_authorized_keys(
 
     if authorized.is_empty() {
         return Err(SignError::new(format!(
-            "the key has no authorized key, so octez does not sign its requests; run {edit}"
+            "the key has no authorized key, so Octez does not authenticate its requests; run {edit}"
         )));
     }
     if let Some(untrusted) = authorized.iter().find(|baker| !trusted.contains(baker)) {
         return Err(SignError::new(format!(
             "this node does not trust the authorized key {untrusted}. If your baker has a new \
-             key, {}. Only if it has the keys in this command, run {edit}",
+             key, {}. Otherwise, confirm that your baker holds the keys in this command, then run \
+             {edit}",
             trust_instructions(key)
         )));
     }
@@ -149,7 +150,8 @@ pub(super) fn check_authorized_keys(
 /// Explains that a share is unusable until the node trusts an authorized key.
 pub fn no_bakers(key: &PublicKeyHash) -> String {
     format!(
-        "a shared key signs only what your baker has asked for; {}",
+        "a threshold key signs only authenticated requests, but this node trusts no authorized \
+         key for it; {}",
         trust_instructions(key)
     )
 }
@@ -158,8 +160,8 @@ pub fn no_bakers(key: &PublicKeyHash) -> String {
 /// would let a compromised node choose it.
 fn trust_instructions(key: &PublicKeyHash) -> String {
     format!(
-        "copy the public key that signs its requests from the baker's machine, and run `quorate \
-         key trust {key} --authorized-key PUBLIC_KEY` on this node"
+        "copy the authorized public key from the baker host, and run `quorate key trust {key} \
+         --authorized-key PUBLIC_KEY` on this node"
     )
 }
 

@@ -85,8 +85,8 @@ impl PinSource {
         let failed = |reason: String| {
             let path = path.display();
             format!(
-                "cannot read the rejected PINs in {path}: {reason}; if the PIN is right, run \
-                 `quorate key reload`"
+                "cannot read the record of rejected PINs in {path}: {reason}; if the PIN is \
+                 correct, run `quorate key reload`"
             )
         };
 
@@ -100,7 +100,7 @@ impl PinSource {
             serde_json::from_slice(&text).map_err(|error| failed(error.to_string()))?;
         match rejected.format {
             FORMAT => Ok(Some(rejected)),
-            other => Err(failed(format!("it has format {other}, not {FORMAT}"))),
+            other => Err(failed(format!("found format {other}, expected {FORMAT}"))),
         }
     }
 
@@ -150,7 +150,7 @@ fn file_version(source: &PasswordSource) -> Option<String> {
 impl PinStore for PinSource {
     fn read(&self) -> Result<Pin, String> {
         let source = self.source.as_ref().ok_or(
-            "the token needs a PIN; write pin_file, pin_credential or pin_variable in its \
+            "the token requires a PIN; set pin_file, pin_credential or pin_variable in its \
              [[keystore]], and restart the node",
         )?;
 
@@ -163,7 +163,7 @@ impl PinStore for PinSource {
         // Don't spend one of the token's few attempts on a PIN that was probably saved incorrectly.
         if let Some(oddity) = pin.unseen() {
             return Err(format!(
-                "the PIN in {source} has {oddity}, so it was not tried; remove that"
+                "the PIN in {source} has {oddity}, so it was not tried; correct the PIN"
             ));
         }
         Ok(Pin::new(pin.as_bytes()))
@@ -202,7 +202,7 @@ impl PinStore for PinSource {
     }
 
     fn lock_login(&self, token: &Token) -> Result<LoginLock, String> {
-        let failed = |reason: String| format!("no PIN was tried: {reason}");
+        let failed = |reason: String| format!("no login was attempted: {reason}");
         if !self.dir.is_dir() {
             disk::create_dir(&self.dir).map_err(|error| failed(error.to_string()))?;
         }

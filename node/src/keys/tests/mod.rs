@@ -276,7 +276,7 @@ fn a_password_is_the_same_however_it_was_saved_r34() {
     keys.write(&keys.password(), &format!("{PASSWORD} \n"), 0o600);
     let (exit, text) = keys.load_error();
     assert_eq!(exit, Exit::Password);
-    assert!(text.contains("a space at its end"), "{text}");
+    assert!(text.contains("a trailing space"), "{text}");
 }
 
 #[test]
@@ -301,10 +301,10 @@ fn a_pin_with_stray_characters_is_not_tried_r28() {
         ("12345678\n", None),
         ("\u{feff}12345678\r\n", None),
         ("user:pass word\n", None),
-        ("12345678 \n", Some("space at its end")),
-        ("\t12345678\n", Some("no editor shows")),
-        ("1234\u{200b}5678\n", Some("no editor shows")),
-        ("1234\u{a0}5678\n", Some("no editor shows")),
+        ("12345678 \n", Some("trailing space")),
+        ("\t12345678\n", Some("invisible character")),
+        ("1234\u{200b}5678\n", Some("invisible character")),
+        ("1234\u{a0}5678\n", Some("invisible character")),
         ("\"12345678\"\n", Some("quotes around it")),
     ] {
         keys.write(&keys.password(), saved, 0o600);

@@ -170,7 +170,7 @@ fn a_share_with_any_changed_field_is_refused() {
             encrypted.to_string().into(),
             "not the share of its `holder`",
         ),
-        ("/secret", other.reveal().as_str().into(), "wrong at line"),
+        ("/secret", other.reveal().as_str().into(), "invalid at line"),
     ] {
         let mut changed = golden.clone();
         *changed.pointer_mut(field).unwrap() = value;
@@ -212,7 +212,7 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
     assert_eq!(shares(1, &[]), Err(no_bakers(&share.key())));
     assert_eq!(
         shares(2, &bakers),
-        Err("this node has only the share of node 1".to_owned())
+        Err("this node's share belongs to node 1".to_owned())
     );
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn public_key(
         .get(1..)
         .and_then(|raw| PublicKey::from_raw(key.curve(), raw).ok())
         .filter(|public_key| public_key.hash() == key)
-        .ok_or_else(|| WireError::refused("it sent another public key"))
+        .ok_or_else(|| WireError::refused("it returned the wrong public key"))
 }
 
 /// Checks a key by requesting a deterministic nonce hash, which uses the key without signing.
@@ -106,7 +106,7 @@ async fn exchange(
 ) -> Result<Vec<u8>, WireError> {
     let request = parts.concat();
     let length = u16::try_from(request.len())
-        .map_err(|_long| WireError::refused("the message is too long for its protocol"))?;
+        .map_err(|_long| WireError::refused("the message is too long for the socket protocol"))?;
     stream
         .write_all(&[&length.to_be_bytes(), &*request].concat())
         .await?;
@@ -114,7 +114,9 @@ async fn exchange(
     let length = stream.read_u16().await?;
     let tag = stream.read_u8().await?;
     if !matches!(tag, OK | ERROR) {
-        return Err(WireError::Silent("it speaks another protocol".to_owned()));
+        return Err(WireError::Silent(
+            "it does not speak the Octez socket protocol".to_owned(),
+        ));
     }
 
     let mut body = vec![0; length.saturating_sub(1).into()];
