@@ -31,25 +31,32 @@ pub struct MemberSpec {
 /// Why a list of members can't form a cluster.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BootstrapError {
-    #[error("{found:?} is not a member; use `host:port#fingerprint`, as `quorate init` prints it")]
+    #[error(
+        "{found:?} is not a valid member string; use the `host:port#fingerprint` that `quorate \
+         init` prints"
+    )]
     NotAMember { found: String },
     #[error(
-        "{found:?} has {digits} of the 64 digits of a fingerprint: the line was cut; copy all of it"
+        "the fingerprint in {found:?} is truncated, with only {digits} of the 64 digits; copy the \
+         entire line"
     )]
     TruncatedFingerprint { found: String, digits: usize },
-    #[error("{0} members; a cluster has 1, 3 or 5")]
+    #[error("a cluster must have 1, 3 or 5 members, but {0} were listed")]
     Size(usize),
     /// Two members have the same fingerprint or address.
     #[error(
-        "{value} appears twice; list each node once. If two machines have one fingerprint, run \
-         `quorate init --again` on the copy"
+        "{value} appears twice; list each node once. If a machine was cloned and has the same \
+         fingerprint as the original, run `quorate init --again` on the clone"
     )]
     Duplicate { value: String },
-    #[error("no member has this node's key {own}; list this node as `quorate init` printed it")]
+    #[error(
+        "this node ({own}) is not in the member list; add the member string that `quorate init` \
+         printed for it"
+    )]
     NotListed { own: Fingerprint },
     #[error(
-        "this node was created with `quorate init --join`; run `quorate cluster add` or `quorate \
-         cluster replace` on a node of the cluster that it joins"
+        "cannot bootstrap a node that was created with `quorate init --join`; run `quorate cluster \
+         add` or `quorate cluster replace` on a member of the existing cluster"
     )]
     Joining,
 }

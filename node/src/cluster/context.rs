@@ -66,7 +66,10 @@ impl Context {
     /// Records in the data directory that this node must never start again.
     pub(super) fn retire(&self, state: ClusterState) {
         if let Err(error) = self.data_dir.retire(state) {
-            tracing::warn!(%error, "cannot store that this node must not start again");
+            tracing::warn!(
+                %error,
+                "cannot mark the data directory as retired; do not start this node again"
+            );
         }
     }
 
@@ -77,7 +80,7 @@ impl Context {
                 return false;
             }
 
-            tracing::error!(exit_code = error.exit.code(), "this node stops: {error}");
+            tracing::error!(exit_code = error.exit.code(), "shutting down: {error}");
             *current = Some(error);
             true
         });
@@ -93,7 +96,7 @@ impl Context {
         match self.raft_node.get() {
             Some(raft_node) => Ok(raft_node),
             None => Err(not_handled(
-                "this node is in no cluster yet; run `quorate cluster bootstrap`",
+                "this node does not belong to a cluster yet; run `quorate cluster bootstrap`",
             )),
         }
     }

@@ -271,8 +271,8 @@ impl Gossip {
                 // Persist the verdict, because that peer may be down the next time we start.
                 self.context.retire(ClusterState::Outdated);
                 let message = format!(
-                    "node {peer} has seen newer data of this node than {} has: {reason}; leave \
-                     it stopped, or {CREATE_AGAIN}",
+                    "node {peer} reports that this node's data directory {} was rolled back: \
+                     {reason}; leave this node stopped, or {CREATE_AGAIN}",
                     self.context.data_dir.path().display()
                 );
                 self.context.stop(ExitError::new(Exit::Damaged, message));
@@ -311,7 +311,11 @@ impl Gossip {
                     return;
                 }
                 Err(error) => {
-                    tracing::debug!(peer = id, address = %member.address, "no hello: {error}");
+                    tracing::debug!(
+                        peer = id,
+                        address = %member.address,
+                        "cannot exchange status messages: {error}"
+                    );
                     first_error.get_or_insert(error);
                 }
             }
@@ -353,7 +357,7 @@ impl Gossip {
             && reply.hello.boot == boot
             && reply.sequence <= sequence
         {
-            let evidence = "its answer is older than a hello that came before the question";
+            let evidence = "its reply is older than a status message that it had already sent";
             self.context.peers.record_restore(id, boot, evidence);
         }
 
@@ -375,8 +379,8 @@ impl Gossip {
                 && reported.duration() > timeout
             {
                 let message = format!(
-                    "node {id} does not trust this node: {reason}; stop one of the two, and never \
-                     start {} while a copy of it runs",
+                    "node {id} does not trust this node: {reason}; keep only one of the two \
+                     processes, and never start a node from {} while a copy of it is running",
                     self.context.data_dir.path().display()
                 );
                 self.context.stop(ExitError::new(Exit::Identity, message));

@@ -22,7 +22,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls `members` until one of them admits this node, and then starts Raft.
 pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
-    tracing::info!("waiting until this node is added with `quorate cluster add` or `replace`");
+    tracing::info!(
+        "waiting to be added to the cluster; run `quorate cluster add` or `quorate cluster \
+         replace` on an existing member"
+    );
 
     let context = &cluster.0.context;
     let mut logged_errors = BTreeMap::new();
@@ -84,6 +87,8 @@ pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBin
 
     match binding.members.get(&peer.id) {
         Some(member) if member.fingerprint == peer.key => Ok(binding),
-        Some(_) | None => Err(not_handled("this node was not added")),
+        Some(_) | None => Err(not_handled(
+            "the joining node has not been added to the cluster",
+        )),
     }
 }

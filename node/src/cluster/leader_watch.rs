@@ -183,7 +183,9 @@ impl LeaderMonitor {
         let limit = self.context.times.response_timeout();
         match timeout(limit, self.appending.acquire()).await {
             Ok(permit) => permit.map_err(not_handled),
-            Err(_elapsed) => Err(not_handled("its disk hangs")),
+            Err(_elapsed) => Err(not_handled(
+                "timed out waiting for an earlier write to this node's disk",
+            )),
         }
     }
 
@@ -322,7 +324,7 @@ impl LeaderMonitor {
             let leader_lost = self.wait_for_leader_loss(|_| self.silence());
             timeout(self.context.times.election_max, leader_lost)
                 .await
-                .map_err(|_elapsed| not_handled("this node still hears its leader"))?;
+                .map_err(|_elapsed| not_handled("this node is still in contact with its leader"))?;
             give_up_lease(raft_node, term).await;
         }
 
@@ -384,10 +386,7 @@ impl LeaderMonitor {
         };
 
         if let Some(leader) = old_leader {
-            tracing::warn!(
-                leader,
-                "the process of the leader has ended, or it is silent"
-            );
+            tracing::warn!(leader, "the leader has exited or stopped responding");
             give_up_lease(raft_node, old_term).await;
         }
 

@@ -124,7 +124,7 @@ pub(super) async fn activate_pending_format(context: &Context, replica: &Replica
 pub(super) fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
     match result {
         Ok(committed) => {
-            tracing::info!(format, entry = %committed.entry, "the nodes use a new log format")
+            tracing::info!(format, entry = %committed.entry, "activated a new log format")
         }
         Err(error) => tracing::info!(format, %error, "the new log format is not committed yet"),
     }

@@ -50,8 +50,8 @@ pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
         // A failure needs no handling, because the next tick starts from the current state again.
         match timeout(context.times.operator_deadline, commit).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::info!(%error, "the membership was not changed yet"),
-            Err(_elapsed) => tracing::info!("a change of the membership takes long"),
+            Ok(Err(error)) => tracing::info!(%error, "the membership change failed; retrying"),
+            Err(_elapsed) => tracing::info!("the membership change is taking longer than expected"),
         }
     }
 }
@@ -99,7 +99,7 @@ impl Reconciler {
 
         if let Err(reason) = check_ready(context, raft_node, metrics, &voters, catch_up_target) {
             if self.blocked_by.as_ref() != Some(&reason) {
-                tracing::info!("the change of members waits: {reason}");
+                tracing::info!("the membership change is waiting: {reason}");
             }
             self.blocked_by = Some(reason);
             return None;
@@ -228,7 +228,9 @@ fn check_ready(
             .as_ref()
             .and_then(|progress| *progress.get(id)?);
         if acked < *metrics.membership_config.log_id() {
-            return Err(format!("node {id} does not respond"));
+            return Err(format!(
+                "node {id} has not acknowledged the latest membership"
+            ));
         }
         if is_new && (catch_up_target.is_none() || acked < catch_up_target) {
             return Err(format!("node {id} is still copying the log"));
@@ -238,7 +240,9 @@ fn check_ready(
         let state = raft_node.replica.state();
         let same_state = hello.and_then(|hello| state.hash_at(hello.applied?)?.same(hello.state?));
         if same_state == Some(false) {
-            return Err(format!("node {id} has another state than this node"));
+            return Err(format!(
+                "the state of node {id} has diverged from the leader's"
+            ));
         }
         if !hello.is_some_and(|hello| hello.formats.contains(&format)) {
             return Err(format!("node {id} cannot read log format {format}"));
@@ -279,7 +283,7 @@ fn check_keys_remain_usable(
     for key in own.can_sign.keys() {
         if key_fault_tolerance(key, &before).is_some() && key_fault_tolerance(key, &after).is_none()
         {
-            return Err(format!("the nodes that stay cannot sign with {key}"));
+            return Err(format!("the remaining nodes cannot sign with {key}"));
         }
     }
     Ok(())

@@ -270,7 +270,7 @@ impl Cluster {
         if let Some(raft_node) = self.0.context.raft_node.get()
             && let Err(error) = raft_node.raft.shutdown().await
         {
-            tracing::warn!(%error, "Raft did not shut down properly");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
 
         // The key holder owns a clone of this handle, so break the reference cycle.

@@ -76,7 +76,9 @@ impl Inner {
     ) -> Result<&RaftNode, CallError> {
         let raft_node = self.context.joined()?;
         if self.rivals.is_fenced() {
-            return Err(not_handled("this node has an order to stop"));
+            return Err(not_handled(
+                "this node has been fenced and is shutting down",
+            ));
         }
 
         // These requests establish trust in the first place, so a pinned node key is sufficient.
@@ -99,7 +101,7 @@ impl Inner {
         // must see it in a hello before a Raft message gets the chance to overwrite it.
         if !self.context.peers.trusts_this_node(peer.id) {
             return Err(not_handled(
-                "this node does not know yet whether it is trusted",
+                "this node is still waiting for the sender to confirm that it is trusted",
             ));
         }
         Ok(raft_node)
@@ -117,10 +119,10 @@ impl Inner {
             RequestKind::Join => {
                 codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled)
             }
-            RequestKind::Stop | RequestKind::Card => {
-                Err(not_handled("this request is for strangers"))
-            }
-            RequestKind::Watch => Err(not_handled("this request has no response")),
+            RequestKind::Stop | RequestKind::Card => Err(not_handled(
+                "announcements and fencing orders cannot be sent as member requests",
+            )),
+            RequestKind::Watch => Err(not_handled("a watch request has no response")),
             RequestKind::Raft => self.handle_raft(raft_node, peer, &body).await,
             RequestKind::Snapshot => self.install_snapshot(raft_node, peer, &body).await,
             RequestKind::Forward => {
@@ -180,7 +182,7 @@ impl Inner {
                     .map_err(not_handled)?
             }
             Request::Snapshot { .. } => {
-                return Err(not_handled("a snapshot must be sent to its own path"));
+                return Err(not_handled("a snapshot must be sent as a snapshot request"));
             }
         };
 
@@ -198,7 +200,9 @@ impl Inner {
         let request: Request = codec::decode_form(request).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
         let Request::Snapshot { vote, meta, .. } = request else {
-            return Err(not_handled("this request is for snapshots only"));
+            return Err(not_handled(
+                "the snapshot request does not contain a snapshot",
+            ));
         };
         let _permit = self.leader_monitor.acquire_append_permit().await?;
 
@@ -240,7 +244,7 @@ fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
         return Ok(());
     }
     Err(CallError::NotHandled(format!(
-        "message of node {sender} on a connection of node {}",
+        "the message claims to be from node {sender}, but was sent by node {}",
         peer.id
     )))
 }

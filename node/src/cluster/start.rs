@@ -186,7 +186,7 @@ impl Cluster {
             // This node has a log or a vote, so it was initialized before.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(error) => {
-                let message = format!("cannot write the membership: {error}");
+                let message = format!("cannot write the initial cluster membership: {error}");
                 Err(ExitError::new(Exit::Damaged, message))
             }
         }
@@ -215,7 +215,10 @@ impl Cluster {
     async fn open_raft_node(&self, binding: ClusterBinding) -> Result<RaftNode, ExitError> {
         let context = &self.0.context;
         let config = raft_config::create(&context.times, self.0.snapshots).map_err(|error| {
-            let message = format!("the times in the configuration do not fit together: {error}");
+            let message = format!(
+                "the timeouts in the configuration are inconsistent: {error}; check the [times] \
+                 section"
+            );
             ExitError::new(Exit::Config, message)
         })?;
 
@@ -312,7 +315,8 @@ impl Cluster {
             && member.fingerprint != own
         {
             let message = format!(
-                "node {me} of this cluster has the key {}, but {} has {own}",
+                "the cluster expects node {me} to have the node key {}, but {} contains {own}; \
+                 check that this is the right data directory",
                 member.fingerprint,
                 data_dir.path().display()
             );

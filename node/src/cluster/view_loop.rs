@@ -32,8 +32,8 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
         let mut view = current_view(&context, &raft_node);
         if let StateCheck::Wrong { nodes, entry } = &view.state_check {
             let message = format!(
-                "the state of this node differs from that of nodes {nodes:?} at entry {entry}; \
-                 leave it stopped, or {CREATE_AGAIN}"
+                "this node's state has diverged from nodes {nodes:?} at log entry {entry}; leave \
+                 this node stopped, or {CREATE_AGAIN}"
             );
             context.stop(ExitError::new(Exit::Damaged, message));
         }

@@ -74,11 +74,15 @@ impl Cluster {
         let context = &self.0.context;
         let raft_node = context.joined()?;
         if to == raft_node.binding.me {
-            return Err(not_handled("a node does not forward to itself"));
+            return Err(not_handled(
+                "cannot forward a request from a node to itself",
+            ));
         }
         let members = raft_node.members();
         let Some(member) = members.get(&to) else {
-            return Err(not_handled("no such member"));
+            return Err(not_handled(
+                "the target node is not a member of the cluster",
+            ));
         };
 
         let body = codec::encode(&ForwardedRequest { remaining, action }).map_err(not_handled)?;

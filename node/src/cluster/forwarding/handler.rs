@@ -70,7 +70,7 @@ impl ForwardHandler {
 
     fn key_holder(&self) -> Result<Arc<dyn KeyHolder>, CallError> {
         self.key_holder.lock().clone().ok_or_else(|| {
-            not_handled("this node does not sign now: it is starting or shutting down")
+            not_handled("this node cannot sign because it is starting or shutting down")
         })
     }
 

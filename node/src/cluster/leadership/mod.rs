@@ -325,7 +325,7 @@ impl Leadership {
         tracing::warn!(
             to,
             next,
-            "a node did not take over in time; asking the next one"
+            "the successor did not take over in time; trying the next node"
         );
         self.start_transfer(raft_node, next).await;
         true

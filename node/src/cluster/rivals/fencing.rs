@@ -53,7 +53,9 @@ impl Rivals {
     }
 
     async fn fence(self: Arc<Self>, raft_node: Arc<RaftNode>, order: Orders) {
-        tracing::error!("another cluster has recovered the keys of this one, so this node stops");
+        tracing::error!(
+            "received a fencing order from a recovered cluster; shutting down permanently"
+        );
         self.context.retire(ClusterState::Removed);
         if !mutant::active(Mutant::ReportsBeforeStop) {
             self.leader_monitor.block_appends().await;
@@ -78,8 +80,8 @@ impl Rivals {
         ));
 
         let message = format!(
-            "another cluster has recovered the keys of this one, and signs with them; leave this \
-             node stopped, or {CREATE_AGAIN}"
+            "another cluster has recovered this cluster's keys and is signing with them; leave \
+             this node stopped, or {CREATE_AGAIN}"
         );
         self.context.stop(ExitError::new(Exit::Identity, message));
     }

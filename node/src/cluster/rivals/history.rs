@@ -169,7 +169,7 @@ impl Rivals {
             self.context.data_dir.store_last_signed(&json)
         });
         if let Err(error) = &result {
-            tracing::warn!(%error, "cannot store the last signatures");
+            tracing::warn!(%error, "cannot save the latest signatures to last-signed.json");
         }
         result.is_ok()
     }

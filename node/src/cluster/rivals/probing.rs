@@ -325,5 +325,5 @@ fn decode_announcement(body: &[u8]) -> Result<Card, CallError> {
     codec::decode(body)
         .ok()
         .filter(Card::is_valid)
-        .ok_or_else(|| not_handled("this is not a valid card"))
+        .ok_or_else(|| not_handled("invalid cluster announcement"))
 }

@@ -39,9 +39,15 @@ pub(super) async fn run(cluster: &Cluster) {
         for command in commands {
             let description = command.to_string();
             match cluster.propose(command, after(cluster.deadline())).await {
-                Ok(_) => tracing::info!(command = description, "news of a lost cluster"),
+                Ok(_) => tracing::info!(
+                    command = description,
+                    "recorded progress in fencing the old cluster"
+                ),
                 Err(error) => {
-                    tracing::debug!(%error, "news of a lost cluster are not committed yet")
+                    tracing::debug!(
+                        %error,
+                        "cannot record progress in fencing the old cluster; retrying"
+                    )
                 }
             }
         }

@@ -97,7 +97,10 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
     assert!(reason.contains("that of another node at"), "{reason}");
 
     let wrong = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(2));
-    assert_eq!(wrong.await, "message of node 2 on a connection of node 3");
+    assert_eq!(
+        wrong.await,
+        "the message claims to be from node 2, but was sent by node 3"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,7 +177,7 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     let early = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     assert_eq!(
         early.await,
-        "this node does not know yet whether it is trusted"
+        "this node is still waiting for the sender to confirm that it is trusted"
     );
 }
 
