@@ -191,8 +191,8 @@ impl Acceptor {
         set_socket_options(&tcp)?;
         let (stream, protocol) = timeout(HANDSHAKE_TIMEOUT, self.handshake(tcp))
             .await
-            .map_err(|_elapsed| "the TLS handshake took too long")??;
-        let key = tls::peer_fingerprint(stream.get_ref().1).ok_or("no client key")?;
+            .map_err(|_elapsed| "the TLS handshake timed out")??;
+        let key = tls::peer_fingerprint(stream.get_ref().1).ok_or("the client presented no key")?;
 
         match protocol {
             Protocol::Join(host) => guests::serve(stream, host).await?,
@@ -248,7 +248,7 @@ impl Acceptor {
                     connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?;
                 }
                 MemberProtocol::Drill(host) => {
-                    let replies = host.answers().ok_or("another drill runs")?;
+                    let replies = host.answers().ok_or("another drill is already running")?;
                     drill::serve(stream, replies).await?;
                 }
             }

@@ -43,7 +43,7 @@ pub enum CandidateRejected {
     #[error("this node has just started and has not heard from every other voter")]
     WaitingForVoters,
     #[error(
-        "the candidate's log ends at {}, that of another node at {required}",
+        "the candidate's log ends at {}, but another node's log reaches {required}",
         describe_log_end(*.last)
     )]
     Behind {

@@ -10,8 +10,8 @@ use status::Silence;
 
 use super::pins::WRONG_SERVER;
 
-pub(super) const OTHER_VERSION: &str = "it runs a version of Quorate that cannot talk to this one";
-const KEY_REJECTED: &str = "it does not know this node";
+pub(super) const OTHER_VERSION: &str = "it is running an incompatible version of Quorate";
+const KEY_REJECTED: &str = "it does not recognize this node's key";
 
 /// Converts a connection error to text, explaining the TLS alerts that have a known cause.
 pub(super) fn describe(error: &io::Error) -> String {

@@ -83,7 +83,7 @@ impl Header {
         }
 
         let Some(&kind) = REQUEST_KINDS.get(usize::from(self.code)) else {
-            return Err(format!("there is no request {}", self.code));
+            return Err(format!("unknown request code {}", self.code));
         };
         if self.length > body_max(kind) {
             return Err(format!("a request of {} bytes is too large", self.length));
@@ -120,7 +120,7 @@ impl Header {
     ) -> io::Result<Result<PeerMessage, CallError>> {
         if self.length > MAX_FRAME {
             return Err(io::Error::other(format!(
-                "it is larger than {MAX_FRAME} bytes"
+                "the response exceeds the limit of {MAX_FRAME} bytes"
             )));
         }
 

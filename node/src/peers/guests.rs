@@ -70,7 +70,7 @@ pub(super) async fn serve(
 ) -> io::Result<()> {
     let code = host
         .code()
-        .ok_or_else(|| io::Error::other("the invitation has ended"))?;
+        .ok_or_else(|| io::Error::other("the invitation is no longer valid"))?;
     let challenges = Challenges::export(stream.get_ref().1)?;
 
     // The client goes first, so that anyone who doesn't know the code receives nothing.
@@ -132,7 +132,7 @@ async fn verify_proof(
     stream.read_exact(&mut proof).await?;
 
     hmac::verify(&code.key(), &challenge, &proof)
-        .map_err(|_mismatch| io::Error::other("wrong code of an invitation"))
+        .map_err(|_mismatch| io::Error::other("incorrect invitation code"))
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ impl PeerClient {
 
     fn connect_timeout_error(&self) -> CallError {
         if self.resolver.known().is_empty() {
-            CallError::NotHandled("the DNS lookup of its name has not finished".to_owned())
+            CallError::NotHandled("the DNS lookup is still in progress".to_owned())
         } else {
             CallError::NotHandled(connect_timed_out().to_string())
         }

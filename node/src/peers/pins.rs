@@ -61,8 +61,8 @@ pub(super) const WRONG_SERVER: &str = "but the server's key is";
 pub enum PinError {
     /// A different node responded at a member's address.
     #[error(
-        "node {node} is pinned to {expected}, {WRONG_SERVER} {actual}; check the address of the \
-         node, and whether it uses its own data directory"
+        "node {node} is pinned to {expected}, {WRONG_SERVER} {actual}; check that the node's \
+         address is correct and that it is using its own data directory"
     )]
     WrongServer {
         node: u64,
@@ -76,7 +76,7 @@ pub enum PinError {
     )]
     UnknownClient(Fingerprint),
     /// This node hasn't joined a cluster yet, so it has no pins.
-    #[error("the client's key is {0}, but this node is in no cluster yet")]
+    #[error("the client's key is {0}, but this node has not joined a cluster yet")]
     NoCluster(Fingerprint),
 }
 

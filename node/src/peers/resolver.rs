@@ -82,7 +82,9 @@ impl Resolver {
         let state = self.state.borrow();
         if state.known.is_empty() {
             let error = state.last_error.as_deref();
-            return Err(io::Error::other(error.unwrap_or("the name has no address")));
+            return Err(io::Error::other(
+                error.unwrap_or("the host name did not resolve to any address"),
+            ));
         }
         Ok(state.known.clone())
     }
@@ -179,7 +181,7 @@ pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
 }
 
 pub(super) fn connect_timed_out() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "it took too long to connect")
+    io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out")
 }
 
 fn is_ip_address(address: &str) -> bool {

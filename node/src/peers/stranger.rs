@@ -36,7 +36,7 @@ impl StrangerService {
         let was_used = self.is_used.swap(true, Ordering::Relaxed);
         if was_used {
             return Err(CallError::NotHandled(
-                "a node of another cluster may send one request".to_owned(),
+                "nodes outside the cluster can send only one request per connection".to_owned(),
             ));
         }
 

@@ -202,7 +202,7 @@ macro_rules! raw_key_signatures {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            Err(Error::General("TLS 1.2 is off".into()))
+            Err(Error::General("TLS 1.2 is disabled".into()))
         }
     };
 }

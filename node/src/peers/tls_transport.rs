@@ -76,7 +76,7 @@ impl Transport for TlsTransport {
         service: Arc<dyn PeerService>,
     ) -> Result<BoxFuture<'static, ()>, TransportError> {
         let mut slot = self.listener.lock();
-        let listener = slot.take().ok_or("the peer port is served already")?;
+        let listener = slot.take().ok_or("the peer port is already being served")?;
 
         let mut tls = ServerConfigs::new(&self.key, &pins)?;
         tls.host = Arc::clone(&self.host);

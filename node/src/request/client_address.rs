@@ -53,9 +53,12 @@ impl fmt::Display for ClientAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.reported, self.connection) {
             (Some(client), Some(balancer)) => {
-                write!(out, "{client} (reported by the balancer at {balancer})")
+                write!(
+                    out,
+                    "{client} (reported by the load balancer at {balancer})"
+                )
             }
-            (Some(client), None) => write!(out, "{client} (reported by the balancer)"),
+            (Some(client), None) => write!(out, "{client} (reported by the load balancer)"),
             (None, Some(client)) => write!(out, "{client}"),
             (None, None) => out.write_str("an unknown address"),
         }
@@ -89,13 +92,13 @@ mod tests {
             &["1.2.3.4", "10.0.0.7"],
             &["10.0.0.7:5000"],
         ] {
-            let expected = "10.0.0.7 (reported by the balancer at 10.0.0.9)";
+            let expected = "10.0.0.7 (reported by the load balancer at 10.0.0.9)";
             assert_eq!(displayed(balancer, headers), expected, "{headers:?}");
         }
         for header in ["", "unknown", "10.0.0.7\t<script>", "10.0.0.7,"] {
             assert_eq!(displayed(balancer, &[header]), "10.0.0.9", "{header:?}");
         }
-        let reported = "fd00::7 (reported by the balancer)";
+        let reported = "fd00::7 (reported by the load balancer)";
         assert_eq!(displayed(None, &["fd00::7"]), reported);
         assert_eq!(displayed(None, &[]), "an unknown address");
     }

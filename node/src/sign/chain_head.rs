@@ -38,7 +38,7 @@ impl ChainHead {
         let gauge = Gauge::<i64>::default();
         metrics.register_one(
             "chain_head_level",
-            "Level of the chain's head, 0 if the octez-node does not respond or is behind",
+            "Level of the chain head, or 0 if octez-node is unreachable or not synced",
             &gauge,
         );
 

@@ -194,7 +194,7 @@ impl SignPath {
         match timeout_at(deadline, reply_receiver).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(_dropped)) => {
-                tracing::error!("the task of a request ended without a reply");
+                tracing::error!("a signing task exited without replying; this is a bug");
                 Reply::Failed(Failed::Internal {
                     place: "the sign path".to_owned(),
                 })
@@ -267,7 +267,7 @@ impl SignPath {
         // withholds the signature.
         if self.cluster.has_retired() {
             reply = Reply::Failed(Failed::Stopped {
-                reason: "it can never sign again".to_owned(),
+                reason: "it has permanently left the cluster".to_owned(),
             });
         }
 
@@ -497,7 +497,7 @@ fn decode(request: &SignRequest) -> Result<policy::Request, Refusal> {
         Err(error) => {
             let mut reason = error.to_string();
             if error.may_be_new() {
-                reason.push_str("; new protocol? install a new version of Quorate");
+                reason.push_str("; if the Tezos protocol has changed, upgrade Quorate");
             }
             Err(Refusal::Malformed { reason })
         }

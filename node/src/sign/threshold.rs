@@ -219,7 +219,7 @@ impl ThresholdSigner {
             .map_err(|error| error.what)?;
         shares.retain(|share| splits.contains(&share.sharing().id()));
         if shares.is_empty() {
-            return Err("its share is of another split".to_owned());
+            return Err("its share is from a different split of the key".to_owned());
         }
 
         let authenticated = self
@@ -228,7 +228,7 @@ impl ThresholdSigner {
 
         self.wait_until_applied(entry, deadline).await?;
         if self.cluster.has_retired() {
-            return Err("it can never sign again".to_owned());
+            return Err("it has permanently left the cluster".to_owned());
         }
 
         let grant = self
@@ -244,7 +244,7 @@ impl ThresholdSigner {
         let _permit = self
             .waiting_requests
             .try_acquire()
-            .map_err(|_full| "it is behind, or overloaded")?;
+            .map_err(|_full| "it is lagging or overloaded")?;
 
         let deadline = deadline.min(after(self.cluster.plus_round_trips(self.sign_timeout, 2)));
         if mutant::active(Mutant::PartBeforeApplied) {
@@ -338,9 +338,10 @@ impl PartialSignatures {
                 tracing::error!(
                     node,
                     key = %grant.key().hash(),
-                    "a node sent a wrong part of a signature; it may be hacked"
+                    "a node sent an invalid partial signature and may be compromised"
                 );
-                self.errors.insert(node, "its part is wrong".to_owned());
+                self.errors
+                    .insert(node, "its partial signature is invalid".to_owned());
             }
             Err(grant)
         })
@@ -356,7 +357,7 @@ impl PartialSignatures {
             .join("; ");
 
         SignError {
-            what: format!("too few nodes made their part ({details})"),
+            what: format!("not enough partial signatures ({details})"),
             restarting: true,
         }
     }

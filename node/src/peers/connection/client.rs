@@ -68,7 +68,7 @@ impl Connection {
         match timeout_at(deadline, response).await {
             Ok(Ok(response)) => response,
             Ok(Err(_dropped)) => Err(CallError::Unknown(CLOSED.to_owned())),
-            Err(_elapsed) => Err(CallError::Unknown("it took too long".to_owned())),
+            Err(_elapsed) => Err(CallError::Unknown("the request timed out".to_owned())),
         }
     }
 }
@@ -134,7 +134,7 @@ async fn send_requests(
             let id = next_id;
             next_id = id
                 .checked_add(1)
-                .ok_or_else(|| io::Error::other("no id is left"))?;
+                .ok_or_else(|| io::Error::other("the connection has run out of request IDs"))?;
 
             in_flight.callers.lock().insert(id, caller);
             in_flight

@@ -88,11 +88,11 @@ impl FromStr for Code {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CodeError {
     /// The group with this number, counting from 1, contains a typo.
-    #[error("has a typing error in part {0} of 4")]
+    #[error("has a typo in group {0} of 4")]
     Part(u8),
-    #[error("has 4 parts of 5 characters, and its end is missing")]
+    #[error("is too short: expected 4 groups of 5 characters")]
     Short,
-    #[error("has 4 parts of 5 characters, and this is longer")]
+    #[error("is too long: expected 4 groups of 5 characters")]
     Long,
 }
 

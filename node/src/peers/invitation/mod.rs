@@ -64,8 +64,8 @@ impl Invitation {
         if self.missing() == 0 {
             let registered: Vec<_> = self.guests.iter().map(Guest::describe).collect();
             return Err(format!(
-                "all places are taken, by {}. If you do not know one of them, answer no on the \
-                 first machine.",
+                "this invitation has already been claimed by {}. If you do not recognize a node, \
+                 decline the confirmation on the inviting machine.",
                 registered.join(" and ")
             ));
         }
@@ -185,8 +185,9 @@ pub fn firewall(
     let cause = error.split(" (os error").next().unwrap_or(error);
 
     format!(
-        "{target} does not answer on port {port}: {cause}.\n\
-         Is Quorate running there? Does its firewall let {source_name} in? On {target}:\n\n    \
+        "{target} is unreachable on port {port}: {cause}.\n\
+         Check that Quorate is running there and that its firewall allows connections from \
+         {source_name}. To open the port, run this on {target}:\n\n    \
          ufw allow proto tcp from {source} to any port {port}"
     )
 }

@@ -52,7 +52,7 @@ impl Clients {
     ) -> Result<Vec<u8>, CallError> {
         if !self.peers.is_trusted(to) {
             return Err(CallError::NotHandled(format!(
-                "node {to} is not trusted: it has sent no valid hello yet"
+                "node {to} is not trusted: it has not sent a valid status message yet"
             )));
         }
 

@@ -176,7 +176,7 @@ fn encode_snapshot(
     match join_snapshot(&frame, &data) {
         Some(body) if body.len() <= SNAPSHOT_MAX => Ok(body),
         Some(_) | None => Err(network_error(&io::Error::other(format!(
-            "a snapshot of {} bytes, the limit is {SNAPSHOT_MAX}",
+            "a snapshot of {} bytes exceeds the limit of {SNAPSHOT_MAX} bytes",
             data.len()
         )))),
     }

@@ -316,7 +316,9 @@ async fn send_request(
         Ok(AppendEntriesResponse::Conflict)
             if is_pipelined && !mutant::active(Mutant::EarlyConflictPassedOn) =>
         {
-            Err(network_error(&io::Error::other("a message came too early")))
+            Err(network_error(&io::Error::other(
+                "a pipelined request arrived out of order",
+            )))
         }
         Ok(response) => Ok(response.into_stream_result(previous, last)),
         Err(error) => Err(error),

@@ -60,7 +60,7 @@ impl RaftClient {
             AppendEntriesResponse::Conflict
                 if previous <= known_stored && !mutant::active(Mutant::LostEntryPassedOn) =>
             {
-                let evidence = "it lacks an entry that it has acknowledged";
+                let evidence = "it is missing a log entry that it had acknowledged";
                 if let Some(boot) = self.read_peer(PeerState::running_boot) {
                     self.clients
                         .peers
@@ -116,7 +116,7 @@ impl RaftClient {
     }
 
     pub(super) fn unexpected_response(&self) -> RPCError<Types> {
-        let text = format!("node {} sent a response of another kind", self.target);
+        let text = format!("node {} sent an unexpected type of response", self.target);
         network_error(&io::Error::other(text))
     }
 }

@@ -207,7 +207,7 @@ impl PeerTable {
         if recorded.is_err() {
             tracing::warn!(
                 peer,
-                "the peer acknowledged entries that contradict its hello"
+                "the peer acknowledged entries that contradict its status message"
             );
         }
     }
@@ -316,7 +316,8 @@ impl PeerTable {
         }
 
         Some(format!(
-            "node {peer} has sent no hello since its boot {}; send one first",
+            "node {peer} has not sent a status message since it started (boot {}), so it is not \
+             trusted yet",
             boot.counter
         ))
     }
@@ -430,13 +431,13 @@ fn check_identity(peer: Peer, cluster: [u8; 16], hello: &Hello) -> Result<(), St
         let ours = hex::encode(cluster);
         let theirs = hex::encode(hello.cluster);
         return Err(format!(
-            "it belongs to cluster {theirs}, this node to {ours}"
+            "it belongs to cluster {theirs}, but this node belongs to {ours}"
         ));
     }
 
     if hello.fingerprint != peer.key {
         return Err(format!(
-            "its hello names the key {}, but it connected with {}",
+            "its status message claims the key {}, but it connected with {}",
             hello.fingerprint, peer.key
         ));
     }

@@ -25,7 +25,7 @@ impl OutageLog {
             self.logged = true;
             tracing::warn!(
                 peer,
-                "the peer does not answer: {reason}; see `quorate cluster status`"
+                "the peer is unreachable: {reason}; see `quorate cluster status`"
             );
         }
     }
@@ -33,7 +33,7 @@ impl OutageLog {
     /// Ends the outage. `boot` is the peer's boot counter, which shows whether it has restarted.
     pub(super) fn record_response(&mut self, peer: u64, boot: Option<u64>) {
         if self.logged {
-            tracing::info!(peer, boot, "the peer answers now");
+            tracing::info!(peer, boot, "the peer is reachable again");
         }
         *self = Self::default();
     }

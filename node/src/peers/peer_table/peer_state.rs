@@ -226,8 +226,8 @@ impl PeerState {
         }
 
         Some(format!(
-            "boot {} of this node sent a hello {} ms ago, and this is boot {}: unless it has just \
-             crashed, a copy of its data directory may be running",
+            "boot {} of this node sent a status message only {} ms before boot {} appeared: unless \
+             the node has just crashed, a copy of its data directory may be running",
             trusted.counter,
             age.as_millis(),
             boot.counter

@@ -19,7 +19,7 @@ async fn an_unpinned_key_is_refused_and_logged_r22() {
 async fn a_node_without_a_cluster_refuses_every_key() {
     let port = start_port().await;
     port.pins.replace(Pins::new());
-    let expected = "but this node is in no cluster yet";
+    let expected = "but this node has not joined a cluster yet";
     port.assert_refused(&port.client_for(2), "CertificateUnknown", expected)
         .await;
 }

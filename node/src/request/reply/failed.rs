@@ -32,8 +32,8 @@ pub enum Failed {
     NotLeader { leader: Option<u64> },
     /// The deadline passed.
     #[error(
-        "timed out waiting for a majority, so it is unknown whether the message was signed; it is \
-         safe to send it again"
+        "timed out waiting for a quorum or the keystore; the message may have been signed, but it \
+         is safe to retry"
     )]
     TimedOut,
     /// This node has left consensus permanently.
@@ -44,7 +44,7 @@ pub enum Failed {
     },
     /// The leader cannot sign with this key.
     #[error(
-        "node {node} leads but cannot sign with key {key}: {reason}; {}",
+        "node {node} is the leader but cannot sign with key {key}: {reason}; {}",
         if *soon { "try again" } else { "run `quorate key check`" }
     )]
     CannotSign {
@@ -68,8 +68,8 @@ pub enum Failed {
     /// A voter's state has diverged from the leader's, and too few nodes are available to tell
     /// which one is correct.
     #[error(
-        "node {node} has another state than the leader at entry {entry}; start the other nodes, \
-         which show which one is right"
+        "node {node} and the leader have different states at log entry {entry}; start the \
+         remaining nodes so that a majority can determine which is correct"
     )]
     StatesDiffer {
         /// The other voter.
@@ -78,10 +78,7 @@ pub enum Failed {
         entry: u64,
     },
     /// A task exited without a reply, because of a bug.
-    #[error(
-        "internal error in {place}, so it is unknown whether the message was signed; it is safe to \
-         send it again"
-    )]
+    #[error("internal error in {place}; the message may have been signed, but it is safe to retry")]
     Internal {
         /// The component that failed.
         #[serde(deserialize_with = "read_line")]
@@ -130,7 +127,7 @@ fn describe_wait(waited_ms: u64) -> String {
 fn describe_leader(leader: Option<u64>) -> String {
     match leader {
         Some(leader) => format!("node {leader} is the leader, not this one"),
-        None => "this node is not the leader and knows none".to_owned(),
+        None => "this node is not the leader, and no leader is known".to_owned(),
     }
 }
 

@@ -121,22 +121,22 @@ impl Refused {
                  output to octez-client with --consensus-key-pop or --companion-key-pop"
             ),
             Refusal::NotAuthenticated => format!(
-                "missing authentication signature field: key {key} accepts only requests \
-                 signed by an authorized key; import one that `GET /authorized_keys` lists \
-                 into the baker's wallet"
+                "missing authentication signature field: key {key} accepts only requests signed by \
+                 an authorized key; the baker's wallet must contain one of the keys listed by `GET \
+                 /authorized_keys`"
             ),
             Refusal::BadAuthentication => format!(
-                "invalid authentication signature: not by an authorized key of {key}, or not \
-                 for this message; add a key with {}",
+                "invalid authentication signature: this request was not signed by an authorized \
+                 key of {key}; to authorize the client's key, run {}",
                 edit.add_authorized_key()
             ),
             Refusal::NotFromBaker => format!(
-                "invalid authentication signature: key {key} is shared, and signs only for the \
-                 keys that each node trusts; run `quorate key check`"
+                "invalid authentication signature: key {key} is a threshold key and accepts only \
+                 the authorized keys that each node trusts locally; run `quorate key check`"
             ),
             Refusal::SharedKey => format!(
-                "not allowed: key {key} is shared, and signs only blocks, preattestations and \
-                 attestations; sign operations with your manager key"
+                "not allowed: key {key} is a threshold key and signs only blocks, preattestations \
+                 and attestations; sign operations with your manager key"
             ),
             Refusal::NoAuthorizedKeys => format!(
                 "key {key} has no authorized keys, so it is not served over plain HTTP; add \
@@ -147,8 +147,8 @@ impl Refused {
                 "key {key} is disabled; run `quorate key enable {key}` to sign with it again"
             ),
             Refusal::ChainNotAllowed { chain } => format!(
-                "chain {chain} not allowed for key {key}; allow it, from a level above all that \
-                 were signed there, with {}",
+                "chain {chain} not allowed for key {key}; to allow it, choose a level above any \
+                 that the key has signed on that chain and run {}",
                 edit.allow_chain(*chain)
             ),
             Refusal::NoFirstLevel { chain } => format!(
@@ -157,8 +157,8 @@ impl Refused {
                 edit.allow_chain(*chain)
             ),
             Refusal::TooManyChains { limit } => format!(
-                "chain not allowed for key {key}: it has watermarks on {limit} chains already, \
-                 the maximum; list the chains that it needs with {}",
+                "chain not allowed for key {key}: it already has watermarks on the maximum of \
+                 {limit} chains; list the chains that it needs with {}",
                 edit.with_options("--chain CHAIN=LEVEL")
             ),
             Refusal::KindNotAllowed { kind } => {
@@ -195,17 +195,17 @@ impl Refused {
                 requested,
                 first_level,
             } => format!(
-                "{kind} level {} below high watermark {first_level}: key {key} signs on {chain} \
-                 from level {first_level} on, since another signer may have signed below; wait for \
-                 that level",
+                "{kind} level {} below high watermark {first_level}: key {key} starts signing on \
+                 {chain} at level {first_level}, because another signer may have signed earlier \
+                 levels; wait until the chain reaches that level",
                 requested.level
             ),
             Refusal::BelowWatermark {
                 requested,
                 watermark,
             } => format!(
-                "{} for key {key} on {chain}; another baker uses this key, or this baker is \
-                 behind",
+                "{} for key {key} on {chain}; either another baker is using this key, or this \
+                 baker is behind",
                 not_above(kind, *requested, *watermark)
             ),
             Refusal::Overtaken {
@@ -227,28 +227,29 @@ impl Refused {
                 level_round: LevelRound { level, round },
                 is_same_round: true,
             } => format!(
-                "{kind} level {level} and round {round} of key {key} went to your other baker; \
-                 nothing to do"
+                "{kind} level {level} and round {round} of key {key} went to your other baker; no \
+                 action is needed"
             ),
             Refusal::OtherBaker {
                 level_round: LevelRound { level, round },
                 is_same_round: false,
             } => format!(
                 "{kind} level {level} and round {round} of key {key} is too late: your other baker \
-                 is further; if this repeats, check this baker's octez-node"
+                 is already at a later round or level; if this keeps happening, check this baker's \
+                 octez-node"
             ),
             Refusal::WaitsForBaker {
                 level_round: LevelRound { level, round },
                 baker,
             } => format!(
-                "{kind} level {level} and round {round} of key {key} waits for baker {baker}, \
-                 which may be locked, and gets it if it asks too. Only if that one cannot be \
-                 started and the chain stands still, remove it with {}",
+                "{kind} level {level} and round {round} of key {key} waits for baker {baker} to \
+                 request it too, because that baker may be locked on another payload. Remove that \
+                 baker only if it cannot be restarted and the chain is stalled, using {}",
                 edit.remove_authorized_key(*baker)
             ),
             Refusal::Closed { level_round } => format!(
-                "{} for key {key} on {chain}: this level and round are closed, another signer \
-                 may have signed there; see `quorate key list`",
+                "{} for key {key} on {chain}: this level and round are closed because another \
+                 signer may have signed them; see `quorate key list`",
                 not_above(kind, *level_round, *level_round)
             ),
             Refusal::TooFarAhead {
@@ -257,13 +258,13 @@ impl Refused {
                 limit,
             } => format!(
                 "{kind} level {} too far above high watermark {watermark} for key {key} on \
-                 {chain}: at most {limit} levels at a time; if the chain really is there, see \
-                 `quorate watermarks raise --help`",
+                 {chain}: the watermark can advance by at most {limit} levels at a time; if the \
+                 chain has really reached this level, see `quorate watermarks raise --help`",
                 requested.level
             ),
             Refusal::AboveHead { requested, head } => format!(
-                "{kind} level {} is far above the head of {chain}, {head}, so key {key} does not \
-                 sign it; check your baker, and `octez_node` in node.toml",
+                "{kind} level {} is far above the head of {chain} (level {head}), so key {key} \
+                 will not sign it; check your baker and the `octez_node` setting in node.toml",
                 requested.level
             ),
             _ => format!("key {key}: {}", self.refusal),
@@ -274,10 +275,11 @@ impl Refused {
 /// Lists the likely causes of two different messages for the same level and round.
 fn explain_conflict(known: Known<'_>) -> String {
     let causes = if known.is_shared {
-        "another baker uses this key, or this one has lost its files. With a shared key, one \
-         hacked node can now sign both; see `quorate check`"
+        "either another baker is using this key, or this baker has lost its state files. Because \
+         this is a threshold key, a single compromised node could now double sign; run `quorate \
+         check`"
     } else {
-        "another baker uses this key, or this one restarted and built a new message"
+        "either another baker is using this key, or this baker restarted and built a new message"
     };
 
     if known.client.is_known() {

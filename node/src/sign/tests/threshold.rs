@@ -270,7 +270,7 @@ async fn signing_requires_two_shares_from_the_same_split() {
     };
     let text = failed.to_string();
     assert!(
-        text.contains("share is of another split") && text.contains("no share"),
+        text.contains("share is from a different split") && text.contains("no share"),
         "{text}"
     );
 }

@@ -32,12 +32,13 @@ fn by_bakers() -> Vec<Row> {
         row(
             true,
             "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb went to \
-             your other baker; nothing to do",
+             your other baker; no action is needed",
         ),
         row(
             false,
             "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is too \
-             late: your other baker is further; if this repeats, check this baker's octez-node",
+             late: your other baker is already at a later round or level; if this keeps happening, \
+             check this baker's octez-node",
         ),
     ]
 }
@@ -64,16 +65,16 @@ fn by_policy() -> Vec<Row> {
             401,
             "not_authenticated",
             "missing authentication signature field: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             accepts only requests signed by an authorized key; import one that `GET \
-             /authorized_keys` lists into the baker's wallet",
+             accepts only requests signed by an authorized key; the baker's wallet must contain \
+             one of the keys listed by `GET /authorized_keys`",
         ),
         (
             refused(Refusal::BadAuthentication),
             403,
             "bad_authentication",
-            "invalid authentication signature: not by an authorized key of \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb, or not for this message; add a key with \
-             `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "invalid authentication signature: this request was not signed by an authorized key of \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; to authorize the client's key, run `quorate key \
+             edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::NoAuthorizedKeys),
@@ -122,17 +123,17 @@ fn by_rules() -> Vec<Row> {
             refused(Refusal::ChainNotAllowed { chain: mainnet() }),
             403,
             "chain_not_allowed",
-            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; allow \
-             it, from a level above all that were signed there, with `quorate key edit \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; to \
+             allow it, choose a level above any that the key has signed on that chain and run \
+             `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::TooManyChains { limit: 4096 }),
             403,
             "too_many_chains",
-            "chain not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it has watermarks on \
-             4096 chains already, the maximum; list the chains that it needs with `quorate key \
-             edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
+            "chain not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it already has \
+             watermarks on the maximum of 4096 chains; list the chains that it needs with `quorate \
+             key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::KindNotAllowed { kind: Kind::Block }),
@@ -201,8 +202,9 @@ fn by_watermark() -> Vec<Row> {
             409,
             "below_first_level",
             "attestation level 10 below high watermark 12: key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb signs on NetXdQprcVkpaWU from level 12 on, since \
-             another signer may have signed below; wait for that level",
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb starts signing on NetXdQprcVkpaWU at level 12, \
+             because another signer may have signed earlier levels; wait until the chain reaches \
+             that level",
         ),
         (
             refused(Refusal::BelowWatermark {
@@ -212,8 +214,8 @@ fn by_watermark() -> Vec<Row> {
             409,
             "below_watermark",
             "attestation level 10 below high watermark 12 for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, \
-             or this baker is behind",
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; either another baker is \
+             using this key, or this baker is behind",
         ),
         (
             refused(Refusal::BelowWatermark {
@@ -223,8 +225,8 @@ fn by_watermark() -> Vec<Row> {
             409,
             "below_watermark",
             "attestation level 10 and round 0 not above high watermark (10,1) for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, \
-             or this baker is behind",
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; either another baker is \
+             using this key, or this baker is behind",
         ),
         (
             refused(Refusal::Overtaken {
@@ -244,8 +246,8 @@ fn by_watermark() -> Vec<Row> {
             409,
             "conflict",
             "attestation level 10 and round 0 already signed with different data for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; another baker uses this key, \
-             or this one restarted and built a new message",
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; either another baker is \
+             using this key, or this baker restarted and built a new message",
         ),
         (
             refused(Refusal::Closed {
@@ -255,7 +257,7 @@ fn by_watermark() -> Vec<Row> {
             "closed",
             "attestation level 10 and round 0 not above high watermark (10,0) for key \
              tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: this level and round are \
-             closed, another signer may have signed there; see `quorate key list`",
+             closed because another signer may have signed them; see `quorate key list`",
         ),
         (
             refused(Refusal::TooFarAhead {
@@ -266,22 +268,24 @@ fn by_watermark() -> Vec<Row> {
             409,
             "too_far_ahead",
             "attestation level 9000 too far above high watermark 10 for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: at most 1000 levels at a \
-             time; if the chain really is there, see `quorate watermarks raise --help`",
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: the watermark can advance by \
+             at most 1000 levels at a time; if the chain has really reached this level, see \
+             `quorate watermarks raise --help`",
         ),
         (
             refused(Refusal::SharedKey),
             403,
             "operation_not_allowed",
-            "not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only \
-             blocks, preattestations and attestations; sign operations with your manager key",
+            "not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a threshold key and signs \
+             only blocks, preattestations and attestations; sign operations with your manager key",
         ),
         (
             refused(Refusal::NotFromBaker),
             403,
             "bad_authentication",
-            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, \
-             and signs only for the keys that each node trusts; run `quorate key check`",
+            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a \
+             threshold key and accepts only the authorized keys that each node trusts locally; run \
+             `quorate key check`",
         ),
         (
             refused(Refusal::AboveHead {
@@ -290,9 +294,9 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "above_head",
-            "attestation level 900 is far above the head of NetXdQprcVkpaWU, 500, so key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb does not sign it; check your baker, and \
-             `octez_node` in node.toml",
+            "attestation level 900 is far above the head of NetXdQprcVkpaWU (level 500), so key \
+             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb will not sign it; check your baker and the \
+             `octez_node` setting in node.toml",
         ),
         (
             refused(Refusal::NeverGranted {
@@ -329,21 +333,21 @@ fn failures() -> Vec<Row> {
             Failed::NotLeader { leader: None }.into(),
             502,
             "not_leader",
-            "this node is not the leader and knows none; try again",
+            "this node is not the leader, and no leader is known; try again",
         ),
         (
             Failed::StatesDiffer { node: 3, entry: 9 }.into(),
             502,
             "states_differ",
-            "node 3 has another state than the leader at entry 9; start the other nodes, which \
-             show which one is right",
+            "node 3 and the leader have different states at log entry 9; start the remaining nodes \
+             so that a majority can determine which is correct",
         ),
         (
             Failed::TimedOut.into(),
             502,
             "timeout",
-            "timed out waiting for a majority, so it is unknown whether the message was signed; it \
-             is safe to send it again",
+            "timed out waiting for a quorum or the keystore; the message may have been signed, but \
+             it is safe to retry",
         ),
         (
             Failed::Stopped {
@@ -358,15 +362,15 @@ fn failures() -> Vec<Row> {
             cannot_sign("no secret key", false),
             500,
             "cannot_sign",
-            "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: no secret \
-             key; run `quorate key check`",
+            "node 3 is the leader but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: \
+             no secret key; run `quorate key check`",
         ),
         (
             cannot_sign("the token is gone", true),
             502,
             "cannot_sign",
-            "node 3 leads but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: the token \
-             is gone; try again",
+            "node 3 is the leader but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: \
+             the token is gone; try again",
         ),
         (
             Failed::Overloaded(AdmissionError {
@@ -395,8 +399,8 @@ fn failures() -> Vec<Row> {
             .into(),
             500,
             "internal_error",
-            "internal error in the sign path, so it is unknown whether the message was signed; it \
-             is safe to send it again",
+            "internal error in the sign path; the message may have been signed, but it is safe to \
+             retry",
         ),
     ]
 }
