@@ -8,7 +8,7 @@ use node::admin::KeyReports;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
-use rules::state::{Chains, KeyRole, Policy};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use status::BakerKey;
 use tezos::{OperationName, PublicKey};
 use tokio::time::sleep;
@@ -171,13 +171,17 @@ impl<'a> PendingEnrollment<'a> {
         self.baker
             .keys
             .sort_by_key(|key| key.role != KeyRole::Companion);
+        let mut commands = Vec::new();
         for key in &self.baker.keys {
             let public_key = KeyRef::Hash(key.hash).find(&reports)?;
             let enrollment =
                 keys_file::enrollment(public_key, chains.clone(), self.policy(key, &reports));
-            clearance
-                .propose(&node, OperatorCommand::Enroll(Box::new(enrollment)))
-                .await?;
+            commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
+        }
+
+        keys_file::warnings::note_if_irreversible(&reports, &commands);
+        for command in commands {
+            clearance.propose(&node, command).await?;
         }
 
         keys::show_first_level(self.machine, &self.octez_node, &hashes).await
@@ -204,6 +208,10 @@ impl<'a> PendingEnrollment<'a> {
             .find(|predecessor| predecessor.role == key.role)
         {
             policy.kinds = Some(predecessor.kinds.clone());
+            // `deterministic` isn't inherited, because it is safe only for some keystores.
+            if predecessor.signatures == SignatureMode::Recorded && !reports.is_shared(key.hash) {
+                policy.signatures = Some(SignatureMode::Recorded);
+            }
             if can_sign_operations {
                 policy.operations = Some(predecessor.operations.clone());
                 policy.ballots = Some(predecessor.ballots.clone());

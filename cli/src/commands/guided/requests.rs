@@ -61,10 +61,7 @@ pub(super) async fn authorized(
         if may_ask && keys.is_empty() && policies.peek().is_none() {
             keys.extend(ask(baker).await?);
         }
-        match predecessors
-            .iter()
-            .find(|policy| !policy.authorized_keys.is_empty())
-        {
+        match predecessors.first() {
             // The cluster's other keys may belong to other bakers.
             Some(predecessor) => keys.extend_from_slice(&predecessor.authorized_keys),
             None => keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys)),

@@ -6,7 +6,10 @@ use std::path::PathBuf;
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
+use node::keys::password::{Password, read_passwords};
+use raft_store::disk;
 use rules::state::KeyRole;
+use serde_json::json;
 use status::BakerKey;
 use status::words::and;
 use tezos::{Curve, OperationName, PublicKey, PublicKeyHash, SecretKey};
@@ -19,13 +22,22 @@ use crate::commands::args::{item, key_hash};
 use crate::commands::key::secret_input::SecretInput;
 use crate::local::machine::Machine;
 use crate::local::output::{self, note};
-use crate::local::prompt;
+use crate::local::{prompt, user};
+
+/// The new keys, in the order in which they are registered.
+const ROLES: [(&str, KeyRole); 2] = [
+    ("companion", KeyRole::Companion),
+    ("consensus", KeyRole::Consensus),
+];
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Rotate {
     /// Octez wallet, or its `secret_keys` file, with new keys named `consensus`, `companion` or both
     #[arg(value_name = "DIR", value_parser = crate::path_argument::parser())]
     wallet: PathBuf,
+    /// Generate both keys, and save an encrypted copy in DIR, which must not contain keys yet
+    #[arg(long)]
+    generate: bool,
     /// Address of your baker. Default: the one in node.toml
     #[arg(long, value_name = "tz...", value_parser = key_hash)]
     baker: Option<PublicKeyHash>,
@@ -50,6 +62,17 @@ struct NewKey {
     secret: SecretKey,
 }
 
+impl NewKey {
+    fn new(name: &'static str, role: KeyRole, secret: SecretKey) -> Self {
+        let key = BakerKey {
+            hash: secret.public_key().hash(),
+            role,
+            pending: None,
+        };
+        Self { name, key, secret }
+    }
+}
+
 impl Rotate {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         keys::require_cluster(machine).await?;
@@ -57,7 +80,11 @@ impl Rotate {
         let baker = Baker::ask(&chain, self.baker.or(machine.config()?.baker), None).await?;
         let manager = baker.address;
 
-        let new = self.read_keys()?;
+        let new = if self.generate {
+            generate_keys()?
+        } else {
+            self.read_keys()?
+        };
         let reports = machine.node()?.keys().await?;
         if let Some(what) = objection(&new, &baker, &reports) {
             return Err(ExitError::new(
@@ -90,6 +117,9 @@ impl Rotate {
             );
             prompt::require(&question, self.yes, "nothing was changed.").await?;
 
+            if self.generate {
+                self.save_keys(&new)?;
+            }
             unenrolled
                 .iter()
                 .try_for_each(|new| secrets::store_key(machine, &new.secret))?;
@@ -103,13 +133,61 @@ impl Rotate {
             .map_err(|error| {
                 ExitError::new(
                     error.exit,
-                    format!("{error}\nThen run this command again to see the next steps."),
+                    format!("{error}\nThen run this command again, without `--generate`, to see the next steps."),
                 )
             })?;
         show_next_steps(machine, manager, &new, &reports).await
     }
 
-    /// Returns the companion key first, which is the order in which the keys are registered.
+    /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
+    fn save_keys(&self, keys: &[NewKey]) -> Result<(), ExitError> {
+        let path = self.wallet.join("secret_keys");
+        user::check_links(&path)?;
+        if disk::exists(&path).map_err(ExitError::io)? {
+            let what = format!(
+                "{} already exists. To use its keys, omit `--generate`. Otherwise, choose another directory",
+                path.display()
+            );
+            return Err(ExitError::new(Exit::Config, what));
+        }
+
+        let password = self.new_password()?;
+        let mut entries = Vec::new();
+        for NewKey { name, secret, .. } in keys {
+            let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+            entries.push(json!({ "name": name, "value": encrypted.to_string() }));
+        }
+
+        disk::create_dir(&self.wallet).map_err(ExitError::io)?;
+        let text = format!("{:#}\n", json!(entries));
+        disk::write_atomically(&path, &[text.as_bytes()]).map_err(ExitError::io)?;
+        note(&format!(
+            "Saved the new keys in {}. Keep that file offline, and don't lose its password.",
+            path.display()
+        ));
+        Ok(())
+    }
+
+    fn new_password(&self) -> Result<Password, ExitError> {
+        if let Some(path) = &self.password_file {
+            let first = read_passwords(path, &user::open(path)?)?.into_iter().next();
+            return first
+                .ok_or_else(|| ExitError::new(Exit::Password, "the password file is empty"));
+        }
+        if prompt::is_script() {
+            return Err(prompt::missing("--password-file FILE"));
+        }
+
+        let password = output::password("Choose a password for the new keys: ")?;
+        if output::password("Repeat it: ")?.as_bytes() != password.as_bytes() {
+            return Err(ExitError::new(
+                Exit::Password,
+                "the passwords differ; nothing was changed",
+            ));
+        }
+        Password::first_line(password.as_bytes(), "the password")
+    }
+
     fn read_keys(&self) -> Result<Vec<NewKey>, ExitError> {
         let path = if self.wallet.is_dir() {
             self.wallet.join("secret_keys")
@@ -119,20 +197,9 @@ impl Rotate {
         let text = input::file(&path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)?;
 
         let mut keys = Vec::new();
-        for (name, role) in [
-            ("companion", KeyRole::Companion),
-            ("consensus", KeyRole::Consensus),
-        ] {
+        for (name, role) in ROLES {
             if let Some(secret) = SecretInput::named(&text, name, self.password_file.as_deref())? {
-                keys.push(NewKey {
-                    name,
-                    key: BakerKey {
-                        hash: secret.public_key().hash(),
-                        role,
-                        pending: None,
-                    },
-                    secret,
-                });
+                keys.push(NewKey::new(name, role, secret));
             }
         }
         if keys.is_empty() {
@@ -144,6 +211,14 @@ impl Rotate {
         }
         Ok(keys)
     }
+}
+
+fn generate_keys() -> Result<Vec<NewKey>, ExitError> {
+    let generate = |(name, role)| {
+        let secret = SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?;
+        Ok(NewKey::new(name, role, secret))
+    };
+    ROLES.into_iter().map(generate).collect()
 }
 
 /// Returns the reason why these keys can't succeed the baker's current ones, if there is one.
