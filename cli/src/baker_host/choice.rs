@@ -24,6 +24,8 @@ pub(crate) struct Candidate {
     pub(crate) listen: SocketAddr,
     /// Whether its cluster can still sign, on nodes other than the new cluster's.
     pub(crate) is_running: bool,
+    /// Whether its cluster is down, and its wallets are gone or point elsewhere.
+    pub(crate) is_unused: bool,
 }
 
 #[derive(Debug, Eq, PartialEq)]
@@ -66,6 +68,7 @@ enum Kinship {
     SameMachines,
     SameKeys,
     NothingKnown,
+    Unused,
 }
 
 impl Candidate {
@@ -83,8 +86,11 @@ impl Candidate {
         if !old.addresses.is_disjoint(&new.addresses) {
             return Some(Kinship::SameMachines);
         }
-        if listen.is_some() || old.has_other_chains(new) || old.has_other_keys(new) {
+        if listen.is_some() {
             return None;
+        }
+        if old.has_other_chains(new) || old.has_other_keys(new) {
+            return self.is_unused.then_some(Kinship::Unused);
         }
         Some(if old.keys.is_empty() {
             Kinship::NothingKnown
@@ -206,6 +212,7 @@ mod tests {
                     cluster: cluster("a", &[1, 2, 3], KEY, MAINNET),
                     listen: listen(6732),
                     is_running,
+                    is_unused: false,
                 };
                 choose(&[old], &new, port.map(listen))
             });

@@ -237,23 +237,23 @@ impl<'a> Client<'a> {
 
     /// Returns whether its octez-node is on a chain for which the cluster has none of its keys.
     pub(crate) async fn has_other_chain(&self, roster: &Roster) -> bool {
-        let Some(chain) = self.chain().await else {
-            return false;
-        };
-        let is_elsewhere = |key: &RosterKey| {
-            key.chains
-                .as_ref()
-                .is_some_and(|chains| !chains.contains(&chain))
-        };
-        !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
+        self.chain()
+            .await
+            .is_some_and(|chain| is_other_chain(chain, roster))
     }
 
-    pub(super) async fn find_needed_keys(&mut self, roster: &Roster) {
+    /// `in_use` are the keys in the wallets of this host's bakers.
+    pub(super) async fn find_needed_keys(
+        &mut self,
+        roster: &Roster,
+        in_use: &BTreeSet<PublicKeyHash>,
+    ) {
+        let chain = self.chain().await;
         let own_keys = Vec::from_iter(roster.keys.iter().filter(|key| self.signs(key.key)));
         let mut delegates = merge(roster.keys.iter().filter_map(|key| key.delegate.as_ref()));
 
         // The cluster can take minutes to notice a registration, so prefer the baker's own octez-node.
-        if self.chain().await.is_some()
+        if chain.is_some()
             && let Ok(octez_node) = self.endpoint.parse::<OctezNode>()
         {
             let addresses = own_keys
@@ -270,6 +270,8 @@ impl<'a> Client<'a> {
             }
         }
 
+        let bakes_on_chain =
+            self.is_in_use() && chain.is_some_and(|chain| !is_other_chain(chain, roster));
         delegates.retain(|address, keys| {
             let is_former_key = |key: &&RosterKey| {
                 key.key != *address
@@ -278,10 +280,11 @@ impl<'a> Client<'a> {
                         .as_ref()
                         .is_some_and(|delegate| delegate.address == *address)
             };
-            // A wallet with only the manager key and no baker is just used for voting.
+            // The manager key alone says little, because it may be there for voting or for another network.
+            let has_other_baker = keys.iter().any(|key| in_use.contains(&key.hash));
             keys.iter().any(|key| self.signs(key.hash))
                 || own_keys.iter().any(is_former_key)
-                || self.signs(*address) && self.is_in_use()
+                || self.signs(*address) && bakes_on_chain && !has_other_baker
         });
         self.needed = delegates.into_values().flatten().collect();
         self.needed
@@ -363,6 +366,15 @@ impl<'a> Client<'a> {
         let known = self.aliases.iter().find(|alias| alias.key == key);
         known.map_or_else(|| format!("quorate-{key}"), |alias| alias.name.clone())
     }
+}
+
+fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {
+    let is_elsewhere = |key: &RosterKey| {
+        key.chains
+            .as_ref()
+            .is_some_and(|chains| !chains.contains(&chain))
+    };
+    !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
 }
 
 /// Returns the keys of each delegate. The cluster refreshes each key's report separately, so some can be outdated.

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
 use raft_store::disk;
+use tezos::printed::shell;
 
 use super::choice::Profile;
 use super::frontend::Frontend;
@@ -85,6 +86,28 @@ impl Slot {
 
     pub(crate) fn unit_name(&self) -> String {
         format!("quorate-haproxy{}.service", self.suffix())
+    }
+
+    pub(crate) fn has_our_config(&self) -> bool {
+        fs::read_to_string(self.haproxy_file("cfg"))
+            .ok()
+            .and_then(HaproxyConfig::recognize)
+            .is_some()
+    }
+
+    /// Explains how to make this host forget the slot's cluster.
+    pub(crate) fn how_to_disconnect(&self, machine: &Machine) -> String {
+        let mut command = format!(
+            "rm -f {} {}",
+            shell(self.haproxy_file("cfg")),
+            shell(self.record_file())
+        );
+        if services::uses_systemd(machine) {
+            command = format!("{command} && systemctl disable --now {}", self.unit_name());
+        } else if let Some(daemon) = services::haproxy_daemon(self) {
+            command = format!("{command} && kill {}", daemon.0);
+        }
+        format!("If you have retired that cluster, disconnect it with `{command}`.")
     }
 
     fn suffix(&self) -> String {
@@ -235,7 +258,12 @@ impl WriteLock {
                 .recursive(true)
                 .mode(0o755)
                 .create(directory(machine))?;
-            let file = File::options().append(true).create(true).open(&path)?;
+            // Anyone who can open the file can hold the lock.
+            let file = File::options()
+                .append(true)
+                .create(true)
+                .mode(0o600)
+                .open(&path)?;
             file.lock()?;
             Ok(file)
         };

@@ -4,7 +4,7 @@
 //! and files can explain why that evidence is missing, but they never replace it.
 
 /// Older signatures prove nothing. Even the smallest baker has attestation rights several times in this period.
-const AGE_S_MAX: u64 = 600;
+pub(crate) const AGE_S_MAX: u64 = 600;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BakerState {
@@ -19,7 +19,7 @@ pub(crate) enum BakerState {
     },
 }
 
-/// What the cluster has signed with the baker's keys.
+/// What the cluster has signed with one of the baker's keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Signatures {
     ForThisHost {
@@ -27,24 +27,47 @@ pub(crate) enum Signatures {
     },
     /// It is signing, but its nodes are too old to report for whom.
     ForSomeHost,
-    /// None of the keys is active on the chain yet.
-    NotDue,
+    /// It is signing, but no node remembers doing so for this host. Nodes forget that when they restart.
+    Elsewhere,
+    /// The key used to attest, but has stopped.
+    Lapsed,
+    /// The key has never attested, so it may have no rights yet. The cluster itself reports missed attestations.
     None,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// If a baker's keys have different verdicts, the first one in this order applies.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Verdict {
-    Connected { age_s: u64 },
     Stopped,
-    CutOff,
     NeedsRestart,
+    Connected { age_s: u64 },
+    CutOff,
     Unverifiable,
-    WaitingForActivation,
+    BakesElsewhere,
     WaitingForBaker,
     WaitingForRequest,
+    Overdue,
+    WaitingForActivation,
 }
 
-pub(crate) fn judge(baker: BakerState, signatures: Signatures) -> Verdict {
+/// `keys` has an entry for each of the baker's active consensus keys.
+pub(crate) fn judge(baker: BakerState, keys: &[Signatures]) -> Verdict {
+    let verdicts = keys.iter().map(|signatures| judge_key(baker, *signatures));
+    if let Some(verdict) = verdicts.min() {
+        return verdict;
+    }
+
+    let verdict = judge_key(baker, Signatures::None);
+    if matches!(
+        verdict,
+        Verdict::WaitingForBaker | Verdict::WaitingForRequest
+    ) {
+        return Verdict::WaitingForActivation;
+    }
+    verdict
+}
+
+fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
     let age_s_max = match baker {
         BakerState::Stopped => return Verdict::Stopped,
         // An earlier process may have used a different wallet.
@@ -62,7 +85,7 @@ pub(crate) fn judge(baker: BakerState, signatures: Signatures) -> Verdict {
                 is_cut_off: true, ..
             },
         ) => Verdict::CutOff,
-        (Signatures::ForSomeHost, _) => Verdict::Unverifiable,
+
         (
             _,
             BakerState::Running {
@@ -70,8 +93,12 @@ pub(crate) fn judge(baker: BakerState, signatures: Signatures) -> Verdict {
                 ..
             },
         ) => Verdict::NeedsRestart,
-        (Signatures::NotDue, _) => Verdict::WaitingForActivation,
+        (Signatures::ForSomeHost, _) => Verdict::Unverifiable,
+        (Signatures::Elsewhere, BakerState::NotFound) => Verdict::BakesElsewhere,
         (_, BakerState::NotFound) => Verdict::WaitingForBaker,
+        (Signatures::Lapsed, BakerState::Running { age_s, .. }) if age_s > AGE_S_MAX => {
+            Verdict::Overdue
+        }
         _ => Verdict::WaitingForRequest,
     }
 }
@@ -129,8 +156,33 @@ mod tests {
             ),
             (
                 running(60, false, false),
-                Signatures::NotDue,
-                Verdict::WaitingForActivation,
+                Signatures::Lapsed,
+                Verdict::WaitingForRequest,
+            ),
+            (
+                running(601, false, false),
+                Signatures::Lapsed,
+                Verdict::Overdue,
+            ),
+            (
+                running(9000, false, false),
+                Signatures::None,
+                Verdict::WaitingForRequest,
+            ),
+            (
+                running(9000, false, false),
+                Signatures::Elsewhere,
+                Verdict::WaitingForRequest,
+            ),
+            (
+                running(60, true, false),
+                Signatures::ForSomeHost,
+                Verdict::NeedsRestart,
+            ),
+            (
+                BakerState::NotFound,
+                Signatures::Elsewhere,
+                Verdict::BakesElsewhere,
             ),
             (
                 BakerState::NotFound,
@@ -139,10 +191,24 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                judge(baker, signatures),
+                judge(baker, &[signatures]),
                 expected,
                 "{baker:?} {signatures:?}"
             );
         }
+
+        assert_eq!(
+            judge(running(60, false, false), &[]),
+            Verdict::WaitingForActivation
+        );
+        let one_of_two = [signed(5), Signatures::None];
+        assert_eq!(
+            judge(running(60, true, false), &one_of_two),
+            Verdict::NeedsRestart
+        );
+        assert_eq!(
+            judge(running(60, false, false), &one_of_two),
+            Verdict::Connected { age_s: 5 }
+        );
     }
 }

@@ -41,6 +41,23 @@ impl Frontend {
         }
     }
 
+    /// Lets `--listen` choose the external URL among the addresses that a wildcard covers.
+    pub(crate) fn preferring(mut self, address: Option<SocketAddr>) -> Self {
+        self.binds.splice(..0, address);
+        self
+    }
+
+    /// Returns whether a container with its own network can't reach the load balancer with this wallet entry.
+    pub(crate) fn is_host_only(&self, alias: &Alias) -> bool {
+        let is_loopback = |url: &str| {
+            ["//127.", "//[::1]:", "//localhost:", "//0.0.0.0:"]
+                .iter()
+                .any(|host| url.contains(host))
+        };
+        self.binds.iter().all(|bind| bind.ip().is_loopback())
+            || matches!(&alias.signs, Signs::At(url) if is_loopback(url))
+    }
+
     /// Returns a URL that also works in a container with its own network.
     pub(crate) fn external_url(&self) -> Option<String> {
         let mut address = *self.binds.iter().find(|bind| !bind.ip().is_loopback())?;

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use node::facts::{Roster, Server};
+use node::facts::Roster;
 use node::ops::load_balancers;
 
 use super::record::Node;
@@ -87,22 +87,30 @@ impl HaproxyConfig {
         if self.servers() == nodes {
             return self.clone();
         }
-        let server = |Node {
-                          name,
-                          signer,
-                          ops_port,
-                          fingerprint,
-                      }| Server {
-            name,
-            signer,
-            ops_port,
-            fingerprint,
-            answers: true,
-        };
-        Self(load_balancers::with_servers(
-            &self.0,
-            &Vec::from_iter(nodes.iter().cloned().map(server)),
-        ))
+        let lines = nodes.iter().map(|node| self.server_line(node)).collect();
+        Self(load_balancers::with_server_lines(&self.0, lines))
+    }
+
+    /// Returns a node's line, keeping any options that the operator has added to it.
+    fn server_line(&self, node: &Node) -> String {
+        let port = node.ops_port.to_string();
+        let mut options = vec!["check", "port", &port];
+        for setting in self.settings() {
+            if setting.section == "backend quorate"
+                && let ["server", name, _, old @ ..] = setting.words.as_slice()
+                && **name == *node.name
+                && let Some(index) = old.iter().position(|word| *word == "port")
+                && let (before, [_, _, after @ ..]) = old.split_at(index)
+            {
+                options = [before, &["port", &port], after].concat();
+            }
+        }
+        format!(
+            "    server {} {} {}\n",
+            node.name,
+            node.signer,
+            options.join(" ")
+        )
     }
 
     fn bind_lines(&self) -> Vec<(usize, &str)> {
@@ -192,6 +200,20 @@ mod tests {
         assert_eq!(
             edited("*:1").with_listen("10.0.0.9:2".parse().unwrap()).0,
             edited("10.0.0.9:2").0
+        );
+    }
+
+    #[test]
+    fn a_moved_node_keeps_its_options() {
+        let config = edited("*:1");
+        let mut servers = config.servers();
+        servers[0].signer = "10.0.0.9:6732".parse().unwrap();
+        servers[0].ops_port = 9;
+        assert!(
+            config
+                .with_servers(&servers)
+                .0
+                .contains("server n1 10.0.0.9:6732 backup check port 9\n")
         );
     }
 

@@ -4,35 +4,46 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use node::exit::ExitError;
-use node::facts::{HostReport, Roster, SignedMembership};
+use node::facts::{HostReport, Roster, Server, SignedMembership};
 use node::input::foreign;
 use node::peers::resolver::Resolver;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::record::{Node, Record};
-use super::trust::{NodeList, Response, Responses};
+use super::trust::{self, NodeList, Response, Responses};
 use crate::local::http::get;
 
 /// How long a node may take to respond, not counting DNS.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Asks a node for its cluster. The error is `None` if the node doesn't respond at all.
-pub(crate) async fn roster(ops: &str) -> Result<Roster, Option<&'static str>> {
+/// How long we wait for another response once a majority agrees.
+const GRACE: Duration = Duration::from_secs(1);
+
+pub(crate) enum RosterError {
+    Unreachable,
+    /// Continues a sentence that starts with the node's address.
+    Unusable(&'static str),
+}
+
+/// Asks a node for its cluster.
+pub(crate) async fn roster(ops: &str) -> Result<Roster, RosterError> {
     let got = get(&format!("http://{ops}/nodes"), None)
         .await
-        .map_err(|_unreachable| None)?;
+        .map_err(|_error| RosterError::Unreachable)?;
     match foreign::<Roster>(got.body.as_bytes()) {
-        Ok(roster) if roster.nodes.is_empty() => {
-            Err(Some("is in no cluster yet. Finish `quorate setup` there"))
-        }
-        Ok(roster) if roster.https => Err(Some(
+        Ok(roster) if roster.nodes.is_empty() => Err(RosterError::Unusable(
+            "is in no cluster yet. Finish `quorate setup` there",
+        )),
+        Ok(roster) if roster.https => Err(RosterError::Unusable(
             "takes requests over HTTPS. Connect your baker as by-hand.md says",
         )),
         Ok(roster) => Ok(roster),
-        Err(_) => Err(Some(
+        Err(_) => Err(RosterError::Unusable(
             "is no node of this version of Quorate. Copy the line again, or install this version there",
         )),
     }
@@ -48,7 +59,10 @@ pub(crate) async fn best_roster(record: &Record) -> Option<Roster> {
             .map(async |node| roster(&node.ops()).await.ok()),
     )
     .await;
-    let rosters = Vec::from_iter(responses.into_iter().flatten());
+    let mut rosters = Vec::from_iter(responses.into_iter().flatten());
+    if let Some(ours) = &record.cluster_id {
+        rosters.retain(|roster| roster.cluster_id.as_ref().is_none_or(|id| id == ours));
+    }
 
     let addresses =
         |roster: &Roster| BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()));
@@ -65,6 +79,54 @@ pub(crate) async fn best_roster(record: &Record) -> Option<Roster> {
         )
     };
     rosters.iter().max_by_key(credibility).cloned()
+}
+
+/// Like [`best_roster`], but once identity keys are pinned, the nodes change only if a majority has signed for that.
+pub(crate) async fn trusted_roster(record: &Record) -> Option<Roster> {
+    let mut roster = best_roster(record).await?;
+    if record.cluster_id.is_some() {
+        let signed = majority_list(record).await;
+        set_nodes(
+            &mut roster,
+            signed.as_ref().map_or(&record.nodes, |list| &list.nodes),
+        );
+        roster.cluster_id.clone_from(&record.cluster_id);
+    }
+    Some(roster)
+}
+
+/// Returns the list that a majority of the trusted nodes sign, if there is one.
+pub(crate) async fn majority_list(record: &Record) -> Option<NodeList> {
+    trust::decide(record, &signed_lists(record).await.ok()?).ok()
+}
+
+/// Replaces a roster's unauthenticated nodes, keeping their order.
+pub(crate) fn set_nodes(roster: &mut Roster, nodes: &BTreeSet<Node>) {
+    let reported = std::mem::take(&mut roster.nodes);
+    for Node {
+        name,
+        signer,
+        ops_port,
+        fingerprint,
+    } in nodes.iter().cloned()
+    {
+        let answers = reported
+            .iter()
+            .any(|node| node.name == name && node.answers);
+        roster.nodes.push(Server {
+            name,
+            signer,
+            ops_port,
+            answers,
+            fingerprint,
+        });
+    }
+    roster.nodes.sort_by_key(|node| {
+        reported
+            .iter()
+            .take_while(|other| other.name != node.name)
+            .count()
+    });
 }
 
 pub(crate) fn has_quorum(roster: &Roster) -> bool {
@@ -105,14 +167,41 @@ pub(crate) async fn signed_lists(record: &Record) -> Result<Responses, ExitError
     };
 
     let mut responses = Responses::default();
-    responses
-        .0
-        .extend(join_all(record.nodes.iter().map(|node| ask(node.ops()))).await);
+    let mut pending = FuturesUnordered::new();
+    for node in &record.nodes {
+        responses.0.insert(node.ops(), Response::Unreachable);
+        pending.push(ask(node.ops()));
+    }
+
+    // Waiting for a dead node could make us miss the next membership change.
+    let mut patience = Duration::MAX;
+    while let Ok(Some((ops, response))) = timeout(patience, pending.next()).await {
+        responses.0.insert(ops, response);
+        if record.cluster_id.is_some() && trust::decide(record, &responses).is_ok() {
+            patience = GRACE;
+        }
+    }
+
     let leads = responses.leads(record);
     responses
         .0
         .extend(join_all(leads.into_iter().map(ask)).await);
     Ok(responses)
+}
+
+/// Returns after `limit`, or as soon as a node reports that the voters differ from the recorded ones.
+pub(crate) async fn wait_for_change(record: &Record, limit: Duration) {
+    let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
+    let voters = Vec::from_iter(pinned.map(|key| key.to_string())).join(",");
+    let watch = async |node: &Node| {
+        let url = format!("http://{}/membership/changes?voters={voters}", node.ops());
+        if !get(&url, None).await.is_ok_and(|got| got.status == 200) {
+            sleep(limit).await;
+        }
+    };
+
+    let mut watches = FuturesUnordered::from_iter(record.nodes.iter().map(watch));
+    timeout(limit, watches.next()).await.ok();
 }
 
 async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
@@ -185,8 +274,17 @@ pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
 
 /// Returns the `server` entry for a node, given the `current` entries.
 ///
-/// We resolve names ourselves, because HAProxy's resolver ignores `/etc/hosts` and search domains.
+/// A name stays if HAProxy can resolve it, so that it follows DNS even without us. We resolve the others, because
+/// HAProxy ignores `/etc/hosts` and search domains.
 pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
+    let mut server = resolved_server(node, current).await;
+    if is_in_dns(node, &server).await {
+        server.signer = node.signer.clone();
+    }
+    server
+}
+
+async fn resolved_server(node: &Node, current: &[Node]) -> Node {
     let entry = |signer| Node {
         signer,
         fingerprint: None,
@@ -214,7 +312,7 @@ pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
 }
 
 /// Returns whether a plain DNS query, such as HAProxy's, resolves a node's name to the address of its `server` entry.
-pub(crate) async fn is_in_dns(node: &Node, server: &Node) -> bool {
+async fn is_in_dns(node: &Node, server: &Node) -> bool {
     // The trailing dot turns off search domains, and keeps entries in `/etc/hosts` from matching.
     let absolute = format!(
         "{}.:{}",

@@ -1,5 +1,6 @@
 //! Runs HAProxy and the follower, as systemd units where possible.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -57,6 +58,12 @@ pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitE
     start_daemon(slot)
 }
 
+/// Finds a load balancer that was started without systemd.
+pub(crate) fn haproxy_daemon(slot: &Slot) -> Option<Process> {
+    let pid_file = slot.haproxy_file("pid");
+    Process::from_pid_file(&pid_file, &pid_file.to_string_lossy())
+}
+
 fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
     let config = slot.haproxy_file("cfg");
     let pid_file = slot.haproxy_file("pid");
@@ -69,7 +76,7 @@ fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
         .arg("-p")
         .arg(&pid_file);
 
-    if let Some(running) = Process::from_pid_file(&pid_file, &pid_file.to_string_lossy()) {
+    if let Some(running) = haproxy_daemon(slot) {
         // A master process hands its listening sockets to the new worker, so that no connection is lost.
         if running.words().iter().any(|word| word == "-W")
             && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
@@ -102,12 +109,26 @@ pub(crate) fn start_follower() -> Result<(), ExitError> {
     }
 
     let program = std::env::current_exe().map_err(ExitError::io)?;
+    if !program.ancestors().all(is_protected) {
+        return Err(ExitError::failed(format!(
+            "{FOLLOWER_UNIT} was not installed, because it would run {} as root, and other users can write to that path.\n\
+             Install the package, or copy the program to /usr/local/bin, and run `quorate connect` again.",
+            program.display()
+        )));
+    }
+
     let template = include_str!("../../../deploy/quorate-follow.service");
     write(
         &path,
         &template.replace("/usr/bin/quorate", &program.to_string_lossy()),
     )?;
     enable(FOLLOWER_UNIT, "restart")
+}
+
+/// Rejecting world-writable directories also rules out those that a reboot empties, such as `/tmp`.
+fn is_protected(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o002 == 0)
 }
 
 /// Lets other commands find this process with [`is_follower_running`].

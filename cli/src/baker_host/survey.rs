@@ -105,11 +105,18 @@ impl Survey {
 
 /// Fills in [`Client::needed`] for the wallets that a baker may use.
 pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster) {
+    let mut in_use = BTreeSet::from_iter(roster.keys.iter().map(|key| key.key));
+    in_use.retain(|key| {
+        clients
+            .iter()
+            .any(|client| client.has_baker() && client.signs(*key))
+    });
+
     let has_baker = clients.iter().any(Client::has_baker);
     let baking = clients
         .iter_mut()
         .filter(|client| client.has_baker() || !has_baker);
-    join_all(baking.map(|client| client.find_needed_keys(roster))).await;
+    join_all(baking.map(|client| client.find_needed_keys(roster, &in_use))).await;
 }
 
 pub(super) fn uses(program: &Program, wallet: &Path) -> bool {

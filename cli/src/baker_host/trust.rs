@@ -1,6 +1,7 @@
 //! Decides whether the load balancer may switch to a new node list without the operator.
 //!
-//! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed exactly that list.
+//! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed it. A trusted
+//! node keeps its address until it has responded at the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,16 +36,17 @@ pub(crate) enum Refusal {
     OldVersion,
     /// Contains the reason why each missing signature is missing.
     NoMajority(Vec<String>),
-    /// A node responds at the address that we have, but not at the listed one. This happens behind NAT.
-    WouldLose(Node),
 }
 
 pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList, Refusal> {
-    let mut signers: BTreeMap<&NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
+    let mut signers: BTreeMap<NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
     let mut reasons = Vec::new();
     for node in &record.nodes {
         match responses.vote_of(node, record) {
-            Ok((signer, list)) => drop(signers.entry(list).or_default().insert(signer)),
+            Ok((signer, list)) => {
+                let list = responses.without_unproven_moves(list, record);
+                signers.entry(list).or_default().insert(signer);
+            }
             Err(reason) => reasons.push(format!("{} {reason}", node.name)),
         }
     }
@@ -66,20 +68,32 @@ pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList,
         return Err(Refusal::NoMajority(reasons));
     };
 
-    for node in &list.nodes {
-        let responds_at = |place: &Node| {
-            responses
-                .signed_at(place)
-                .is_some_and(|(key, _)| Some(key) == node.fingerprint)
-        };
-        if record.nodes.iter().any(responds_at) && !responds_at(node) {
-            return Err(Refusal::WouldLose(node.clone()));
-        }
-    }
-    Ok((*list).clone())
+    Ok(list.clone())
 }
 
 impl Responses {
+    /// A listed address can be unusable, because the node is behind NAT, or because it is down and its peers have guessed
+    /// its ports. That must neither cost us the node nor block other changes.
+    fn without_unproven_moves(&self, list: &NodeList, record: &Record) -> NodeList {
+        let key_at = |node: &Node| self.signed_at(node).map(|(key, _)| key);
+
+        let mut nodes = BTreeSet::new();
+        for mut node in list.nodes.iter().cloned() {
+            let is_same = |old: &&Node| old.fingerprint.or_else(|| key_at(old)) == node.fingerprint;
+            if key_at(&node) != node.fingerprint
+                && let Some(old) = record.nodes.iter().find(is_same)
+            {
+                node.signer = old.signer.clone();
+                node.ops_port = old.ops_port;
+            }
+            nodes.insert(node);
+        }
+        NodeList {
+            cluster_id: list.cluster_id.clone(),
+            nodes,
+        }
+    }
+
     /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is enough to try them.
     pub(super) fn leads(&self, record: &Record) -> BTreeSet<String> {
         let votes = Vec::from_iter(
@@ -163,13 +177,6 @@ impl fmt::Display for Refusal {
                     out,
                     "no node list is signed by a majority of the trusted nodes ({})",
                     and(reasons)
-                )
-            }
-            Self::WouldLose(node) => {
-                write!(
-                    out,
-                    "the cluster lists {} at {}, where this host can't reach it",
-                    node.name, node.signer
                 )
             }
         }
@@ -271,13 +278,26 @@ mod tests {
         assert!(signed(&[(9, 1)], &moved).leads(&record()).is_empty());
 
         assert_eq!(
-            decide(&record(), &signed(&[(1, 1), (2, 22)], &moved)),
+            decide(&record(), &signed(&[(1, 1), (2, 22), (3, 33)], &moved)),
             Ok(moved.clone())
         );
         assert_eq!(
             decide(&record(), &signed(&[(1, 1), (2, 2)], &moved)),
-            Err(Refusal::WouldLose(node_at(2, 22)))
+            Ok(list(&[1, 2, 3]))
         );
+    }
+
+    #[test]
+    fn an_unusable_address_does_not_block_other_changes() {
+        let guessed = NodeList {
+            nodes: [node_at(1, 1), node_at(2, 2), node_at(3, 33), node_at(4, 4)].into(),
+            ..list(&[])
+        };
+        let mut responses = signed(&[(1, 1)], &guessed);
+        responses
+            .0
+            .extend(signed(&[(2, 2)], &list(&[1, 2, 3, 4])).0);
+        assert_eq!(decide(&record(), &responses), Ok(list(&[1, 2, 3, 4])));
     }
 
     #[test]

@@ -26,6 +26,10 @@ const LIKELY: [&str; 6] = [
     "*tezos*",
 ];
 
+/// Regular expressions for the lines of a script that start these programs.
+pub(super) const BAKER_LINE: &str = "run with local node|run remotely";
+pub(super) const SIGNER_LINE: &str = "launch .*signer|signatory.* serve|tezsign.* run";
+
 const CONTAINER_TOOLS: [&str; 2] = ["docker", "podman"];
 
 /// A baker or a signer that runs, or has a unit.
@@ -138,7 +142,15 @@ impl Program {
             return Some(program);
         }
         // A process from a terminal or a cron job can be in the unit of sshd or cron, which must keep running.
-        if !is_likely(&unit.name) && Self::of_unit(&unit).is_none() {
+        let line = if program.is_baker {
+            BAKER_LINE
+        } else {
+            SIGNER_LINE
+        };
+        if !is_likely(&unit.name)
+            && Self::of_unit(&unit).is_none()
+            && unit.locate_in_script(line).is_none()
+        {
             return Some(program);
         }
         Some(program.in_unit(unit))
@@ -176,7 +188,7 @@ impl Program {
         Some(program)
     }
 
-    fn of_unit(unit: &Unit) -> Option<Self> {
+    pub(super) fn of_unit(unit: &Unit) -> Option<Self> {
         let shown = unit.show("ExecStart,User,Environment,EnvironmentFiles");
         let user = match (
             unit.user(),
@@ -395,7 +407,7 @@ impl Program {
 }
 
 /// Returns the stopped units that might start a baker in a way that we can't read, such as through a script.
-pub(crate) fn unidentified_units(programs: &[Program]) -> Vec<String> {
+pub(crate) fn unidentified_units(programs: &[Program]) -> BTreeSet<Unit> {
     let is_other_daemon = |name: &str| {
         ["node", "accuser", "sign"]
             .iter()
@@ -409,7 +421,16 @@ pub(crate) fn unidentified_units(programs: &[Program]) -> Vec<String> {
             && unit.exists()
             && !unit.is_active()
     });
-    units.into_iter().map(|unit| unit.name).collect()
+    units
+}
+
+/// Returns whether a unit's command line or start script visibly runs a baker.
+pub(crate) fn starts_baker(unit: &Unit) -> bool {
+    let exec_start = unit.property("ExecStart");
+    BAKER_LINE
+        .split('|')
+        .any(|command| exec_start.contains(command))
+        || unit.locate_in_script(BAKER_LINE).is_some()
 }
 
 /// Returns whether only root and this user can change where a path leads. Its end may be missing.

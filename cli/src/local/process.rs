@@ -1,7 +1,7 @@
 //! Inspects the processes of this machine through `/proc`, including those in containers.
 
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -77,6 +77,13 @@ impl Process {
             .rev()
             .find(|line| line.ends_with(".service"))?;
         line.splitn(3, ':').nth(2).map(str::to_owned)
+    }
+
+    /// Returns whether its standard input is a pipe from the standard output of `writer`.
+    pub(super) fn reads_output_of(self, writer: Self) -> bool {
+        let input = self.path("fd/0");
+        fs::metadata(&input).is_ok_and(|input| input.file_type().is_fifo())
+            && inode(&input) == inode(&writer.path("fd/1"))
     }
 
     pub(super) fn working_dir(self) -> PathBuf {

@@ -9,7 +9,7 @@ use nix::unistd::Uid;
 use status::words::and;
 
 use super::line::Line;
-use super::octez::{Program, Service, file_name};
+use super::octez::{Program, SIGNER_LINE, Service, file_name, starts_baker};
 use super::process::Process;
 use super::systemd::Unit;
 
@@ -33,6 +33,9 @@ const LAUNCHERS: [&str; 12] = [
     "sh", "bash", "dash", "zsh", "su", "sudo", "runuser", "timeout", "flock", "tini", "docker",
     "podman",
 ];
+
+/// Matches the shell's `&` operator, but not `&&` or a redirection.
+const BACKGROUND_JOB: &str = "[^&>|]&([^&>]|$)";
 
 /// The properties that list the units that stop along with a unit.
 const STOPS_TOO: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo";
@@ -68,19 +71,26 @@ pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
         if program.is_baker {
             return Err(shared);
         }
-        let place = locate_signer(program, service);
+        let place = locate_signer(&service.unit);
         return Err(format!(
             "{shared} Remove the signer from {place}, and restart the unit."
         ));
     }
 
+    if !program.is_baker && !starts_only_signer(&service.unit) {
+        return Err(format!(
+            "{name} may start other programs too. Remove the signer from {}, and restart the unit.",
+            locate_signer(&service.unit)
+        ));
+    }
+
     let dependents = dependents(program, service);
     if dependents.is_empty() {
-        return Ok(service.handle.systemctl(if program.is_baker {
-            "stop"
+        return Ok(if program.is_baker {
+            unit_to_stop(service).systemctl("stop")
         } else {
-            "disable --now"
-        }));
+            service.handle.systemctl("disable --now")
+        });
     }
     if program.is_baker {
         return Err(format!(
@@ -94,6 +104,45 @@ pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
             .map(|dependent| how_to_unbind(dependent, &service.unit)),
     )
     .join("\n"))
+}
+
+/// Returns whether a baker's unit can be restarted even if others depend on it, because systemd restarts those too.
+pub(crate) fn can_restart(baker: &Program) -> bool {
+    // A wrapper stops and starts the inner unit separately, which leaves that unit's dependents off.
+    baker.service.as_ref().is_some_and(|service| {
+        service.unit == service.handle && other_programs(baker, service).is_empty()
+    })
+}
+
+/// Leaves a baker's wrapper running if stopping it would take other units down.
+fn unit_to_stop(service: &Service) -> &Unit {
+    let is_affected =
+        |unit: &Unit| *unit != service.unit && !unit.is_boot_target() && unit.is_active();
+    if service.handle.related(STOPS_TOO).iter().any(is_affected) {
+        &service.unit
+    } else {
+        &service.handle
+    }
+}
+
+/// A unit's current processes don't show this, because the operator may have just killed its baker.
+fn starts_only_signer(unit: &Unit) -> bool {
+    if starts_baker(unit) {
+        return false;
+    }
+    match Program::of_unit(unit) {
+        Some(program) => {
+            !program.is_baker
+                && !program
+                    .words
+                    .iter()
+                    .any(|word| word.ends_with('&') && !word.ends_with("&&"))
+        }
+        None => {
+            unit.locate_in_script(SIGNER_LINE).is_some()
+                && unit.locate_in_script(BACKGROUND_JOB).is_none()
+        }
+    }
 }
 
 /// Returns the stop command, or else the explanation, indented for a list.
@@ -139,6 +188,11 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
             process.service_group().as_ref() == Some(&group) && !process.words().is_empty()
         })
         .filter(|process| !is_launcher(process) && !program.is_same_as(*process))
+        .filter(|process| {
+            !program
+                .pid
+                .is_some_and(|pid| process.reads_output_of(Process(pid)))
+        })
         .filter_map(Process::name)
         .filter(|name| !PLUMBING.contains(&name.as_str()))
         .collect()
@@ -165,25 +219,12 @@ fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
     units
 }
 
-/// Names the line that starts a signer in a shared unit. The line itself isn't quoted, because it may contain a password.
-fn locate_signer(signer: &Program, service: &Service) -> String {
-    let exec_start = service.unit.property("ExecStart");
-    let paths = exec_start
-        .split([' ', '='])
-        .filter(|word| word.starts_with('/'));
-    for path in paths {
-        let pattern = "^[^#]*(launch .*signer|signatory.* serve|tezsign.* run)";
-        let found = Line::of(
-            signer.user,
-            ["grep", "-nIE", "-m1", "-D", "skip", pattern, path],
+/// Names the line that starts a signer in a shared unit.
+fn locate_signer(unit: &Unit) -> String {
+    unit.locate_in_script(SIGNER_LINE).unwrap_or_else(|| {
+        format!(
+            "what `ExecStart=` runs in {}",
+            unit.property("FragmentPath")
         )
-        .query();
-        if let Some((number, _)) = found.split_once(':') {
-            return format!("line {number} of {path}");
-        }
-    }
-    format!(
-        "what `ExecStart=` runs in {}",
-        service.unit.property("FragmentPath")
-    )
+    })
 }

@@ -148,6 +148,27 @@ impl Unit {
         (!Path::new("/var/lib/systemd/linger").join(&name).exists()).then_some(name)
     }
 
+    /// Searches the scripts that `ExecStart=` names for a regular expression, outside of comments, and says where it is.
+    /// The line itself isn't quoted, because it may contain a password.
+    pub(super) fn locate_in_script(&self, pattern: &str) -> Option<String> {
+        let reader = self.user().unwrap_or_else(Uid::effective);
+        let pattern = format!("^[^#]*({pattern})");
+        let exec_start = self.property("ExecStart");
+        let paths = exec_start
+            .split([' ', '='])
+            .filter(|word| word.starts_with('/'));
+
+        BTreeSet::from_iter(paths).into_iter().find_map(|path| {
+            let found = Line::of(
+                reader,
+                ["grep", "-nIE", "-m1", "-D", "skip", &pattern, path],
+            )
+            .query();
+            let (number, _) = found.split_once(':')?;
+            Some(format!("line {number} of {path}"))
+        })
+    }
+
     /// Says where this unit's files make it depend on `other`.
     pub(super) fn locate_dependency(&self, other: &Self) -> String {
         find_dependency(&self.systemctl("cat").query(), &other.name)

@@ -1,15 +1,26 @@
 //! The node list, signed with this node's identity key so that a baker host can follow it: `GET /membership`.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use raft_store::identity::{NodeKey, fingerprint_of};
 use ring::signature::{ED25519, ED25519_PUBLIC_KEY_LEN, Ed25519KeyPair, UnparsedPublicKey};
 use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::{Observer, Server};
 use crate::input::foreign;
 
 /// Separates these signatures from the key's TLS 1.3 signatures, whose input starts with 64 spaces.
 const DOMAIN: &[u8] = b"quorate membership 1\0";
+
+/// How long a request may wait for a change. Baker hosts give up after ten seconds.
+const WAIT_MAX: Duration = Duration::from_secs(9);
+
+/// Waiting requests must leave enough connections for health checks.
+static WAITERS: Semaphore = Semaphore::const_new(crate::ops::CONNECTIONS_MAX / 4);
 
 /// The voting members of a cluster, as one node sees them.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -63,6 +74,23 @@ impl SignedMembership {
 }
 
 impl Observer {
+    /// Waits a few seconds for the voters to differ from `known`, and returns whether they do.
+    pub(crate) async fn voters_change_from(&self, known: &BTreeSet<Fingerprint>) -> bool {
+        let permit = WAITERS.try_acquire();
+        let patience = if permit.is_ok() {
+            WAIT_MAX
+        } else {
+            Duration::ZERO
+        };
+
+        let mut view = self.cluster.view();
+        let changed = view.wait_for(|view| {
+            let voters = view.voters.iter().filter_map(|id| view.members.get(id));
+            BTreeSet::from_iter(voters.map(|voter| voter.fingerprint)) != *known
+        });
+        matches!(timeout(patience, changed).await, Ok(Ok(_)))
+    }
+
     /// Returns `None` while this node isn't in a cluster.
     pub(crate) fn signed_membership(&self, nonce: &[u8; 32]) -> Option<SignedMembership> {
         let roster = self.roster();

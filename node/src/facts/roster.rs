@@ -70,6 +70,9 @@ pub struct RosterKey {
     pub shared: bool,
     /// Whether it signs for `octez-client sign message`.
     pub signs_text: bool,
+    /// Whether its policy rules out attestations, as for a payout key. Version 0.7.0 doesn't report it.
+    #[serde(default)]
+    pub never_attests: bool,
     /// The last levels that it has attested, the newest first.
     pub attested: Vec<Level>,
     /// The seconds since the last one.
@@ -92,13 +95,16 @@ impl RosterKey {
 
     /// Returns whether a baker with this last level bakes now. The slower of two may lack the newest one.
     pub fn is_current(&self, level: Level) -> bool {
-        self.is_baking()
-            && self
-                .attested
-                .iter()
-                .take(2)
-                .min()
-                .is_none_or(|last| level >= *last)
+        self.is_baking() && self.is_latest(level)
+    }
+
+    /// Returns whether a level is among the last two that it has attested, however long ago.
+    pub fn is_latest(&self, level: Level) -> bool {
+        self.attested
+            .iter()
+            .take(2)
+            .min()
+            .is_none_or(|last| level >= *last)
     }
 
     /// Returns whether a baker has used it in the last minute.
@@ -163,6 +169,7 @@ impl Observer {
                 signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
                     && !facts.shared_keys.contains(&key.hash)
                     && !facts.is_in_device(&key.hash),
+                never_attests: !key.policy.kinds.contains(&Kind::Attestation),
                 attested,
                 attested_s: key.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s),
             }

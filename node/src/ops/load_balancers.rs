@@ -31,7 +31,18 @@ pub fn haproxy(title: &str, roster: &Roster) -> String {
 }
 
 /// Returns a configuration of HAProxy with these nodes instead of the earlier ones. All other lines stay.
-pub fn with_servers(file: &str, servers: &[Server]) -> String {
+fn with_servers(file: &str, servers: &[Server]) -> String {
+    let line = |server: &Server| {
+        format!(
+            "    server {} {} check port {}\n",
+            server.name, server.signer, server.ops_port
+        )
+    };
+    with_server_lines(file, servers.iter().map(line).collect())
+}
+
+/// Replaces the `server` lines of our backend with this text.
+pub fn with_server_lines(file: &str, servers: String) -> String {
     let (mut lines, mut is_ours, mut end) = (Vec::new(), false, None);
     for line in file.lines() {
         if line.starts_with(char::is_alphabetic) {
@@ -44,13 +55,7 @@ pub fn with_servers(file: &str, servers: &[Server]) -> String {
             end = Some(lines.len());
         }
     }
-    let new = servers.iter().map(|it| {
-        format!(
-            "    server {} {} check port {}\n",
-            it.name, it.signer, it.ops_port
-        )
-    });
-    lines.insert(end.unwrap_or(lines.len()), new.collect());
+    lines.insert(end.unwrap_or(lines.len()), servers);
     lines.concat()
 }
 

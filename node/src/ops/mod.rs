@@ -74,6 +74,9 @@ impl Handler for Ops {
             ("/haproxy.cfg", Some(observer)) => haproxy(observer),
             ("/nodes", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.roster())),
             ("/membership", Some(observer)) => membership(observer, request.uri().query()),
+            ("/membership/changes", Some(observer)) => {
+                membership_changes(observer, request.uri().query()).await
+            }
             ("/baker-host", Some(observer)) => {
                 reply::json(StatusCode::OK, &json!(observer.host_report(caller)))
             }
@@ -139,6 +142,24 @@ fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>>
     match observer.signed_membership(&nonce) {
         Some(signed) => reply::json(StatusCode::OK, &json!(signed)),
         None => reply::empty(StatusCode::SERVICE_UNAVAILABLE),
+    }
+}
+
+async fn membership_changes(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>> {
+    let voters = query
+        .and_then(|query| query.strip_prefix("voters="))
+        .unwrap_or_default();
+    let Ok(known) = voters.split(',').map(str::parse).collect() else {
+        return reply::json(
+            StatusCode::BAD_REQUEST,
+            &json!({ "error": "expected ?voters= and comma-separated fingerprints" }),
+        );
+    };
+
+    if observer.voters_change_from(&known).await {
+        reply::empty(StatusCode::OK)
+    } else {
+        reply::empty(StatusCode::NO_CONTENT)
     }
 }
 

@@ -22,7 +22,7 @@ use crate::baker_host::record::Node;
 use crate::baker_host::survey::{Survey, find_needed_keys, real_path};
 use crate::local::http::get;
 use crate::local::machine::Machine;
-use crate::local::octez::unidentified_units;
+use crate::local::octez::{starts_baker, unidentified_units};
 use crate::local::old_signer::NO_KEY;
 
 /// Checks the signer at a typed address.
@@ -109,14 +109,20 @@ pub(in crate::commands) async fn look(
 
     find_needed_keys(&mut clients, roster).await;
     clients.retain(|client| {
-        client.uses(connection) || client.is_in_use() && !client.needed.is_empty()
+        let has_moved = !keys.iter().any(|key| client.wants(key.key))
+            && survey
+                .connections
+                .iter()
+                .any(|other| other.slot != connection.slot && client.uses(other));
+        client.uses(connection) && !has_moved || client.is_in_use() && !client.needed.is_empty()
     });
     let is_named = |client: &Client<'_>| {
         named.is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0))
     };
 
     let reports = nodes::host_reports(&connection.servers()).await;
-    let mut is_connected = clients.is_empty() && connected::look(findings, None, &keys, &reports);
+    let mut is_connected =
+        clients.is_empty() && connected::report(findings, &frontend, None, &keys, &reports);
     for client in clients
         .iter()
         .filter(|client| client.bakes_among(&clients) || is_named(client))
@@ -132,7 +138,7 @@ pub(in crate::commands) async fn look(
         requests::look(findings, &frontend.url, client, &keys, &signers).await;
         requests::starts_at_boot(findings, client);
         connected::needed_keys(findings, client, &keys);
-        is_connected |= connected::look(findings, Some(client), &keys, &reports);
+        is_connected |= connected::report(findings, &frontend, Some(client), &keys, &reports);
     }
 
     if !is_connected && clients.is_empty() {
@@ -166,7 +172,10 @@ async fn load_balancer(
             Cost::Now,
             "No node that the load balancer knows says which nodes the cluster has",
         );
-        let next = "Run `quorate check` on a node. If that works, run here, with its address";
+        let next = format!(
+            "{}\nOtherwise, run `quorate check` on a node. If that works, run here, with its address",
+            connection.slot.how_to_disconnect(machine)
+        );
         findings.report([problem.run(next, "quorate connect ADDRESS")]);
         return is_up;
     };
@@ -248,7 +257,13 @@ fn no_wallet(frontend: &Frontend, roster: &Roster) -> Problem {
 
 /// Points out containers and stopped units that could hold a baker whose wallet we haven't seen.
 fn hidden_baker(survey: &Survey) -> Option<Problem> {
-    let mut places = unidentified_units(&survey.programs);
+    let units = unidentified_units(&survey.programs);
+    // A suggestive name alone deserves only a warning, because the unit could just as well pay rewards.
+    let has_baker =
+        units.iter().any(starts_baker) || survey.bakers_without_wallet().next().is_some();
+    let cost = if has_baker { Cost::Now } else { Cost::Nothing };
+
+    let mut places = Vec::from_iter(units.into_iter().map(|unit| unit.name));
     places.extend(survey.bakers_without_wallet().map(|baker| baker.name()));
 
     let what = format!(
@@ -257,7 +272,7 @@ fn hidden_baker(survey: &Survey) -> Option<Problem> {
     );
     let next = "That wallet may still sign without Quorate. Unless it is listed below, keep the baker off until you have run";
     (!places.is_empty())
-        .then(|| found(Cost::Now, what).run(next, "quorate connect ADDRESS --base-dir DIR"))
+        .then(|| found(cost, what).run(next, "quorate connect ADDRESS --base-dir DIR"))
 }
 
 /// Returns whether Quorate answers at an address. `start` says how to start what is there.

@@ -9,18 +9,20 @@ use status::{BakerKey, Cost, Problem};
 
 use super::findings::{Findings, found};
 use crate::baker_host::client::Client;
-use crate::baker_host::evidence::{BakerState, Signatures, Verdict, judge};
+use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Signatures, Verdict, judge};
+use crate::baker_host::frontend::Frontend;
 use crate::baker_host::nodes::HostReports;
 use crate::local::octez::Program;
 use crate::local::process::Process;
-use crate::local::wallets::{Alias, Signs};
+use crate::local::wallets::Alias;
 
 /// A start script can import keys and then `exec` the baker, whose process is then slightly older than its wallet.
 const STARTUP: Duration = Duration::from_secs(60);
 
 /// Reports whether the baker that uses `keys` is connected, and returns that too. Its wallet may be unknown.
-pub(super) fn look(
+pub(super) fn report(
     findings: &mut Findings,
+    frontend: &Frontend,
     client: Option<&Client<'_>>,
     keys: &[&RosterKey],
     nodes: &HostReports,
@@ -30,7 +32,7 @@ pub(super) fn look(
         || "your baker".to_owned(),
         |baker| format!("your baker ({})", baker.name()),
     );
-    let state = client.map_or(BakerState::NotFound, |client| state_of(client, keys));
+    let state = client.map_or(BakerState::NotFound, |client| state_of(client, frontend));
     let not_yet = |cost, why: String| found(cost, format!("Not connected yet: {why}"));
 
     if keys.is_empty() {
@@ -41,7 +43,8 @@ pub(super) fn look(
         return false;
     }
 
-    let problem = match judge(state, signatures(client, keys, nodes)) {
+    let evidence = Vec::from_iter(keys.iter().filter_map(|key| signatures(client, key, nodes)));
+    let problem = match judge(state, &evidence) {
         Verdict::Connected { age_s } => {
             findings.notes.push(format!("Connected: the cluster signed for {name} {} ago.", duration(age_s)));
             findings.report(client.and_then(unloaded_pending_key));
@@ -50,11 +53,12 @@ pub(super) fn look(
         // The advice for a stopped baker depends on the other bakers, so `requests` reports it.
         Verdict::Stopped => return false,
         Verdict::CutOff => {
-            not_yet(Cost::Now, format!("{name} looks for the signer on its container's own loopback address"))
-                .next("Give the container the host's network, or follow \"Containers\" in baker-host.md.")
+            not_yet(Cost::Now, format!("{name} can't reach this host's loopback address from its container"))
+                .run("Choose an address of this host that the container can reach, and run", "quorate connect ADDRESS --listen IP:PORT")
         }
         Verdict::NeedsRestart => not_yet(Cost::Now, format!("{name} started before its wallet last changed"))
-            .next("A baker reads its keys only at startup, so it may still be signing without Quorate. Restart it."),
+            .next("A baker reads its keys only at startup, so it may still be signing without Quorate. Restart it.\n\
+                   If its start script imports the keys from Quorate, wait until each key has attested instead."),
         Verdict::Unverifiable => {
             found(Cost::Nothing, format!("The cluster is signing, but can't confirm that it signs for {name}"))
                 .next("Nodes that run version 0.7.0 don't report which host they sign for. Upgrade them.")
@@ -68,10 +72,14 @@ pub(super) fn look(
             "no baker was found, and the cluster hasn't signed for this host recently".to_owned(),
         )
         .run("Start your baker once its wallet uses Quorate. After its next attestation, run", "quorate check"),
+        Verdict::BakesElsewhere => not_yet(Cost::Nothing, "no baker was found here, and the cluster signs for another host".to_owned())
+            .next("That is normal if this host only votes or pays rewards."),
+        Verdict::Overdue => not_yet(findings.advisory(Cost::Now), format!("the cluster hasn't signed for {name} in over {}", duration(AGE_S_MAX)))
+            .next("Read the baker's log, and check its octez-node."),
         Verdict::WaitingForRequest => {
             let next = "That is normal until the key's first level and the baker's next attestation. If it lasts, read the\n\
                         baker's log. To look again, run";
-            not_yet(findings.advisory(Cost::Now), format!("the cluster hasn't signed for {name} recently"))
+            not_yet(Cost::Nothing, format!("the cluster hasn't signed for {name} recently"))
                 .run(next, "quorate check")
         }
     };
@@ -127,7 +135,7 @@ pub(super) fn needed_keys(findings: &mut Findings, client: &Client<'_>, keys: &[
     );
 }
 
-fn state_of(client: &Client<'_>, keys: &[&RosterKey]) -> BakerState {
+fn state_of(client: &Client<'_>, frontend: &Frontend) -> BakerState {
     let Some(age) = baker_age(client) else {
         return if client.has_baker() {
             BakerState::Stopped
@@ -136,10 +144,7 @@ fn state_of(client: &Client<'_>, keys: &[&RosterKey]) -> BakerState {
         };
     };
 
-    let is_loopback = |alias: &Alias| {
-        keys.iter().any(|key| key.key == alias.key)
-            && matches!(&alias.signs, Signs::At(url) if url.contains("//127."))
-    };
+    let is_host_only = |alias: &Alias| frontend.serves(alias) && frontend.is_host_only(alias);
     BakerState::Running {
         age_s: age.as_secs(),
         has_stale_keys: client
@@ -147,7 +152,7 @@ fn state_of(client: &Client<'_>, keys: &[&RosterKey]) -> BakerState {
             .keys_age()
             .is_some_and(|wallet_age| wallet_age < age),
         is_cut_off: client.running_bakers().any(Program::has_own_network)
-            && client.aliases.iter().any(is_loopback),
+            && client.aliases.iter().any(is_host_only),
     }
 }
 
@@ -159,32 +164,39 @@ fn baker_age(client: &Client<'_>) -> Option<Duration> {
         .max()
 }
 
-fn signatures(client: Option<&Client<'_>>, keys: &[&RosterKey], nodes: &HostReports) -> Signatures {
-    if let Some(age_s) = keys
-        .iter()
-        .filter_map(|key| signed_s(client, key, nodes))
-        .min()
-    {
-        return Signatures::ForThisHost { age_s };
-    }
-    if nodes.has_old_nodes && keys.iter().any(|key| key.is_baking()) {
-        return Signatures::ForSomeHost;
+/// Returns `None` for a key that isn't expected to sign.
+fn signatures(
+    client: Option<&Client<'_>>,
+    key: &RosterKey,
+    nodes: &HostReports,
+) -> Option<Signatures> {
+    let signed_s = signed_s(client, key, nodes).filter(|age_s| *age_s <= AGE_S_MAX);
+    if let Some(age_s) = signed_s {
+        return Some(Signatures::ForThisHost { age_s });
     }
 
-    let needed = client
-        .map(|client| client.needed.as_slice())
-        .unwrap_or_default();
-    let is_inactive = |key: &&RosterKey| match needed.iter().find(|needed| needed.hash == key.key) {
-        Some(needed) => needed.pending.is_some(),
+    is_due(client, key).then_some(match key.attested_s {
+        None => Signatures::None,
+        Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
+        Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,
+        Some(_) => Signatures::Elsewhere,
+    })
+}
+
+fn is_due(client: Option<&Client<'_>>, key: &RosterKey) -> bool {
+    // A companion key signs only when there is DAL content.
+    if key.never_attests || key.role == KeyRole::Companion {
+        return false;
+    }
+
+    let mut needed = client.into_iter().flat_map(|client| &client.needed);
+    match needed.find(|needed| needed.hash == key.key) {
+        Some(needed) => needed.pending.is_none(),
         None => key
             .delegate
             .as_ref()
-            .is_some_and(|delegate| !delegate.signs_with(key.key)),
-    };
-    if keys.iter().all(is_inactive) {
-        return Signatures::NotDue;
+            .is_none_or(|delegate| delegate.signs_with(key.key)),
     }
-    Signatures::None
 }
 
 /// Returns how many seconds ago a key last signed for this baker.
@@ -211,7 +223,7 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
     }
 
     // Nodes forget addresses when they restart. Octez stores each level before it asks, which rules out a copied wallet.
-    let has_asked = key.is_current(level) && client.wallet.asked_up_to(key.key) >= Some(level);
+    let has_asked = key.is_latest(level) && client.wallet.asked_up_to(key.key) >= Some(level);
     to_this_address
         .into_iter()
         .chain(key.attested_s.filter(|_| has_asked))

@@ -63,10 +63,9 @@ pub(super) async fn look(
 fn stalled(findings: &Findings, refusal: &Refusal) -> Problem {
     let what = format!("The load balancer can't follow the cluster: {refusal}");
     match refusal {
-        Refusal::OldVersion => found(Cost::Nothing, what)
-            .next("Until you upgrade them, run `quorate connect` whenever the nodes change."),
-        Refusal::WouldLose(_) => found(findings.advisory(Cost::Later), what)
-            .next("It keeps its current nodes until this host can reach that address."),
+        Refusal::OldVersion => found(Cost::Nothing, what).next(
+            "Until you upgrade them, run `quorate connect ADDRESS` whenever the nodes change.",
+        ),
         Refusal::NoMajority(_) => {
             let next = "It keeps its current nodes. If you have recovered the cluster, or replaced or moved most of its nodes\n\
                         at once, run this with the address of a current node";

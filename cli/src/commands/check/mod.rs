@@ -49,6 +49,12 @@ impl Check {
                 Err(error) if slot.record_file().exists() => {
                     findings.report([found(Cost::Soon, error.what)])
                 }
+                Err(error) if slot.has_our_config() => {
+                    findings
+                        .notes
+                        .push(format!("Not checked: the load balancer, because {error}."));
+                    continue;
+                }
                 // The operator's own configuration can have the same name as ours.
                 Ok(None) | Err(_) => continue,
             }

@@ -127,10 +127,9 @@ pub(in crate::commands) fn confirm_stranding(
         return Ok(());
     }
 
-    let stranded = status
-        .load_balancers
-        .iter()
-        .filter(|(_, known)| known.is_subset(leave));
+    let stranded = status.load_balancers.iter().filter(|(_, known)| {
+        known.is_subset(leave) && (known.len() > 1 || !has_local_probes(status))
+    });
     let hosts = and(stranded.map(|(host, _)| host));
     if !hosts.is_empty() {
         let warning = format!(
@@ -152,6 +151,18 @@ pub(in crate::commands) fn confirm_stranding(
         );
     }
     Ok(())
+}
+
+/// Returns whether each running node has a health checker of its own, such as a kubelet.
+fn has_local_probes(status: &Status) -> bool {
+    let running = Vec::from_iter(status.nodes.iter().filter(|node| responds(status, node)));
+    let has_probe = |node: &&NodeReport| {
+        status
+            .load_balancers
+            .values()
+            .any(|known| known.iter().eq([&node.id]))
+    };
+    running.len() > 1 && running.iter().all(has_probe)
 }
 
 fn responds(status: &Status, node: &NodeReport) -> bool {

@@ -34,7 +34,18 @@ pub(super) async fn select(
     )
     .await;
     let existing = match choose(&candidates, &new, listen) {
-        Choice::Update(index) => survey.connections.get(index),
+        Choice::Update(index) => {
+            let existing = survey.connections.get(index);
+            // One node's claim to be a successor is suspect while a majority still vouches for the old cluster.
+            if let Some(old) = existing
+                && old.record.cluster_id.is_some()
+                && old.record.cluster_id != new.id
+                && nodes::majority_list(&old.record).await.is_some()
+            {
+                confirm_replacement(&old.profile(), &new, yes)?;
+            }
+            existing
+        }
         Choice::Replace(index) => {
             candidates
                 .get(index)
@@ -74,16 +85,10 @@ pub(super) async fn start(
     roster: &Roster,
 ) -> Result<(), ExitError> {
     let config = connection.config_or_new(machine, roster);
-    let is_followed = services::uses_systemd(machine) || services::is_follower_running(machine);
 
     let mut servers = Vec::new();
     for node in nodes::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
-        let mut server = nodes::server_for(&node, &config.servers()).await;
-        // Without a follower, only HAProxy itself can notice when a name's address changes.
-        if !is_followed && nodes::is_in_dns(&node, &server).await {
-            server.signer = node.signer;
-        }
-        servers.push(server);
+        servers.push(nodes::server_for(&node, &config.servers()).await);
     }
     connection.config = Some(config.with_servers(&servers));
 
@@ -128,6 +133,7 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
                 cluster,
                 listen,
                 is_running: true,
+                is_unused: false,
             };
         }
     }
@@ -137,16 +143,22 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
         .clients()
         .into_iter()
         .flat_map(|client| client.aliases);
-    let mut cluster = old.profile();
-    cluster.keys.extend(
+    let requested = Vec::from_iter(
         aliases
             .filter(|alias| frontend.serves(alias))
             .map(|alias| alias.key),
     );
+    let may_have_unseen_users =
+        survey.bakers_without_wallet().next().is_some() || old.record.wallets.is_empty();
+    let is_unused = requested.is_empty() && !may_have_unseen_users;
+
+    let mut cluster = old.profile();
+    cluster.keys.extend(requested);
     Candidate {
         cluster,
         listen,
         is_running: false,
+        is_unused,
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use node::exit::{Exit, ExitError};
+use raft_store::disk;
 use status::words::and;
 use tokio::time::{sleep, timeout};
 
@@ -16,8 +17,10 @@ use crate::baker_host::{nodes, services, trust};
 use crate::local::machine::Machine;
 use crate::local::output::note;
 
-/// Each list vouches for the next one, so we must see every step even when a script replaces the nodes back to back.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest pause between rounds. Each list vouches for the next one, so we must see every membership change, and the
+/// nodes end the pause early for those.
+const INTERVAL: Duration = Duration::from_secs(9);
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(machine: &Machine) -> Result<(), ExitError> {
     if Connection::all(machine).is_empty() {
@@ -35,31 +38,24 @@ pub(super) async fn run(machine: &Machine) -> Result<(), ExitError> {
         for slot in Slot::used(machine) {
             if !slots.contains(&slot) {
                 slots.push(slot.clone());
-                followers.push(
-                    Follower {
-                        machine,
-                        slot,
-                        needs_reload: !services::uses_systemd(machine),
-                    }
-                    .run(),
-                );
+                followers.push(Follower { machine, slot }.run());
             }
         }
-        if timeout(INTERVAL, followers.next()).await.is_ok() {
-            return Ok(());
-        }
+        // The loops never finish, so this drives them until it's time to look for new slots.
+        join(timeout(INTERVAL, followers.next()), sleep(INTERVAL))
+            .await
+            .0
+            .ok();
     }
 }
 
 struct Follower<'a> {
     machine: &'a Machine,
     slot: Slot,
-    /// Whether HAProxy has yet to load the file. Without systemd, the first reload is also what starts it.
-    needs_reload: bool,
 }
 
 impl Follower<'_> {
-    async fn run(mut self) {
+    async fn run(self) {
         let mut last_outcome = String::new();
         loop {
             let outcome = self.refresh().await.unwrap_or_else(|error| error.what);
@@ -70,12 +66,16 @@ impl Follower<'_> {
                 ));
                 last_outcome = outcome;
             }
-            sleep(INTERVAL).await;
+            sleep(INTERVAL_MIN).await;
+            match Connection::load(&self.slot) {
+                Ok(Some(connection)) => nodes::wait_for_change(&connection.record, INTERVAL).await,
+                Ok(None) | Err(_) => sleep(INTERVAL).await,
+            }
         }
     }
 
     /// Runs one round, and describes its outcome.
-    async fn refresh(&mut self) -> Result<String, ExitError> {
+    async fn refresh(&self) -> Result<String, ExitError> {
         let before = Connection::load(&self.slot)?;
         let Some(Connection {
             mut record,
@@ -85,6 +85,11 @@ impl Follower<'_> {
         else {
             return Ok("not in use".to_owned());
         };
+
+        if !services::uses_systemd(self.machine) && services::haproxy_daemon(&slot).is_none() {
+            let _lock = WriteLock::acquire(self.machine)?;
+            services::start_haproxy(self.machine, &slot)?;
+        }
 
         let (servers, outcome) = match trust::decide(&record, &nodes::signed_lists(&record).await?)
         {
@@ -103,21 +108,29 @@ impl Follower<'_> {
             ),
         };
 
-        let lock = WriteLock::acquire(self.machine)?;
-        if Connection::load(&slot)? != before {
-            return Ok("changed by someone else; reading it again".to_owned());
-        }
-        Connection {
+        // This file outlives us if we are stopped between saving and reloading.
+        let reload_marker = slot.haproxy_file("reload");
+        let needs_reload = servers != config.servers() || reload_marker.exists();
+        let after = Connection {
             slot,
             record,
             config: Some(config.with_servers(&servers)),
+        };
+        if !needs_reload && before.as_ref() == Some(&after) && self.slot.record_file().exists() {
+            return Ok(outcome);
         }
-        .save(&lock)?;
 
-        self.needs_reload |= servers != config.servers();
-        if self.needs_reload {
+        let lock = WriteLock::acquire(self.machine)?;
+        if Connection::load(&self.slot)? != before {
+            return Ok("changed by someone else; reading it again".to_owned());
+        }
+        if needs_reload {
+            disk::write_atomically(&reload_marker, &[]).map_err(ExitError::io)?;
+        }
+        after.save(&lock)?;
+        if needs_reload {
             services::reload_haproxy(self.machine, &self.slot)?;
-            self.needs_reload = false;
+            disk::remove(&reload_marker).map_err(ExitError::io)?;
         }
         Ok(outcome)
     }

@@ -29,6 +29,7 @@ use super::check::ports::{closed, firewall, through, try_all};
 use crate::baker_host::client::Client;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::USUAL;
+use crate::baker_host::nodes::RosterError;
 use crate::baker_host::survey::{Survey, find_needed_keys, real_path};
 use crate::baker_host::{nodes, services};
 use crate::local::http::get;
@@ -37,6 +38,10 @@ use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode, NO_KEY};
 use crate::local::output::{self, note};
 use crate::local::wallets::REQUESTS;
+
+const GUESSED_WALLET: &str = "\nWARNING: no baker was found, so this wallet is only a guess, and no signer will be disabled.\n\
+    A baker that uses another wallet bypasses Quorate and can double sign. In that case, keep it off\n\
+    until you have run `quorate connect ADDRESS --base-dir DIR` with its wallet.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Connect {
@@ -99,7 +104,7 @@ impl Connect {
             };
         }
         if self.show || self.request_key {
-            let survey = Survey::take(Connection::all(machine).into_iter().flatten().collect());
+            let survey = take_survey(machine);
             if self.request_key {
                 return self.request_key(&survey).await;
             }
@@ -107,7 +112,7 @@ impl Connect {
             return Ok(());
         }
 
-        let survey = take_survey(machine)?;
+        let survey = take_survey(machine);
         let has_wallet = self.named_wallet(&survey)?.is_some() || !survey.clients().is_empty();
         if survey.connections.is_empty()
             && !has_wallet
@@ -118,17 +123,40 @@ impl Connect {
                 "this machine has a node, and no baker was found here. Run this on the machine of your baker.",
             ));
         }
-        match &self.node {
-            Some(node) => {
-                self.connect(machine, &survey, &roster_from(node).await?)
-                    .await
-            }
-            None => self.reconnect(machine, &survey).await,
+
+        let unreadable = Connection::all(machine).into_iter().find_map(Result::err);
+        let Some(node) = &self.node else {
+            return self.reconnect(machine, &survey, unreadable).await;
+        };
+
+        let mut roster = roster_from(node).await?;
+        let mut records = survey
+            .connections
+            .iter()
+            .map(|connection| &connection.record);
+        let known = records
+            .find(|record| record.cluster_id.is_some() && record.cluster_id == roster.cluster_id);
+        match unreadable {
+            // The unreadable files could be this cluster's.
+            Some(error) if known.is_none() => return Err(error),
+            Some(error) => note(&format!("warning: {error}")),
+            None => {}
         }
+        if let Some(record) = known
+            && let Some(list) = nodes::majority_list(record).await
+        {
+            nodes::set_nodes(&mut roster, &list.nodes);
+        }
+        self.connect(machine, &survey, &roster).await
     }
 
     /// Repeats `connect` for every cluster that this host remembers.
-    async fn reconnect(&self, machine: &Machine, survey: &Survey) -> Result<(), ExitError> {
+    async fn reconnect(
+        &self,
+        machine: &Machine,
+        survey: &Survey,
+        unreadable: Option<ExitError>,
+    ) -> Result<(), ExitError> {
         let needs_address = |why: &str| {
             ExitError::new(
                 Exit::Config,
@@ -136,21 +164,22 @@ impl Connect {
             )
         };
         if survey.connections.is_empty() {
-            return Err(needs_address(""));
+            return Err(unreadable.unwrap_or_else(|| needs_address("")));
         }
-        if survey.connections.len() > 1
+        if (survey.connections.len() > 1 || unreadable.is_some())
             && (self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty())
         {
             return Err(needs_address("this host uses several clusters, so "));
         }
 
-        let mut errors = Vec::new();
+        let mut errors = Vec::from_iter(unreadable);
         for connection in &survey.connections {
-            errors.extend(match nodes::best_roster(&connection.record).await {
+            errors.extend(match nodes::trusted_roster(&connection.record).await {
                 Some(roster) => self.connect(machine, survey, &roster).await.err(),
                 None => Some(needs_address(&format!(
-                    "no node behind {} responds, so ",
-                    connection.frontend().url
+                    "no node of the cluster behind {} responds.\n{}\nOtherwise, ",
+                    connection.frontend().url,
+                    connection.slot.how_to_disconnect(machine)
                 ))),
             });
         }
@@ -188,7 +217,15 @@ impl Connect {
         // A baker that we don't connect may still need the old signer.
         let has_other_bakers = remove_other_networks(&mut clients, roster).await
             || survey.bakers_without_wallet().next().is_some();
-        let retirable = if has_other_bakers {
+        let is_known = |client: &Client<'_>| {
+            client.has_baker()
+                || connection
+                    .record
+                    .wallets
+                    .contains_key(&real_path(&client.wallet.0))
+        };
+        let is_guess = self.base_dir.is_none() && !clients.iter().any(is_known);
+        let retirable = if has_other_bakers || is_guess {
             &[]
         } else {
             keys.as_slice()
@@ -198,13 +235,14 @@ impl Connect {
 
         // Even if we can't tell which wallet to change, the operator gets a load balancer.
         let targets = plan::targets(&clients, roster, &self.key);
-        remember(&mut connection, targets.as_deref().unwrap_or_default());
+        let certain = targets.as_deref().ok().filter(|_| !is_guess);
+        remember(&mut connection, certain.unwrap_or_default());
         let mut findings = Findings::for_connect();
         findings.report(earlier_balancer(survey, &connection).await);
         self.install_haproxy()?;
         balancer::start(machine, &mut connection, roster).await?;
 
-        let frontend = connection.frontend();
+        let frontend = connection.frontend().preferring(self.listen);
         let unready = join_all(
             roster
                 .nodes
@@ -221,6 +259,9 @@ impl Connect {
             )
             .await;
             let plan = Plan::new(&targets?, &frontend, &signers, retirable).await;
+            if is_guess && !plan.lines.is_empty() {
+                note(GUESSED_WALLET);
+            }
             self.agree(&[&*plan.lines, &plan.starts].concat())?;
             execute(&plan.lines, &plan.starts)?;
             plan.check_imports()?;
@@ -232,7 +273,7 @@ impl Connect {
         baker::look(
             &mut findings,
             machine,
-            &take_survey(machine)?,
+            &take_survey(machine),
             &connection,
             self.base_dir.as_deref(),
         )
@@ -326,18 +367,15 @@ impl Connect {
     }
 }
 
-fn take_survey(machine: &Machine) -> Result<Survey, ExitError> {
-    Connection::all(machine)
-        .into_iter()
-        .collect::<Result<_, _>>()
-        .map(Survey::take)
+fn take_survey(machine: &Machine) -> Survey {
+    Survey::take(Connection::all(machine).into_iter().flatten().collect())
 }
 
 async fn roster_from(node: &Address) -> Result<Roster, ExitError> {
     let what = match nodes::roster(node).await {
         Ok(roster) => return Ok(roster),
-        Err(Some(why)) => format!("{node} {why}."),
-        Err(None) => format!(
+        Err(RosterError::Unusable(why)) => format!("{node} {why}."),
+        Err(RosterError::Unreachable) => format!(
             "{} does not answer on port {}. Is Quorate running there? If your nodes have a firewall,\n\
              run on each of them:\n\n    {}",
             node.bare_host(),

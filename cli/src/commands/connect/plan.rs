@@ -1,7 +1,8 @@
 //! Decides which commands point the wallets of this machine at the load balancer.
 //!
 //! **Invariant:** if one baker's wallet has to be left to the operator, the plan runs no command at all. That baker still
-//! needs its old signer, and switching only the other bakers would put two signers to use.
+//! needs its old signer, and switching only the other bakers would put two signers to use. A baker whose wallet we can't
+//! see may be unrelated, so it only keeps the old signer from being disabled.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ use crate::commands::check::signers::revived_by;
 use crate::local::line::{Line, account};
 use crate::local::old_signer::{Sighting, stored_keys};
 use crate::local::output::note;
-use crate::local::stopping::stop_command;
+use crate::local::stopping::{can_restart, stop_command};
 use crate::local::wallets::{Alias, REQUESTS, Signs, Wallet};
 
 /// A wallet, and the keys that it should request from the cluster.
@@ -307,7 +308,11 @@ impl<'a> Change<'a> {
             .aliases
             .iter()
             .filter(|alias| target.has_key(alias.key) && alias.signs != Signs::Never);
-        let replaced = Vec::from_iter(signing.filter(|alias| !frontend.serves(alias)));
+        let needs_external_url =
+            url.is_some() && client.bakers.iter().any(|baker| baker.has_own_network());
+        let replaced = Vec::from_iter(signing.filter(|alias| {
+            !frontend.serves(alias) || needs_external_url && frontend.is_host_only(alias)
+        }));
         let mut imports =
             Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
         for key in target.keys.iter().filter(|key| !client.signs(key.key)) {
@@ -393,6 +398,7 @@ impl<'a> Change<'a> {
             client
                 .running_bakers()
                 .find_map(|baker| match baker.service {
+                    Some(_) if self.replaced.is_empty() && can_restart(baker) => None,
                     Some(_) => stop_command(baker).err(),
                     None => Some(format!(
                         "The baker in {} has no unit, so we can't restart it.",

@@ -26,7 +26,8 @@ pub(super) fn run(machine: &Machine, programs: &[Program]) {
     if !programs.iter().any(|program| program.is_baker) {
         for unit in unidentified_units(programs) {
             note(&format!(
-                "{unit} is stopped, and its command line doesn't show whether it starts a baker."
+                "{} is stopped, and its command line doesn't show whether it starts a baker.",
+                unit.name
             ));
         }
     }

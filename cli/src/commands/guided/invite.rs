@@ -342,8 +342,8 @@ pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), Exit
     let config = machine.config()?;
     note(&match config.signer.tls {
         None => format!(
-            "\nYour baker's load balancer should pick up {addresses} within a minute.\n\
-             If `quorate check` on the baker host says otherwise, run there:\n\n    {}",
+            "\nYour baker's load balancer needs to know {addresses}. If you manage it yourself, update it.\n\
+             Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, run there:\n\n    {}",
             config.connect_command()
         ),
         Some(_) => format!("\nAdd {addresses} to the configuration of your baker's load balancer."),
