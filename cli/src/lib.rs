@@ -8,5 +8,9 @@ pub mod dev;
 pub mod keys_file;
 pub mod local;
 pub mod migrate;
-mod path_argument;
+mod operations;
 pub mod recovery;
+pub mod ui;
+
+/// The result of anything that can end a command.
+pub type Result<T, E = node::exit::ExitError> = std::result::Result<T, E>;

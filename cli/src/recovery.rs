@@ -20,7 +20,7 @@ use rules::mutant::{self, Mutant};
 use rules::state::{Chains, Policy};
 use tezos::{ChainId, Level, PublicKeyHash};
 
-use crate::migrate;
+use crate::{Result, migrate};
 
 /// What is known of the old cluster.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ pub struct FirstLevels {
 
 /// Exports the watermarks on the disk of a node that is stopped permanently. It applies all entries of
 /// the log, also those that may not be committed: a watermark that is too high is safe.
-pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
+pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport> {
     let damaged = |error: std::io::Error| ExitError::new(Exit::Damaged, error);
     let ClusterState::Bound(binding) = data_dir.cluster() else {
         let path = data_dir.path().display();
@@ -78,7 +78,7 @@ pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
 
 impl OldCluster {
     /// Combines backups and exports of disks.
-    pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self, ExitError> {
+    pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self> {
         exports.sort_by_key(|export| export.applied);
         let Some(newest) = exports.last() else {
             return Err(ExitError::new(
@@ -172,7 +172,7 @@ impl OldCluster {
     }
 
     /// Checks that too few disks have survived to simply restart the old cluster.
-    pub(crate) fn check_quorum_lost(&self) -> Result<(), ExitError> {
+    pub(crate) fn check_quorum_lost(&self) -> Result<()> {
         let disks = self.disks.len();
         let voters = self.voters.len();
         if disks > voters / 2 {
@@ -198,7 +198,7 @@ impl OldCluster {
     }
 
     /// Returns the enrollments of all keys that were enabled.
-    pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>, ExitError> {
+    pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>> {
         if mutant::active(Mutant::RecoveredFromBackup) {
             first.margin = 0;
             first
@@ -226,7 +226,7 @@ impl OldCluster {
                         let known = self.highest.get(&(*hash, *chain)).copied();
                         Ok((*chain, first.on(*chain, known)?))
                     });
-                    Chains::Listed(levels.collect::<Result<_, ExitError>>()?)
+                    Chains::Listed(levels.collect::<Result<_>>()?)
                 }
             };
             let closed = self.closed(*hash, &chains, &first.heads).take(IMPORTS_MAX);
@@ -270,7 +270,7 @@ impl OldCluster {
     }
 }
 
-fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>, ExitError> {
+fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>> {
     let own = backup
         .voters
         .iter()
@@ -300,7 +300,7 @@ fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostClus
 impl FirstLevels {
     /// Checks that a key which is enrolled already does not begin below a given first level. Without a head, nothing
     /// else covers the levels since the backup.
-    pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
+    pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<()> {
         let mut given = self
             .given
             .iter()
@@ -319,7 +319,7 @@ impl FirstLevels {
     }
 
     /// Returns the first level on a chain. `known` is the highest level of the old cluster.
-    fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level, ExitError> {
+    fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level> {
         let given = self
             .given
             .iter()
@@ -341,7 +341,7 @@ impl FirstLevels {
     }
 
     /// Returns the first level above `level` and the margin.
-    fn above(&self, level: Level) -> Result<Level, ExitError> {
+    fn above(&self, level: Level) -> Result<Level> {
         let above = level
             .get()
             .checked_add(self.margin)

@@ -22,9 +22,11 @@ use tokio::time::timeout;
 pub(crate) use self::hazard::Hazard;
 pub(crate) use self::policy::EntryPoint;
 use self::policy::{Operator, Response};
+use crate::Result;
 use crate::local::old_signer::{self, LocalNode, OldSigner};
-use crate::local::{AdminClient, activated_key, output, prompt};
+use crate::local::{AdminClient, activated_key};
 use crate::recovery::OldCluster;
+use crate::ui::{Prompt, output};
 
 /// How long a key command waits for the chain. The result can only be a warning, and during a gapless migration the
 /// baker has no signer while we wait.
@@ -43,17 +45,13 @@ pub(crate) struct Preflight {
 }
 
 impl Preflight {
-    /// Prepares the check for the node with this configuration. `yes` is the command's `--yes` option.
-    pub(crate) fn new(
-        config: &Config,
-        entry_point: EntryPoint,
-        yes: bool,
-    ) -> Result<Self, ExitError> {
+    /// Prepares the check for the node with this configuration.
+    pub(crate) fn new(config: &Config, entry_point: EntryPoint, prompt: Prompt) -> Result<Self> {
         Ok(Self {
             node: AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?,
             config: config.clone(),
             entry_point,
-            operator: if prompt::is_attended(yes) {
+            operator: if prompt.is_attended() {
                 Operator::Present
             } else {
                 Operator::Absent
@@ -86,10 +84,10 @@ impl Preflight {
     }
 
     /// Looks for every hazard, and returns permission to activate the keys unless one of them forbids it.
-    pub(crate) async fn clear(&mut self, keys: &[PublicKeyHash]) -> Result<Clearance, ExitError> {
+    pub(crate) async fn clear(&mut self, keys: &[PublicKeyHash]) -> Result<Clearance> {
         loop {
             let hazards = self.collect_hazards(keys).await?;
-            let has_asked = self.resolve(hazards).await?;
+            let has_asked = self.resolve(hazards)?;
 
             // A question can stay open for hours, so the findings from before it are stale.
             if !has_asked {
@@ -105,8 +103,8 @@ impl Preflight {
     pub(crate) async fn clear_with_prompt(
         &mut self,
         keys: &[PublicKeyHash],
-        confirm: impl AsyncFnOnce() -> Result<(), ExitError>,
-    ) -> Result<Clearance, ExitError> {
+        confirm: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<Clearance> {
         let clearance = self.clear(keys).await?;
         confirm().await?;
 
@@ -117,30 +115,27 @@ impl Preflight {
     }
 
     /// Checks only for other clusters, so that a guided command can stop before it asks for a secret key.
-    pub(crate) async fn check_other_clusters(
-        &mut self,
-        keys: &[PublicKeyHash],
-    ) -> Result<(), ExitError> {
+    pub(crate) async fn check_other_clusters(&mut self, keys: &[PublicKeyHash]) -> Result<()> {
         let hazards = self.cluster_hazards(keys).await?;
-        self.resolve(hazards).await?;
+        self.resolve(hazards)?;
         Ok(())
     }
 
     /// Checks only for old signers, before a command starts a stopped node. Starting the node can restore the
     /// quorum, and with it the signing. Signatures on the chain mean nothing here, as they may be the cluster's own.
-    pub(crate) async fn check_before_start(&mut self) -> Result<(), ExitError> {
+    pub(crate) async fn check_before_start(&mut self) -> Result<()> {
         let node = LocalNode::stopped(&self.config);
         let hazards = self.signer_hazards(&node.keys, &node).await;
-        self.resolve(hazards).await?;
+        self.resolve(hazards)?;
         Ok(())
     }
 
     /// Checks only for old signers, before reconnecting the peers restores the quorum.
-    pub(crate) async fn check_before_reconnect(&mut self) -> Result<(), ExitError> {
+    pub(crate) async fn check_before_reconnect(&mut self) -> Result<()> {
         let reports = self.node.keys().await?;
         let node = LocalNode::running(&self.config, &reports);
         let hazards = self.signer_hazards(&reports.enabled(), &node).await;
-        self.resolve(hazards).await?;
+        self.resolve(hazards)?;
         Ok(())
     }
 
@@ -149,7 +144,7 @@ impl Preflight {
     pub(crate) async fn signature_to_wait_for(
         &mut self,
         keys: &[PublicKeyHash],
-    ) -> Result<Option<Hazard>, ExitError> {
+    ) -> Result<Option<Hazard>> {
         let hazards = self.chain_hazards(keys).await;
         let signature = hazards
             .iter()
@@ -158,12 +153,12 @@ impl Preflight {
             return Ok(signature.cloned());
         }
 
-        self.resolve(hazards).await?;
+        self.resolve(hazards)?;
         Ok(None)
     }
 
     /// Returns all hazards. The chain comes last, because the other findings can name the signer behind a signature.
-    async fn collect_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>, ExitError> {
+    async fn collect_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>> {
         let mut hazards = self.cluster_hazards(keys).await?;
         if keys.is_empty() {
             return Ok(hazards);
@@ -185,7 +180,7 @@ impl Preflight {
             .collect()
     }
 
-    async fn cluster_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>, ExitError> {
+    async fn cluster_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>> {
         let status = self.node.status().await?;
 
         let mut hazards = Vec::new();
@@ -226,7 +221,7 @@ impl Preflight {
     }
 
     /// Refuses, asks or warns as the policy says. Returns whether it asked the operator a question.
-    async fn resolve(&mut self, hazards: Vec<Hazard>) -> Result<bool, ExitError> {
+    fn resolve(&mut self, hazards: Vec<Hazard>) -> Result<bool> {
         if let Some(hazard) = hazards
             .iter()
             .find(|hazard| self.response_to(hazard) == Response::Refuse)
@@ -240,9 +235,9 @@ impl Preflight {
                 continue;
             }
 
-            output::note(&format!("WARNING: {}", hazard.warning()));
+            output::danger(&hazard.warning());
             if self.response_to(&hazard) == Response::Confirm {
-                self.confirm(&hazard).await?;
+                self.confirm(&hazard)?;
                 has_asked = true;
             }
             self.acknowledged.push(hazard);
@@ -250,7 +245,7 @@ impl Preflight {
         Ok(has_asked)
     }
 
-    async fn confirm(&self, hazard: &Hazard) -> Result<(), ExitError> {
+    fn confirm(&self, hazard: &Hazard) -> Result<()> {
         let declined = if self.entry_point == EntryPoint::Restart {
             "the node was not started. Resolve the warning above, and run this command again.\n\
              Answer yes only if this cluster has no enrolled key yet (`setup` enrolls one for you).\n\
@@ -259,12 +254,10 @@ impl Preflight {
         } else {
             format!("no key was enrolled, because {hazard}.")
         };
-        prompt::require(
+        Prompt::in_person().require(
             "Two signers with one key get you slashed. Continue anyway?",
-            false,
             &declined,
         )
-        .await
     }
 
     const fn response_to(&self, hazard: &Hazard) -> Response {
@@ -288,7 +281,7 @@ impl Clearance {
         &self,
         node: &AdminClient,
         command: OperatorCommand,
-    ) -> Result<Committed, ExitError> {
+    ) -> Result<Committed> {
         match activated_key(&command) {
             Some(key) if self.keys.contains(&key) => node.propose_unchecked(command).await,
             Some(_) | None => node.propose(command).await,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
@@ -14,7 +14,7 @@ use status::{Baker, BakerKey};
 use tezos::{ChainId, PublicKeyHash};
 
 use super::connection::Connection;
-use super::survey::{real_path, uses};
+use crate::Result;
 use crate::local::http::get;
 use crate::local::line::{Line, account};
 use crate::local::octez::{Container, Program, is_held_by, owner};
@@ -41,7 +41,7 @@ pub(crate) struct Client<'a> {
 
 impl<'a> Client<'a> {
     /// Opens the wallet that `--base-dir` names.
-    pub(crate) fn named(programs: &'a [Program], dir: &Path) -> Result<Self, ExitError> {
+    pub(crate) fn named(programs: &'a [Program], dir: &Path) -> Result<Self> {
         let wallet = dir
             .canonicalize()
             .ok()
@@ -109,7 +109,7 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the wallet of the only baker here, or the only wallet. Bakers on the host take precedence over containers.
-    pub(crate) fn only_baker(all: &[Self]) -> Result<&Self, ExitError> {
+    pub(crate) fn only_baker(all: &[Self]) -> Result<&Self> {
         let rank = |client: &Self| (client.has_baker(), client.container().is_none());
         let best = all.iter().map(rank).max();
 
@@ -392,6 +392,18 @@ fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash
 fn is_in_path(program: &str) -> bool {
     env::split_paths(&env::var_os("PATH").unwrap_or_default())
         .any(|dir| dir.join(program).is_file())
+}
+
+pub(super) fn uses(program: &Program, wallet: &Path) -> bool {
+    program
+        .wallet
+        .as_deref()
+        .is_some_and(|dir| dir == wallet || real_path(dir) == wallet)
+}
+
+/// Returns the form in which records store a wallet's path.
+pub(crate) fn real_path(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
 #[cfg(test)]

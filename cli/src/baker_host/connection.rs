@@ -1,30 +1,23 @@
 //! One cluster's files on a baker host: its record and its load balancer's configuration.
 
-use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
 
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
 use raft_store::disk;
-use tezos::printed::shell;
 
 use super::choice::Profile;
 use super::frontend::Frontend;
 use super::haproxy_config::HaproxyConfig;
 use super::record::{Node, Record};
 use super::services;
+use super::slot::{Slot, directory, write};
+use crate::Result;
 use crate::local::machine::Machine;
-
-/// Names the files and the unit of one connection. The first slot has the names that version 0.7.0 used.
-#[derive(Clone, Eq, PartialEq)]
-pub(crate) struct Slot {
-    dir: PathBuf,
-    number: u32,
-}
 
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct Connection {
@@ -39,88 +32,8 @@ pub(crate) struct WriteLock {
     _file: File,
 }
 
-impl Slot {
-    /// Returns the slots that contain a file.
-    pub(crate) fn used(machine: &Machine) -> Vec<Self> {
-        let dir = directory(machine);
-        let number = |name: &str| {
-            let between = |start: &str, end: &str| name.strip_prefix(start)?.strip_suffix(end);
-            match between("haproxy", ".cfg").or_else(|| between("connection", ".json"))? {
-                "" => Some(1),
-                suffix => suffix.strip_prefix('-')?.parse::<u32>().ok(),
-            }
-        };
-
-        let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
-        let numbers =
-            BTreeSet::from_iter(entries.filter_map(|entry| number(entry.file_name().to_str()?)));
-        numbers
-            .into_iter()
-            .map(|number| Self {
-                dir: dir.clone(),
-                number,
-            })
-            .collect()
-    }
-
-    pub(crate) fn free(machine: &Machine) -> Self {
-        let used = Self::used(machine);
-        let mut slot = Self {
-            dir: directory(machine),
-            number: 1,
-        };
-        while used.contains(&slot) {
-            slot.number = slot.number.saturating_add(1);
-        }
-        slot
-    }
-
-    pub(crate) fn record_file(&self) -> PathBuf {
-        self.dir.join(format!("connection{}.json", self.suffix()))
-    }
-
-    pub(crate) fn haproxy_file(&self, extension: &str) -> PathBuf {
-        self.dir
-            .join(format!("haproxy{}.{extension}", self.suffix()))
-    }
-
-    pub(crate) fn unit_name(&self) -> String {
-        format!("quorate-haproxy{}.service", self.suffix())
-    }
-
-    pub(crate) fn has_our_config(&self) -> bool {
-        fs::read_to_string(self.haproxy_file("cfg"))
-            .ok()
-            .and_then(HaproxyConfig::recognize)
-            .is_some()
-    }
-
-    /// Explains how to make this host forget the slot's cluster.
-    pub(crate) fn how_to_disconnect(&self, machine: &Machine) -> String {
-        let mut command = format!(
-            "rm -f {} {}",
-            shell(self.haproxy_file("cfg")),
-            shell(self.record_file())
-        );
-        if services::uses_systemd(machine) {
-            command = format!("{command} && systemctl disable --now {}", self.unit_name());
-        } else if let Some(daemon) = services::haproxy_daemon(self) {
-            command = format!("{command} && kill {}", daemon.0);
-        }
-        format!("If you have retired that cluster, disconnect it with `{command}`.")
-    }
-
-    fn suffix(&self) -> String {
-        if self.number == 1 {
-            String::new()
-        } else {
-            format!("-{}", self.number)
-        }
-    }
-}
-
 impl Connection {
-    pub(crate) fn all(machine: &Machine) -> Vec<Result<Self, ExitError>> {
+    pub(crate) fn all(machine: &Machine) -> Vec<Result<Self>> {
         Slot::used(machine)
             .iter()
             .filter_map(|slot| Self::load(slot).transpose())
@@ -128,7 +41,7 @@ impl Connection {
     }
 
     /// Reads a slot. A configuration without a record, as version 0.7.0 left it, is adopted.
-    pub(crate) fn load(slot: &Slot) -> Result<Option<Self>, ExitError> {
+    pub(crate) fn load(slot: &Slot) -> Result<Option<Self>> {
         let record = read_record(&slot.record_file())?;
         let path = slot.haproxy_file("cfg");
         let Some(text) = read(&path)? else {
@@ -221,7 +134,7 @@ impl Connection {
     }
 
     /// Writes the files that have changed, unless HAProxy rejects the configuration.
-    pub(crate) fn save(&self, _lock: &WriteLock) -> Result<(), ExitError> {
+    pub(crate) fn save(&self, _lock: &WriteLock) -> Result<()> {
         let path = self.slot.haproxy_file("cfg");
         let draft = self.slot.haproxy_file("cfg.draft");
         let old = read(&path)?;
@@ -251,7 +164,7 @@ impl Connection {
 }
 
 impl WriteLock {
-    pub(crate) fn acquire(machine: &Machine) -> Result<Self, ExitError> {
+    pub(crate) fn acquire(machine: &Machine) -> Result<Self> {
         let path = machine.beside("connect.lock");
         let locked = || -> std::io::Result<File> {
             DirBuilder::new()
@@ -273,32 +186,17 @@ impl WriteLock {
     }
 }
 
-fn directory(machine: &Machine) -> PathBuf {
-    std::path::absolute(&machine.file)
-        .unwrap_or_default()
-        .with_file_name("")
-}
-
-fn read_record(path: &Path) -> Result<Option<Record>, ExitError> {
+fn read_record(path: &Path) -> Result<Option<Record>> {
     read(path)?.as_deref().map(Record::decode).transpose().map_err(|what| {
         let advice = "The load balancer keeps its current nodes. To start over, move this file away and run `quorate connect ADDRESS`";
         ExitError::new(Exit::Damaged, format!("{} {what}.\n{advice}", path.display()))
     })
 }
 
-fn read(path: &Path) -> Result<Option<String>, ExitError> {
+fn read(path: &Path) -> Result<Option<String>> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(ExitError::io(disk::at(path, error))),
     }
-}
-
-/// Writes a world-readable file, unless it already has this content.
-pub(super) fn write(path: &Path, text: &str) -> Result<(), ExitError> {
-    if fs::read_to_string(path).is_ok_and(|old| old == text) {
-        return Ok(());
-    }
-    disk::write_atomically(path, &[text.as_bytes()]).map_err(ExitError::io)?;
-    fs::set_permissions(path, Permissions::from_mode(0o644)).map_err(ExitError::io)
 }

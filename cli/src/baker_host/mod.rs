@@ -11,5 +11,6 @@ pub(crate) mod haproxy_config;
 pub(crate) mod nodes;
 pub(crate) mod record;
 pub(crate) mod services;
+pub(crate) mod slot;
 pub(crate) mod survey;
 pub(crate) mod trust;

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::record::{Node, Record};
 use super::trust::{self, NodeList, Response, Responses};
+use crate::Result;
 use crate::local::http::get;
 
 /// How long a node may take to respond, not counting DNS.
@@ -158,7 +159,7 @@ pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
 }
 
 /// Requests a freshly signed node list from every trusted node.
-pub(crate) async fn signed_lists(record: &Record) -> Result<Responses, ExitError> {
+pub(crate) async fn signed_lists(record: &Record) -> Result<Responses> {
     let mut nonce = [0; 32];
     getrandom::fill(&mut nonce).map_err(ExitError::io)?;
     let ask = async |ops: String| {

@@ -6,8 +6,10 @@ use std::process::{Command, Stdio};
 
 use node::exit::ExitError;
 use rustix::process::{Pid, Signal, kill_process};
+use tezos::printed::shell;
 
-use super::connection::{Slot, write};
+use super::slot::{Slot, write};
+use crate::Result;
 use crate::local::machine::{Machine, run, systemctl};
 use crate::local::process::Process;
 use crate::local::systemd::has_systemd;
@@ -20,7 +22,7 @@ pub(crate) fn uses_systemd(machine: &Machine) -> bool {
     machine.is_installed() && has_systemd()
 }
 
-pub(super) fn validate(config: &Path) -> Result<(), ExitError> {
+pub(super) fn validate(config: &Path) -> Result<()> {
     run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config))
         .map(drop)
         .map_err(|error| {
@@ -32,7 +34,7 @@ pub(super) fn validate(config: &Path) -> Result<(), ExitError> {
 }
 
 /// Starts a load balancer, or reloads it if it is running.
-pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitError> {
+pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
     validate(&config)?;
     if !uses_systemd(machine) {
@@ -51,7 +53,7 @@ pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitEr
 }
 
 /// Applies a new configuration. A unit that the operator has stopped stays stopped.
-pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitError> {
+pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
     if uses_systemd(machine) {
         return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
     }
@@ -64,7 +66,7 @@ pub(crate) fn haproxy_daemon(slot: &Slot) -> Option<Process> {
     Process::from_pid_file(&pid_file, &pid_file.to_string_lossy())
 }
 
-fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
+fn start_daemon(slot: &Slot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
     let pid_file = slot.haproxy_file("pid");
 
@@ -102,7 +104,7 @@ fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
 }
 
 /// Installs and restarts the follower's unit, unless the operator has masked it.
-pub(crate) fn start_follower() -> Result<(), ExitError> {
+pub(crate) fn start_follower() -> Result<()> {
     let path = unit_file(FOLLOWER_UNIT);
     if path.is_symlink() {
         return Ok(());
@@ -132,7 +134,7 @@ fn is_protected(path: &Path) -> bool {
 }
 
 /// Lets other commands find this process with [`is_follower_running`].
-pub(crate) fn register_follower(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) fn register_follower(machine: &Machine) -> Result<()> {
     write(
         &machine.beside(FOLLOWER_PID_FILE),
         &format!("{}\n", std::process::id()),
@@ -143,7 +145,7 @@ pub(crate) fn is_follower_running(machine: &Machine) -> bool {
     Process::from_pid_file(&machine.beside(FOLLOWER_PID_FILE), "--follow").is_some()
 }
 
-fn enable(unit: &str, start_verb: &str) -> Result<(), ExitError> {
+fn enable(unit: &str, start_verb: &str) -> Result<()> {
     // This also makes systemd reload its unit files.
     systemctl(&format!("enable {unit}"))?;
     systemctl(&format!("{start_verb} {unit}")).map(drop)
@@ -151,4 +153,19 @@ fn enable(unit: &str, start_verb: &str) -> Result<(), ExitError> {
 
 fn unit_file(unit: &str) -> PathBuf {
     Path::new("/etc/systemd/system").join(unit)
+}
+
+/// Explains how to make this host forget the slot's cluster.
+pub(crate) fn how_to_disconnect(slot: &Slot, machine: &Machine) -> String {
+    let mut command = format!(
+        "rm -f {} {}",
+        shell(slot.haproxy_file("cfg")),
+        shell(slot.record_file())
+    );
+    if uses_systemd(machine) {
+        command = format!("{command} && systemctl disable --now {}", slot.unit_name());
+    } else if let Some(daemon) = haproxy_daemon(slot) {
+        command = format!("{command} && kill {}", daemon.0);
+    }
+    format!("If you have retired that cluster, disconnect it with `{command}`.")
 }

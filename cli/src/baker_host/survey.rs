@@ -1,12 +1,11 @@
 //! Finds the bakers and wallets of this host, combining a fresh search with what its connections remember.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
 use node::facts::Roster;
 
-use super::client::Client;
+use super::client::{Client, real_path, uses};
 use super::connection::Connection;
 use crate::local::octez::Program;
 use crate::local::wallets::Wallet;
@@ -117,16 +116,4 @@ pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster
         .iter_mut()
         .filter(|client| client.has_baker() || !has_baker);
     join_all(baking.map(|client| client.find_needed_keys(roster, &in_use))).await;
-}
-
-pub(super) fn uses(program: &Program, wallet: &Path) -> bool {
-    program
-        .wallet
-        .as_deref()
-        .is_some_and(|dir| dir == wallet || real_path(dir) == wallet)
-}
-
-/// Returns the form in which records store a wallet's path.
-pub(crate) fn real_path(path: &Path) -> PathBuf {
-    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }

@@ -1,32 +1,23 @@
 //! `quorate check`: looks at everything that a baker depends on, and prints the problems, the most expensive first.
 
-pub(super) mod baker;
-mod cluster;
-mod connected;
-pub(super) mod devices;
-pub(super) mod findings;
-mod following;
-mod machine;
-pub(super) mod ports;
-mod requests;
-pub(super) mod signers;
-mod wallets;
-
 use std::path::Path;
 
-use node::exit::ExitError;
+use node::config::CONFIG;
 use status::Cost;
 
-use self::findings::{Findings, found};
-use super::CONFIG;
-use crate::baker_host::connection::{Connection, Slot};
+use crate::Result;
+use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::USUAL;
+use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
 use crate::local::machine::Machine;
-use crate::local::{output, runtime};
+use crate::local::runtime;
+use crate::operations::check::findings::{Findings, found};
+use crate::operations::check::{baker, cluster, devices, machine};
+use crate::ui::output;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Check {
+pub(super) struct CheckArgs {
     /// On the machine of your baker: the address of its signer. Default: that of `quorate connect`
     #[arg(value_name = "URL")]
     url: Option<String>,
@@ -35,8 +26,8 @@ pub(super) struct Check {
     all: bool,
 }
 
-impl Check {
-    pub(super) fn run(&self, file: &Path) -> Result<(), ExitError> {
+impl CheckArgs {
+    pub(super) fn run(&self, file: &Path) -> Result<()> {
         let mut findings = Findings::default();
         let machine = &Machine {
             file: file.to_owned(),
@@ -100,7 +91,7 @@ impl Check {
         mut findings: Findings,
         machine: &Machine,
         survey: &Survey,
-    ) -> Result<(), ExitError> {
+    ) -> Result<()> {
         let mut result = Ok(());
         for connection in &survey.connections {
             if survey.connections.len() > 1 {

@@ -9,9 +9,10 @@ use node::exit::ExitError;
 use tezos::message::OperationName;
 
 use super::Cli;
+use crate::Result;
 
 /// Writes all files to an existing directory.
-pub(super) fn write(dir: &Path) -> Result<(), ExitError> {
+pub(super) fn write(dir: &Path) -> Result<()> {
     let cannot = |error| ExitError::io(format!("cannot write to {}: {error}", dir.display()));
     let pointer =
         "quorate(1) has examples, files and exit codes. The manual is in /usr/share/doc/quorate.";

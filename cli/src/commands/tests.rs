@@ -1,4 +1,5 @@
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use clap::CommandFactory as _;
 use test_kit::releases::releases;

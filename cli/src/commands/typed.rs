@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use tezos::printed::line;
 use tezos::typed::{is_hidden, trim};
 
-use crate::local::output;
+use crate::ui::output;
 
 /// Returns the arguments without hidden characters, spaces and quotes around them, and with each member of a
 /// cluster as a separate one.
@@ -38,8 +38,8 @@ fn argument(typed: OsString) -> Vec<OsString> {
 pub(super) fn show_hidden(arguments: &[OsString]) {
     let texts = arguments.iter().filter_map(|argument| argument.to_str());
     for text in texts.filter(|text| text.contains(is_hidden)) {
-        output::note(&format!(
-            "quorate: no terminal shows a character in {}; type this again",
+        output::error(&format!(
+            "no terminal shows a character in {}; type this again",
             line(text)
         ));
     }

@@ -13,6 +13,7 @@ use super::deadline::{STEP_MAX, wait_for};
 use super::keys;
 use super::ports::Ports;
 use super::process::NodeProcess;
+use crate::Result;
 
 /// A cluster of three nodes. Dropping it kills them.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the files of the cluster, and keeps those of an earlier run. Starts no node.
-    pub async fn create(plan: &Plan) -> Result<Self, ExitError> {
+    pub async fn create(plan: &Plan) -> Result<Self> {
         let ports = (1..).zip(Ports::plan(plan.signer_port, 3)?);
         let nodes = ports.map(|(id, ports)| config::create_node(plan, id, ports));
         let nodes: Vec<NodeProcess> = nodes.collect::<Result<_, _>>()?;
@@ -45,7 +46,7 @@ impl Cluster {
     }
 
     /// Starts the nodes, bootstraps the cluster and enrolls its keys. Waits until all nodes can sign.
-    pub async fn start(&mut self) -> Result<(), ExitError> {
+    pub async fn start(&mut self) -> Result<()> {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)?;
         let members = self.members().await?;
         try_join_all(self.nodes.iter().map(|node| node.bootstrap(&members))).await?;
@@ -68,13 +69,13 @@ impl Cluster {
     }
 
     /// Returns a node, to inspect it or run commands on it.
-    pub fn get(&self, id: u64) -> Result<&NodeProcess, ExitError> {
+    pub fn get(&self, id: u64) -> Result<&NodeProcess> {
         let node = self.nodes.iter().find(|node| node.id() == id);
         node.ok_or_else(|| no_node(id))
     }
 
     /// Returns a node, to start or kill it.
-    pub fn node(&mut self, id: u64) -> Result<&mut NodeProcess, ExitError> {
+    pub fn node(&mut self, id: u64) -> Result<&mut NodeProcess> {
         let node = self.nodes.iter_mut().find(|node| node.id() == id);
         node.ok_or_else(|| no_node(id))
     }
@@ -85,7 +86,7 @@ impl Cluster {
     }
 
     /// Creates a client that tries these nodes in this order.
-    pub fn client(&self, ids: &[u64]) -> Result<Client, ExitError> {
+    pub fn client(&self, ids: &[u64]) -> Result<Client> {
         let node = |id: &u64| self.nodes.iter().find(|node| node.id() == *id);
         let urls = ids.iter().filter_map(node).map(NodeProcess::signer_url);
         let endpoints = urls.map(|url| url.parse()).collect::<Result<_, _>>();
@@ -94,17 +95,17 @@ impl Cluster {
     }
 
     /// Returns the status of the cluster, as a node sees it.
-    pub async fn status(&self, id: u64) -> Result<Status, ExitError> {
+    pub async fn status(&self, id: u64) -> Result<Status> {
         self.get(id)?.admin()?.status().await
     }
 
     /// Returns all keys with their policies and high watermarks, as a node has them.
-    pub async fn key_reports(&self, id: u64) -> Result<Vec<KeyReport>, ExitError> {
+    pub async fn key_reports(&self, id: u64) -> Result<Vec<KeyReport>> {
         Ok(self.get(id)?.admin()?.keys().await?.keys)
     }
 
     /// Waits until all running nodes have the same leader, and returns its id.
-    pub async fn leader(&self) -> Result<u64, ExitError> {
+    pub async fn leader(&self) -> Result<u64> {
         wait_for("a leader", STEP_MAX, || async {
             let mut leaders = Vec::new();
             for id in self.running() {
@@ -122,7 +123,7 @@ impl Cluster {
     }
 
     /// Waits until all running nodes can serve signing requests.
-    pub async fn ready(&mut self) -> Result<(), ExitError> {
+    pub async fn ready(&mut self) -> Result<()> {
         self.nodes
             .iter_mut()
             .try_for_each(NodeProcess::check_running)?;
@@ -130,7 +131,7 @@ impl Cluster {
     }
 
     /// Waits until these nodes can serve signing requests. Fails if one of them exits.
-    pub async fn nodes_ready(&mut self, ids: &[u64]) -> Result<(), ExitError> {
+    pub async fn nodes_ready(&mut self, ids: &[u64]) -> Result<()> {
         let http = http_client::builder()
             .timeout(STEP_MAX)
             .build()
@@ -153,7 +154,7 @@ impl Cluster {
     }
 
     /// Waits until a node that was just started answers.
-    pub async fn first_status(&mut self, id: u64) -> Result<Status, ExitError> {
+    pub async fn first_status(&mut self, id: u64) -> Result<Status> {
         let node = self.node(id)?;
         let admin = node.admin()?;
         let check = || async { admin.status().await.map_err(|error| error.to_string()) };
@@ -162,7 +163,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes answer, and returns the arguments for `quorate cluster bootstrap`.
-    pub async fn members(&mut self) -> Result<Vec<String>, ExitError> {
+    pub async fn members(&mut self) -> Result<Vec<String>> {
         let mut members = Vec::new();
         for id in 1..=3 {
             members.push(self.first_status(id).await?.facts.member);
@@ -170,7 +171,7 @@ impl Cluster {
         Ok(members)
     }
 
-    async fn enroll(&self) -> Result<(), ExitError> {
+    async fn enroll(&self) -> Result<()> {
         let [first, ..] = self.nodes.as_slice() else {
             return Ok(());
         };
@@ -195,7 +196,7 @@ impl Cluster {
     }
 
     /// Returns the keys that are not enrolled yet, as a node has them.
-    async fn not_enrolled(&self, id: u64) -> Result<Vec<String>, ExitError> {
+    async fn not_enrolled(&self, id: u64) -> Result<Vec<String>> {
         let reports = self.key_reports(id).await?;
         let enrolled = |key: &&PublicKey| {
             let mut reports = reports.iter();

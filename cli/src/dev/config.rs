@@ -10,6 +10,7 @@ use raft_store::disk;
 use super::ports::Ports;
 use super::process::NodeProcess;
 use super::token;
+use crate::Result;
 
 /// What kind of cluster to create, and where.
 #[derive(Clone, Debug)]
@@ -31,7 +32,7 @@ pub struct Plan {
 }
 
 /// Writes the `node.toml` of a node, and creates its data directory if there is none.
-pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProcess, ExitError> {
+pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProcess> {
     let dir = plan.dir.join(format!("node{id}"));
     disk::create_dir(&dir).map_err(ExitError::failed)?;
     let ports = available_ports(&dir.join("node.toml"), ports)?;
@@ -49,7 +50,7 @@ pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProc
 
 /// Writes the `node.toml` of a node. `settings` contains extra lines with dotted keys, and
 /// `keystores` contains extra `[[keystore]]` tables. Nodes in sibling directories share a password file.
-pub fn write(node: &NodeProcess, settings: &str, keystores: &str) -> Result<(), ExitError> {
+pub fn write(node: &NodeProcess, settings: &str, keystores: &str) -> Result<()> {
     let Ports { signer, peers, ops } = node.ports();
     let text = format!(
         "# `quorate dev` writes this file at every start. deploy/node.toml explains the settings.\n\
@@ -65,7 +66,7 @@ pub fn write(node: &NodeProcess, settings: &str, keystores: &str) -> Result<(), 
 
 /// Checks that a node can listen on its ports. The peers port of an existing node stays, because
 /// the other nodes have stored it.
-fn available_ports(config: &std::path::Path, mut ports: Ports) -> Result<Ports, ExitError> {
+fn available_ports(config: &std::path::Path, mut ports: Ports) -> Result<Ports> {
     let exists = config.exists();
     if exists {
         let config = Config::load(config)?;

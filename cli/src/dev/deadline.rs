@@ -5,6 +5,8 @@ use std::time::Duration;
 use node::exit::ExitError;
 use tokio::time::{Instant, sleep};
 
+use crate::Result;
+
 /// The pause between checks grows with the time spent waiting, because most checks cost the nodes CPU time.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
@@ -40,11 +42,7 @@ impl Deadline {
 }
 
 /// Calls `check` until it succeeds, and returns its result. Its errors say what was found instead.
-pub async fn wait_for<T, F>(
-    what: &str,
-    limit: Duration,
-    mut check: impl FnMut() -> F,
-) -> Result<T, ExitError>
+pub async fn wait_for<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T, String>>,
 {

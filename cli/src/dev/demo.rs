@@ -12,6 +12,7 @@ use super::cluster::Cluster;
 use super::deadline::wait_for;
 use super::message::consensus;
 use super::print;
+use crate::Result;
 
 /// A chain that does not exist, so no network accepts these messages.
 const CHAIN: ChainId = ChainId(*b"qdev");
@@ -19,14 +20,14 @@ const CHAIN: ChainId = ChainId(*b"qdev");
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the demo.
-pub(super) async fn run(cluster: &mut Cluster) -> Result<(), ExitError> {
+pub(super) async fn run(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader().await?;
     let follower = if leader == 1 { 2 } else { 1 };
     sign(cluster, leader, follower).await?;
     fail_over(cluster, leader, follower).await
 }
 
-async fn sign(cluster: &Cluster, leader: u64, follower: u64) -> Result<(), ExitError> {
+async fn sign(cluster: &Cluster, leader: u64, follower: u64) -> Result<()> {
     let level = next_level(cluster).await?;
     let Some(key) = cluster.keys().first() else {
         return Err(ExitError::failed("there is no key"));
@@ -60,7 +61,7 @@ async fn sign(cluster: &Cluster, leader: u64, follower: u64) -> Result<(), ExitE
     Ok(())
 }
 
-async fn fail_over(cluster: &mut Cluster, leader: u64, follower: u64) -> Result<(), ExitError> {
+async fn fail_over(cluster: &mut Cluster, leader: u64, follower: u64) -> Result<()> {
     let level = next_level(cluster).await?;
     let keys = cluster.keys().to_vec();
     print(&format!("\n4. Kill the leader (node {leader})"));
@@ -109,12 +110,7 @@ struct Attestation<'a> {
 }
 
 impl<'a> Attestation<'a> {
-    async fn sign(
-        cluster: &Cluster,
-        node: u64,
-        key: &'a PublicKey,
-        level: Level,
-    ) -> Result<Self, ExitError> {
+    async fn sign(cluster: &Cluster, node: u64, key: &'a PublicKey, level: Level) -> Result<Self> {
         let message = message(key, Kind::Attestation, level, 0);
         let signature = cluster.client(&[node])?.sign(key, &message).await;
         Ok(Self {
@@ -125,7 +121,7 @@ impl<'a> Attestation<'a> {
     }
 
     /// Checks that a node returns the same signature again, and signs no different attestation.
-    async fn check(&self, cluster: &Cluster, node: u64) -> Result<(), ExitError> {
+    async fn check(&self, cluster: &Cluster, node: u64) -> Result<()> {
         let again = Self::sign(cluster, node, self.key, self.level).await?;
         if again.signature != self.signature {
             let what = format!("node {node} signed the same attestation twice");
@@ -135,7 +131,7 @@ impl<'a> Attestation<'a> {
     }
 
     /// Asks for a different attestation, and returns the text of the refusal.
-    async fn refuse_other(&self, cluster: &Cluster, node: u64) -> Result<String, ExitError> {
+    async fn refuse_other(&self, cluster: &Cluster, node: u64) -> Result<String> {
         let other = message(self.key, Kind::Attestation, self.level, 1);
         match cluster.client(&[node])?.sign(self.key, &other).await {
             Err(ClientError::ErrorResponse {
@@ -162,7 +158,7 @@ fn message(key: &PublicKey, kind: Kind, level: Level, content: u64) -> Vec<u8> {
 }
 
 /// Returns the first level for which no key has signed.
-async fn next_level(cluster: &Cluster) -> Result<Level, ExitError> {
+async fn next_level(cluster: &Cluster) -> Result<Level> {
     let reports = cluster.key_reports(cluster.leader().await?).await?;
     let enrolled = reports.iter().filter_map(|key| key.enrolled.as_ref());
     let watermarks = enrolled.flat_map(|key| &key.watermarks);
@@ -172,7 +168,7 @@ async fn next_level(cluster: &Cluster) -> Result<Level, ExitError> {
 }
 
 /// Prints what to do next with the running nodes.
-pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<(), ExitError> {
+pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<()> {
     let (Some(node), Some(key)) = (cluster.nodes().first(), cluster.keys().first()) else {
         return Ok(());
     };

@@ -12,12 +12,10 @@ use tezos::{PublicKey, SecretKey};
 use super::config::Plan;
 use super::process::NodeProcess;
 use super::token::{self, random};
+use crate::Result;
 
 /// Returns the public keys. Creates the keys first, unless an earlier run did.
-pub(super) async fn create(
-    plan: &Plan,
-    nodes: &[NodeProcess],
-) -> Result<Vec<PublicKey>, ExitError> {
+pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<PublicKey>> {
     let list = plan.dir.join("public-keys");
     if let Ok(text) = fs::read_to_string(&list) {
         let keys = text.lines().map(str::parse);

@@ -13,15 +13,11 @@ pub mod ports;
 pub mod process;
 mod token;
 
-use std::env;
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, io};
 
-use crate::local::output::line as print;
-use cluster::Cluster;
-use config::Plan;
 use node::exit::{Exit, ExitError};
 use node::run::Signals;
 use raft_store::disk;
@@ -29,25 +25,18 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use tezos::Curve;
 use tokio::time::sleep;
 
-/// The options of `quorate dev`.
-#[derive(clap::Args, Clone, Debug)]
-pub struct DevArgs {
-    /// Directory for the cluster, which the next run uses again
-    /// [default: ~/.local/state/quorate/dev]
-    #[arg(long, value_parser = crate::path_argument::parser())]
-    pub dir: Option<PathBuf>,
-    /// Port of the signer API of node 1. The other ports follow; 0 chooses free ports
-    #[arg(long, default_value_t = 6732, value_name = "PORT")]
-    pub signer_port: u16,
-    /// Keep the keys in SoftHSM tokens. This is a separate cluster, in the subdirectory `hsm`
-    #[arg(long)]
-    pub hsm: bool,
-    /// Curves of the keys. Default: all
-    #[arg(long, value_delimiter = ',', hide = true)]
-    pub keys: Vec<Curve>,
-    /// Stop after the demo. The exit code is 1 if it failed
-    #[arg(long)]
-    pub demo: bool,
+use self::cluster::Cluster;
+use self::config::Plan;
+use crate::Result;
+use crate::ui::output::line as print;
+
+/// Which cluster to run, and whether to stop after the demo.
+pub(crate) struct DevOptions {
+    pub(crate) dir: Option<PathBuf>,
+    pub(crate) signer_port: u16,
+    pub(crate) hsm: bool,
+    pub(crate) keys: Vec<Curve>,
+    pub(crate) demo: bool,
 }
 
 /// How long a killed `quorate dev` and its nodes may take to end.
@@ -58,13 +47,13 @@ const RESTART_AFTER: Duration = Duration::from_secs(10);
 
 /// Runs `quorate dev` until Ctrl-C. Call this on the main thread: the kernel kills the nodes when
 /// the thread that started them ends.
-pub fn run(args: &DevArgs) -> Result<(), ExitError> {
+pub(crate) fn run(options: &DevOptions) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().map_err(ExitError::failed)?;
     runtime.block_on(async {
         let mut signals = Signals::catch().map_err(ExitError::failed)?;
         // Dropping the cluster kills its nodes, whatever it is doing.
         tokio::select! {
-            ended = run_cluster(args) => return ended,
+            ended = run_cluster(options) => return ended,
             _ = signals.next() => {}
         }
         print("\nAll nodes have stopped.");
@@ -72,8 +61,8 @@ pub fn run(args: &DevArgs) -> Result<(), ExitError> {
     })
 }
 
-async fn run_cluster(args: &DevArgs) -> Result<(), ExitError> {
-    let dir = match &args.dir {
+async fn run_cluster(options: &DevOptions) -> Result<()> {
+    let dir = match &options.dir {
         Some(dir) => dir.clone(),
         None => default_dir()?,
     };
@@ -82,15 +71,19 @@ async fn run_cluster(args: &DevArgs) -> Result<(), ExitError> {
     let _lock = lock(&dir).await?;
     let plan = Plan {
         // A separate cluster: nodes with files cannot sign with the keys of nodes with tokens.
-        dir: if args.hsm { dir.join("hsm") } else { dir },
+        dir: if options.hsm { dir.join("hsm") } else { dir },
         program: env::current_exe().map_err(ExitError::failed)?,
-        signer_port: args.signer_port,
-        curves: match args.keys.is_empty() {
+        signer_port: options.signer_port,
+        curves: match options.keys.is_empty() {
             true => Curve::ALL.to_vec(),
-            false => args.keys.clone(),
+            false => options.keys.clone(),
         },
         signatures: "auto",
-        tokens: if args.hsm { vec![1, 2, 3] } else { Vec::new() },
+        tokens: if options.hsm {
+            vec![1, 2, 3]
+        } else {
+            Vec::new()
+        },
         settings: "",
     };
     print(&format!(
@@ -112,7 +105,7 @@ async fn run_cluster(args: &DevArgs) -> Result<(), ExitError> {
         ));
     }
     demo::run(&mut cluster).await?;
-    if args.demo {
+    if options.demo {
         drop(cluster);
         print("\nAll nodes have stopped. What you can do next:");
         print("   Keep the nodes running and use them: run the same command without `--demo`");
@@ -126,7 +119,7 @@ async fn run_cluster(args: &DevArgs) -> Result<(), ExitError> {
 }
 
 /// Starts nodes again that have ended, such as one that the user has killed.
-async fn restart_ended(cluster: &mut Cluster) -> Result<(), ExitError> {
+async fn restart_ended(cluster: &mut Cluster) -> Result<()> {
     loop {
         for id in 1..=3 {
             let node = cluster.node(id)?;
@@ -153,7 +146,7 @@ async fn restart_ended(cluster: &mut Cluster) -> Result<(), ExitError> {
 }
 
 /// Locks the directory until this process and its nodes have ended: they inherit the open file.
-async fn lock(dir: &Path) -> Result<File, ExitError> {
+async fn lock(dir: &Path) -> Result<File> {
     let path = dir.join("lock");
     let file = File::create(&path).map_err(file_error(&path))?;
     fcntl_setfd(&file, FdFlags::empty()).map_err(ExitError::failed)?;
@@ -174,7 +167,7 @@ fn file_error(path: &Path) -> impl FnOnce(io::Error) -> ExitError {
     move |error| ExitError::failed(format!("{}: {error}", path.display()))
 }
 
-fn default_dir() -> Result<PathBuf, ExitError> {
+fn default_dir() -> Result<PathBuf> {
     let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let home = env::home_dir().map(|home| home.join(".local/state"));
     let state = state.filter(|dir| dir.is_absolute()).or(home);

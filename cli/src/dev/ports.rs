@@ -10,6 +10,8 @@ use node::exit::ExitError;
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
+use crate::Result;
+
 /// The ports of one node, all on 127.0.0.1.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Ports {
@@ -41,7 +43,7 @@ const RESERVED_MAX: usize = 500;
 impl Ports {
     /// Returns the ports of `count` nodes. `first` is the signer port of the first one; 0 chooses
     /// free ports.
-    pub fn plan(first: u16, count: u16) -> Result<Vec<Self>, ExitError> {
+    pub fn plan(first: u16, count: u16) -> Result<Vec<Self>> {
         if first != 0 {
             return Self::from(first, count).ok_or_else(|| {
                 let what = "too high: the nodes also use the ports above it";

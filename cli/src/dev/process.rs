@@ -16,6 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::deadline::{STEP_MAX, wait_for};
 use super::file_error;
 use super::ports::Ports;
+use crate::Result;
 use crate::local::AdminClient;
 
 /// How many lines of a node's log an error shows.
@@ -102,12 +103,12 @@ impl NodeProcess {
     }
 
     /// Creates a client for the node's admin socket.
-    pub fn admin(&self) -> Result<AdminClient, ExitError> {
+    pub fn admin(&self) -> Result<AdminClient> {
         AdminClient::new(&self.data_dir().join("admin.sock"), STEP_MAX)
     }
 
     /// Runs a `quorate` command with the configuration of this node, and returns its output.
-    pub async fn run(&self, arguments: &[&str]) -> Result<String, ExitError> {
+    pub async fn run(&self, arguments: &[&str]) -> Result<String> {
         let output = tokio::process::Command::new(&self.program)
             .args(arguments)
             .arg("--config")
@@ -134,14 +135,14 @@ impl NodeProcess {
     }
 
     /// Runs `quorate cluster bootstrap` on this node.
-    pub async fn bootstrap(&self, members: &[String]) -> Result<(), ExitError> {
+    pub async fn bootstrap(&self, members: &[String]) -> Result<()> {
         let mut arguments = vec!["cluster", "bootstrap"];
         arguments.extend(members.iter().map(String::as_str));
         self.run(&arguments).await.map(drop)
     }
 
     /// Starts the node. The kernel kills it when the calling thread ends.
-    pub fn start(&mut self) -> Result<(), ExitError> {
+    pub fn start(&mut self) -> Result<()> {
         let log = self.log();
         let out = OpenOptions::new()
             .create(true)
@@ -165,7 +166,7 @@ impl NodeProcess {
     }
 
     /// Sends a signal.
-    pub fn signal(&self, signal: Signal) -> Result<(), ExitError> {
+    pub fn signal(&self, signal: Signal) -> Result<()> {
         let child = self
             .child
             .as_ref()
@@ -174,7 +175,7 @@ impl NodeProcess {
     }
 
     /// Kills the node and waits until it has ended. Does nothing if it is not running.
-    pub fn kill(&mut self) -> Result<(), ExitError> {
+    pub fn kill(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
         };
@@ -183,7 +184,7 @@ impl NodeProcess {
     }
 
     /// Returns the exit status if the node has ended since it was started.
-    pub fn ended(&mut self) -> Result<Option<ExitStatus>, ExitError> {
+    pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else {
             return Ok(None);
         };
@@ -195,7 +196,7 @@ impl NodeProcess {
     }
 
     /// Waits until the node has ended.
-    pub async fn wait_ended(&mut self, limit: Duration) -> Result<ExitStatus, ExitError> {
+    pub async fn wait_ended(&mut self, limit: Duration) -> Result<ExitStatus> {
         let what = format!("node {} to end", self.id);
         wait_for(&what, limit, || {
             let ended = self.ended().map_err(|error| error.to_string());
@@ -210,7 +211,7 @@ impl NodeProcess {
         what: &str,
         limit: Duration,
         check: impl Fn() -> F,
-    ) -> Result<Waited<T>, ExitError>
+    ) -> Result<Waited<T>>
     where
         F: Future<Output = Result<T, String>>,
     {
@@ -232,7 +233,7 @@ impl NodeProcess {
         &mut self,
         what: &str,
         check: impl Fn() -> F,
-    ) -> Result<T, ExitError>
+    ) -> Result<T>
     where
         F: Future<Output = Result<T, String>>,
     {
@@ -246,7 +247,7 @@ impl NodeProcess {
     ///
     /// # Errors
     /// Returns an error with the exit status and the last lines of the log if it has.
-    pub fn check_running(&mut self) -> Result<(), ExitError> {
+    pub fn check_running(&mut self) -> Result<()> {
         let Some(status) = self.ended()? else {
             return Ok(());
         };

@@ -17,6 +17,7 @@ use tezos::{Curve, SecretKey};
 
 use super::file_error;
 use super::process::NodeProcess;
+use crate::Result;
 
 /// Where Linux distributions install SoftHSM.
 const SOFTHSM: [&str; 4] = [
@@ -29,7 +30,7 @@ const SOFTHSM: [&str; 4] = [
 const LABEL: &str = "quorate-dev";
 
 /// Returns the keystores of a node with a token, for its `node.toml`.
-pub(super) fn keystores(node: &NodeProcess) -> Result<String, ExitError> {
+pub(super) fn keystores(node: &NodeProcess) -> Result<String> {
     let module = SOFTHSM.iter().map(PathBuf::from).find(|path| path.exists());
     let module = module.ok_or_else(|| {
         ExitError::failed("SoftHSM is not installed; install the package `softhsm2`")
@@ -48,7 +49,7 @@ pub(super) fn keystores(node: &NodeProcess) -> Result<String, ExitError> {
 pub(super) async fn create(
     node: &NodeProcess,
     secrets: impl Iterator<Item = &SecretKey>,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let (tokens, sealed) = (node.dir.join("tokens"), node.data_dir().join("sealed"));
     for dir in [&tokens, &sealed] {
         if dir.exists() {
@@ -98,7 +99,7 @@ fn conf(node: &NodeProcess) -> PathBuf {
 }
 
 /// Returns a random password or PIN.
-pub(super) fn random() -> Result<String, ExitError> {
+pub(super) fn random() -> Result<String> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(ExitError::failed)?;
     Ok(hex::encode(bytes))

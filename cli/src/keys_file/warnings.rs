@@ -6,7 +6,7 @@ use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
-use crate::local::output;
+use crate::ui::output;
 
 /// Says which bakers would lose signatures after these commands, and not before.
 pub fn of<'a>(

@@ -6,24 +6,26 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use node::admin::{
+    AddressRequest, BootstrapResponse, ErrorBody, KeyReports, NodeKeyStatus, ReloadResponse,
+    WatermarkExport,
+};
+use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use node::config::KeystoreConfig;
+use node::exit::ExitError;
+use node::facts::Roster;
+use node::http_client;
+use node::peers::invitation::Invitation;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use status::Status;
 use tezos::{PublicKeyHash, Signature};
 
-use node::admin::NodeKeyStatus;
-use node::admin::WatermarkExport;
-use node::admin::{AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse};
-use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
-use node::exit::ExitError;
-use node::facts::Roster;
-use node::http_client;
-use node::peers::invitation::Invitation;
-use status::Status;
+use crate::Result;
 
 /// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.
@@ -35,7 +37,7 @@ pub struct AdminClient {
 
 impl AdminClient {
     /// Creates a client. `deadline` is the node's own deadline for a command.
-    pub fn new(socket: &Path, deadline: Duration) -> Result<Self, ExitError> {
+    pub fn new(socket: &Path, deadline: Duration) -> Result<Self> {
         super::user::check_links(socket)?;
         let http = http_client::builder()
             .unix_socket(socket)
@@ -49,7 +51,7 @@ impl AdminClient {
     }
 
     /// Makes the node a member of the cluster of these members.
-    pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<BootstrapResponse, ExitError> {
+    pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<BootstrapResponse> {
         let mut result = self.post("/cluster/bootstrap", members).await;
         // Only a cluster that has started has applied something.
         if let Err(error) = &mut result
@@ -66,38 +68,38 @@ impl AdminClient {
     }
 
     /// Sets the address of another node.
-    pub async fn set_address(&self, request: &AddressRequest) -> Result<(), ExitError> {
+    pub async fn set_address(&self, request: &AddressRequest) -> Result<()> {
         self.post("/cluster/address", request).await
     }
 
     /// Returns the status of the node, and of all nodes as seen from it.
-    pub async fn status(&self) -> Result<Status, ExitError> {
+    pub async fn status(&self) -> Result<Status> {
         self.send(self.http.get(url("/status"))).await
     }
 
     /// Returns the nodes and the enabled keys.
-    pub async fn roster(&self) -> Result<Roster, ExitError> {
+    pub async fn roster(&self) -> Result<Roster> {
         self.send(self.http.get(url("/nodes"))).await
     }
 
     /// Notes the result of a drill.
-    pub async fn note_drill(&self, failed: bool) -> Result<(), ExitError> {
+    pub async fn note_drill(&self, failed: bool) -> Result<()> {
         self.post("/drill", &failed).await
     }
 
     /// Returns every key that is enrolled or loaded.
-    pub async fn keys(&self) -> Result<KeyReports, ExitError> {
+    pub async fn keys(&self) -> Result<KeyReports> {
         self.send(self.http.get(url("/keys"))).await
     }
 
     /// Returns the high watermarks of all keys after one entry.
-    pub async fn watermarks(&self) -> Result<WatermarkExport, ExitError> {
+    pub async fn watermarks(&self) -> Result<WatermarkExport> {
         self.send(self.http.get(url("/watermarks"))).await
     }
 
     /// Commits a command that doesn't activate a key. A refusal is an error.
     #[expect(clippy::disallowed_methods, reason = "activations are rejected first")]
-    pub async fn propose(&self, command: OperatorCommand) -> Result<Committed, ExitError> {
+    pub async fn propose(&self, command: OperatorCommand) -> Result<Committed> {
         if let Some(key) = activated_key(&command) {
             return Err(ExitError::failed(format!(
                 "{key} has not passed the preflight check; run the command again"
@@ -107,34 +109,28 @@ impl AdminClient {
     }
 
     /// Commits any command. Clippy reserves this method for the preflight check's `Clearance`.
-    pub(crate) async fn propose_unchecked(
-        &self,
-        command: OperatorCommand,
-    ) -> Result<Committed, ExitError> {
+    pub(crate) async fn propose_unchecked(&self, command: OperatorCommand) -> Result<Committed> {
         self.post("/commands", &command).await
     }
 
     /// Waits until no node holds a grant from before an entry, or until the deadline.
-    pub async fn outstanding(&self, entry: EntryId) -> Result<OutstandingGrants, ExitError> {
+    pub async fn outstanding(&self, entry: EntryId) -> Result<OutstandingGrants> {
         self.post("/outstanding", &entry).await
     }
 
     /// Makes the node reload key files and reconnect to HSMs. `retry_pins` tries rejected PINs
     /// once more.
-    pub async fn reload(&self, retry_pins: bool) -> Result<ReloadResponse, ExitError> {
+    pub async fn reload(&self, retry_pins: bool) -> Result<ReloadResponse> {
         self.post("/keys/reload", &retry_pins).await
     }
 
     /// Returns whether the node has started with these keystores, and could open their files again.
-    pub async fn files_open(&self, keystores: &[KeystoreConfig]) -> Result<bool, ExitError> {
+    pub async fn files_open(&self, keystores: &[KeystoreConfig]) -> Result<bool> {
         self.post("/keys/files", &format!("{keystores:?}")).await
     }
 
     /// Returns whether each node can sign with these keys, and why not.
-    pub async fn key_status(
-        &self,
-        keys: &[PublicKeyHash],
-    ) -> Result<Vec<NodeKeyStatus>, ExitError> {
+    pub async fn key_status(&self, keys: &[PublicKeyHash]) -> Result<Vec<NodeKeyStatus>> {
         self.post("/keys/status", keys).await
     }
 
@@ -143,12 +139,12 @@ impl AdminClient {
     pub async fn shares(
         &self,
         delete_old: bool,
-    ) -> Result<BTreeMap<u64, Result<NodeShares, String>>, ExitError> {
+    ) -> Result<BTreeMap<u64, Result<NodeShares, String>>> {
         self.post("/keys/shares", &delete_old).await
     }
 
     /// Returns the proof of possession of a BLS key.
-    pub async fn prove(&self, key: PublicKeyHash) -> Result<Signature, ExitError> {
+    pub async fn prove(&self, key: PublicKeyHash) -> Result<Signature> {
         self.post("/keys/prove", &key).await
     }
 
@@ -157,14 +153,14 @@ impl AdminClient {
         &self,
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
-    ) -> Result<Vec<String>, ExitError> {
+    ) -> Result<Vec<String>> {
         let request = self.http.post(url("/keys/send")).json(&(nodes, keys));
         // HSMs generate an RSA key for each.
         self.send(request.timeout(Duration::from_secs(600))).await
     }
 
     /// Returns the invitation of the node, if it has one.
-    pub async fn invitation(&self) -> Result<Option<Invitation>, ExitError> {
+    pub async fn invitation(&self) -> Result<Option<Invitation>> {
         self.send(self.http.get(url("/invitation"))).await
     }
 
@@ -173,7 +169,7 @@ impl AdminClient {
         &self,
         seen: Option<&Invitation>,
         new: Option<&Invitation>,
-    ) -> Result<(), ExitError> {
+    ) -> Result<()> {
         self.post("/invitation", &[seen, new]).await
     }
 
@@ -181,14 +177,11 @@ impl AdminClient {
         &self,
         path: &str,
         body: &(impl Serialize + ?Sized),
-    ) -> Result<A, ExitError> {
+    ) -> Result<A> {
         self.send(self.http.post(url(path)).json(body)).await
     }
 
-    async fn send<A: DeserializeOwned>(
-        &self,
-        request: reqwest::RequestBuilder,
-    ) -> Result<A, ExitError> {
+    async fn send<A: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<A> {
         let response = request
             .send()
             .await

@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use nix::unistd::{Uid, User};
-use node::exit::ExitError;
 use tezos::printed::shell;
 
 use super::machine::run;
+use crate::Result;
 
 /// A command that is shown before it runs.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -34,7 +34,7 @@ impl Line {
         Self(line)
     }
 
-    pub(crate) fn run(&self) -> Result<String, ExitError> {
+    pub(crate) fn run(&self) -> Result<String> {
         self.run_for("600")
     }
 
@@ -44,7 +44,7 @@ impl Line {
     }
 
     /// Runs it without this terminal, which a program of another user could read and type into.
-    pub(crate) fn run_for(&self, seconds: &str) -> Result<String, ExitError> {
+    pub(crate) fn run_for(&self, seconds: &str) -> Result<String> {
         run(Command::new("setsid")
             .args(["--wait", "timeout", "--verbose", "-s", "KILL", seconds])
             .args(&self.0)

@@ -1,13 +1,14 @@
 //! The node of this machine, from outside: starts it, stops it, and runs commands for it.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use node::admin::WatermarkExport;
 use node::config::{CONFIG, Config, SignerAddress};
 use node::exit::{Exit, ExitError};
 use node::run::harden;
@@ -20,9 +21,10 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use status::Status;
 use tokio::time::{Instant, sleep};
 
-use super::output::note;
-use super::{runtime, user};
-use crate::local::AdminClient;
+use super::worker::{Task, exit, quorate};
+use super::{AdminClient, runtime, user};
+use crate::Result;
+use crate::ui::output::note;
 
 /// The pause between two looks at the node.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
@@ -46,10 +48,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Runs a command that may start a service, and may have a secret in memory.
-    pub(crate) fn with(
-        file: &Path,
-        work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>,
-    ) -> Result<(), ExitError> {
+    pub(crate) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<()> {
         let machine = Self {
             file: std::path::absolute(file).map_err(ExitError::io)?,
         };
@@ -77,7 +76,7 @@ impl Machine {
         self.file.with_file_name(name)
     }
 
-    pub(crate) fn config(&self) -> Result<Config, ExitError> {
+    pub(crate) fn config(&self) -> Result<Config> {
         Config::load(&self.file)
     }
 
@@ -95,13 +94,13 @@ impl Machine {
             .is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
     }
 
-    pub(crate) fn node(&self) -> Result<AdminClient, ExitError> {
+    pub(crate) fn node(&self) -> Result<AdminClient> {
         let config = self.config()?;
         AdminClient::new(&config.admin_socket(), config.times.operator_deadline)
     }
 
     /// Returns the status, once the node has had time to reach the others.
-    pub(crate) async fn status(&self) -> Result<Status, ExitError> {
+    pub(crate) async fn status(&self) -> Result<Status> {
         self.status_when(SETTLING, |status| !status.settling)
             .await?;
         // One late hello is no dead node.
@@ -114,7 +113,7 @@ impl Machine {
         &self,
         within: Duration,
         is_good: impl Fn(&Status) -> bool,
-    ) -> Result<Status, ExitError> {
+    ) -> Result<Status> {
         let (node, start) = (self.node()?, Instant::now());
         loop {
             let status = node.status().await?;
@@ -133,49 +132,38 @@ impl Machine {
     }
 
     /// Gives a cluster that knows this address the time to announce itself to a node that was just created.
-    pub(crate) async fn listen_for_other_clusters(&self) -> Result<(), ExitError> {
+    pub(crate) async fn listen_for_other_clusters(&self) -> Result<()> {
         self.status_when(LISTENING, |status| !status.rivals.is_empty())
             .await?;
         Ok(())
     }
 
-    /// Returns a command of this program. Only such a process becomes the user of the node.
-    pub(crate) fn quorate(&self, words: &str) -> Command {
-        let mut command =
-            Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
-        command
-            .arg("--config")
-            .arg(&self.file)
-            .args(words.split_whitespace());
-        command
-    }
-
     /// Creates and starts a node that waits for these members. An earlier node is put aside, and its directory returned.
-    pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>, ExitError> {
+    pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>> {
         self.stop().await?;
         let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
-        let join = members
-            .iter()
-            .map(|member| format!("--join={}#{}", member.address, member.fingerprint));
-        run(self.quorate("init --again --yes").args(join))?;
+        Task::CreateNode(members.to_vec()).run::<()>(&self.file)?;
         self.start().await?;
         Ok(old.exists().then_some(old))
     }
 
+    /// Reads the watermarks from the disk of the node, which must be stopped.
+    pub(crate) fn export_disk(&self) -> Result<WatermarkExport> {
+        Task::ExportDisk.run(&self.file)
+    }
+
     /// Makes the node a cluster of one, unless it is in a cluster. It then takes the requests of a baker, so this comes
     /// after the last check.
-    pub(crate) async fn found_cluster(&self) -> Result<(), ExitError> {
+    pub(crate) async fn found_cluster(&self) -> Result<()> {
         let status = self.node()?.status().await?;
         if status.me.is_none() {
-            run(self
-                .quorate("cluster bootstrap --single")
-                .arg(status.facts.member))?;
+            self.node()?.bootstrap(&[status.member.parse()?]).await?;
         }
         Ok(())
     }
 
     /// Starts the node, unless it runs. The error is the one that it ended with.
-    pub(crate) async fn start(&self) -> Result<(), ExitError> {
+    pub(crate) async fn start(&self) -> Result<()> {
         let node = self.node()?;
         if node.status().await.is_ok() {
             return Ok(());
@@ -200,7 +188,7 @@ impl Machine {
                 .open(&path)
                 .map_err(|error| ExitError::io(disk::at(&path, error)))
         };
-        let mut command = self.quorate("node");
+        let mut command = quorate(&self.file, "node");
         // In its own group, Ctrl-C does not reach it.
         command
             .process_group(0)
@@ -218,7 +206,7 @@ impl Machine {
     }
 
     /// Returns the process of the node, if it runs.
-    pub(crate) fn pid(&self) -> Result<Option<Pid>, ExitError> {
+    pub(crate) fn pid(&self) -> Result<Option<Pid>> {
         let path = self.config()?.admin_socket();
         user::check_links(&path)?;
         Ok(UnixStream::connect(path)
@@ -227,7 +215,7 @@ impl Machine {
             .map(|node| node.pid))
     }
 
-    pub(crate) async fn stop(&self) -> Result<(), ExitError> {
+    pub(crate) async fn stop(&self) -> Result<()> {
         if self.is_service() {
             systemctl("stop quorate")?;
         }
@@ -245,7 +233,7 @@ impl Machine {
         Ok(())
     }
 
-    pub(crate) async fn restart(&self) -> Result<(), ExitError> {
+    pub(crate) async fn restart(&self) -> Result<()> {
         self.stop().await?;
         self.start().await
     }
@@ -288,43 +276,15 @@ impl Machine {
             false => (lines.join("\n"), exit(code)),
         }
     }
-
-    /// Backs up the policies and high watermarks. `quorate check` tells if that has failed.
-    pub(crate) fn back_up(&self) {
-        let done = match self.is_service() {
-            true => systemctl("start quorate-backup"),
-            false => run(self
-                .quorate("watermarks export --keep 30 --out")
-                .arg(self.beside("backups"))),
-        };
-        if let Err(error) = done {
-            note(&format!("There is no backup yet: {error}"));
-        }
-    }
 }
 
-pub(crate) fn systemctl(words: &str) -> Result<String, ExitError> {
+pub(crate) fn systemctl(words: &str) -> Result<String> {
     run(Command::new("systemctl").args(words.split(' ')))
 }
 
-/// Runs a command, and returns its output or its error.
-pub(crate) fn run(command: &mut Command) -> Result<String, ExitError> {
-    run_with(command, b"")
-}
-
-/// The same with a short input.
-pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, ExitError> {
-    let child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn();
-    let output = child.and_then(|mut child| {
-        // If it has ended already, its error says more.
-        drop(child.stdin.take().map(|mut pipe| pipe.write_all(input)));
-        child.wait_with_output()
-    });
-    let output = output.map_err(|error| {
+/// Runs another program, and returns its output or its error.
+pub(crate) fn run(command: &mut Command) -> Result<String> {
+    let output = command.stdin(Stdio::null()).output().map_err(|error| {
         ExitError::io(format!(
             "cannot run {}: {error}",
             command.get_program().display()
@@ -333,25 +293,6 @@ pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, Ex
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let said = format!("\n{}", String::from_utf8_lossy(&output.stderr));
-    let error = said
-        .split_once("\nquorate: ")
-        .map_or(&*said, |(_notes, error)| error);
-    Err(ExitError::new(
-        exit(output.status.code()),
-        error.trim().replace("\nquorate: ", "\n"),
-    ))
-}
-
-fn exit(code: Option<i32>) -> Exit {
-    let mut all = [
-        Exit::Config,
-        Exit::Damaged,
-        Exit::Identity,
-        Exit::Io,
-        Exit::Password,
-    ]
-    .into_iter();
-    all.find(|exit| code == Some(exit.code().into()))
-        .unwrap_or(Exit::Failed)
+    let error = String::from_utf8_lossy(&output.stderr);
+    Err(ExitError::new(exit(output.status.code()), error.trim()))
 }

@@ -14,6 +14,8 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tezos::printed::shell;
 
+use crate::Result;
+
 /// The data directory of the package. It belongs to the user of the service.
 pub(crate) const PACKAGE_DIR: &str = "/var/lib/quorate";
 
@@ -21,7 +23,7 @@ pub(crate) const PACKAGE_DIR: &str = "/var/lib/quorate";
 ///
 /// Call this before any thread starts and before a secret is read: Linux changes the user of one thread,
 /// and new threads inherit it.
-pub(crate) fn become_owner(config: &Config) -> Result<(), ExitError> {
+pub(crate) fn become_owner(config: &Config) -> Result<()> {
     become_owner_of(&config.data_dir)
 }
 
@@ -29,7 +31,7 @@ pub(crate) fn become_owner(config: &Config) -> Result<(), ExitError> {
 ///
 /// # Errors
 /// Returns the same errors.
-pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
+pub(crate) fn become_owner_of(dir: &Path) -> Result<()> {
     let user = geteuid();
     if user.is_root() {
         check_links(dir)?;
@@ -63,7 +65,7 @@ pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 /// Checks that no link on a path leads root from another user's directory to a file that is not that user's.
-pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
+pub(crate) fn check_links(path: &Path) -> Result<()> {
     // With a slash at its end, a link looks like its target.
     let path: PathBuf = path.components().collect();
     for part in path.ancestors().filter(|_| geteuid().is_root()) {
@@ -95,7 +97,7 @@ pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
 }
 
 /// Opens a file that the user has named.
-pub(crate) fn open(path: &Path) -> Result<fs::File, ExitError> {
+pub(crate) fn open(path: &Path) -> Result<fs::File> {
     check_links(path)?;
     fs::File::open(path).map_err(|error| {
         ExitError::io(format!(
@@ -107,7 +109,7 @@ pub(crate) fn open(path: &Path) -> Result<fs::File, ExitError> {
 }
 
 /// Gives an empty or missing directory to the user of the service, if root creates the node for that.
-pub(crate) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
+pub(crate) fn give_to_service(dir: &Path) -> Result<()> {
     let Ok(Some(service)) = metadata(Path::new(PACKAGE_DIR)) else {
         return Ok(());
     };

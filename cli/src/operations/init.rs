@@ -1,33 +1,29 @@
-//! `quorate init`: the only command that creates a data directory (R9).
+//! The only operation that creates a data directory (R9).
 
 use std::path::Path;
 
-use node::cluster::MemberSpec;
-use node::config::{Config, KeystoreConfig};
+use node::config::{CONFIG, Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::disk;
 use raft_store::identity::ClusterState;
+use rules::member::Member;
 
-use super::CONFIG;
-use crate::local::{output, user};
+use crate::Result;
+use crate::local::user;
+use crate::ui::{Prompt, output};
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    /// Let this node join the cluster of this member. `quorate status` prints it. May be repeated
-    #[arg(long = "join", value_name = "ADDRESS#FINGERPRINT")]
-    join: Vec<MemberSpec>,
-    /// Create a new node on a machine that had one. Keeps the old data in a directory beside the new data
-    #[arg(long)]
-    again: bool,
-    /// Skip the question of `--again` whether a healthy node may leave its cluster
-    #[arg(long)]
-    yes: bool,
+pub(crate) struct Init {
+    /// The members of the cluster that the node waits for, if any.
+    pub(crate) join: Vec<Member>,
+    /// Whether to put an earlier node aside.
+    pub(crate) again: bool,
+    pub(crate) prompt: Prompt,
 }
 
-/// Creates the data directory, the node's key and the key directories, and prints
-/// `address#fingerprint`.
-pub(super) fn init(file: &Path, args: &Args) -> Result<(), ExitError> {
+/// Creates the data directory, the node's key and the key directories, and returns
+/// `address#fingerprint`. The process permanently becomes the node's user.
+pub(crate) fn run(file: &Path, options: Init) -> Result<String> {
     let config = Config::load(file)?;
     config.check_disks()?;
     if file == Path::new(CONFIG) {
@@ -41,12 +37,12 @@ pub(super) fn init(file: &Path, args: &Args) -> Result<(), ExitError> {
         }
     }
     user::become_owner(&config)?;
-    let cluster = match args.join.is_empty() {
+    let cluster = match options.join.is_empty() {
         true => ClusterState::None,
-        false => ClusterState::Joining(args.join.iter().map(MemberSpec::member).collect()),
+        false => ClusterState::Joining(options.join),
     };
-    let created = match args.again {
-        true => create_again(&config, cluster, args.yes),
+    let created = match options.again {
+        true => create_again(&config, cluster, options.prompt),
         false => create(&config, cluster),
     };
     // Also if the node already exists: an earlier `init` may have crashed before this point.
@@ -55,23 +51,10 @@ pub(super) fn init(file: &Path, args: &Args) -> Result<(), ExitError> {
         disk::create_dir(dir)
             .map_err(|error| ExitError::io(format!("cannot create a key directory: {error}")))?;
     }
-    let member = format!("{}#{}", config.peers_address, created?);
-    output::line(&member);
-    let start = "next: start this node with `systemctl enable --now quorate` (without systemd: `quorate node`)";
-    output::note(&match args.join.is_empty() {
-        true => format!(
-            "{start}. When all nodes run, run `quorate cluster bootstrap` on each, with these lines of all \
-             nodes"
-        ),
-        false => format!(
-            "{start}. Then run on a node of the cluster: `quorate cluster replace ID {member}`, with the id \
-             of the node that this one replaces"
-        ),
-    });
-    Ok(())
+    Ok(format!("{}#{}", config.peers_address, created?))
 }
 
-fn create(config: &Config, cluster: ClusterState) -> Result<String, ExitError> {
+fn create(config: &Config, cluster: ClusterState) -> Result<String> {
     let again = "to create a new node here, run `quorate init --again`, which keeps the old files";
     let guard = config.rollback_guard_file.as_deref();
     if let Some(guard) = guard.filter(|guard| guard.exists())
@@ -90,7 +73,7 @@ fn create(config: &Config, cluster: ClusterState) -> Result<String, ExitError> {
     }
 }
 
-fn create_again(config: &Config, cluster: ClusterState, yes: bool) -> Result<String, ExitError> {
+fn create_again(config: &Config, cluster: ClusterState, prompt: Prompt) -> Result<String> {
     let (dir, guard) = (&config.data_dir, config.rollback_guard_file.as_deref());
     if let Some(kept) = DataDir::leave_unused_cluster(dir, guard, &cluster) {
         output::note("this node has never voted, so it keeps its key");
@@ -100,7 +83,7 @@ fn create_again(config: &Config, cluster: ClusterState, yes: bool) -> Result<Str
     if node.is_ok_and(|node| matches!(node.cluster(), ClusterState::Bound(_))) {
         let question = "This node is healthy, and its cluster needs its vote. It can never return there. \
                         Create a new one?";
-        output::confirm(question, yes)?;
+        prompt.confirm(question)?;
     }
     let (created, old) = DataDir::create_again(dir, guard, cluster)?;
     if let Some(old) = old {

@@ -1,4 +1,4 @@
-//! `quorate invite`: prints the line for new machines, waits for them, and asks whether they are yours.
+//! Invites new machines, and adds them once the operator has confirmed them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,54 +7,38 @@ use node::exit::{Exit, ExitError};
 use node::peers::invitation::{Code, Invitation};
 use raft_store::replica::system_clock;
 use status::Status;
+use status::words::{allow_peer, and};
 use tokio::time::{Instant, sleep};
 
-use super::keys;
+use super::backups;
+use super::cluster::change::{check_responding, confirm_stranding};
+use super::key::enrolled;
 use super::next_steps::{no_quorum, show_health, show_status};
-use crate::commands::cluster::change::{check_responding, confirm_stranding};
+use crate::Result;
+use crate::local::AdminClient;
 use crate::local::machine::{Machine, PAUSE};
-use crate::local::output::{self, note};
-use crate::local::prompt::{self, number};
-use crate::local::{AdminClient, terminal};
-use status::words::{allow_peer, and};
+use crate::ui::output::{self, note};
+use crate::ui::prompt::{self, number};
+use crate::ui::{Prompt, terminal};
 
 /// How long a line is valid, in seconds. That of a script needs no further yes.
 const VALID_S: u64 = 24 * 3600;
 const VALID_CONFIRMED_S: u64 = 3600;
 
 /// How long new nodes may take to become members and receive their keys.
-pub(super) const ADDING: Duration = Duration::from_secs(120);
+pub(crate) const ADDING: Duration = Duration::from_secs(120);
 
 /// New nodes are usually added within this time.
 const SLOW: Duration = Duration::from_secs(20);
 
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::commands) struct Invite {
-    /// The nodes to replace, by name, address or id. Default: those that do not answer. A single node invites two more
-    #[arg(value_name = "NODE")]
-    pub(super) nodes: Vec<String>,
-    /// Make the last line worthless
-    #[arg(long, conflicts_with_all = ["nodes", "yes"])]
-    pub(super) cancel: bool,
-    /// Only print the line. Whoever uses it within an hour gets your secret keys, without a question
-    #[arg(long)]
-    pub(super) yes: bool,
+/// The nodes to replace. With `--yes`, whoever uses the invitation is added without a question.
+pub(crate) struct Invite {
+    pub(crate) nodes: Vec<String>,
+    pub(crate) prompt: Prompt,
 }
 
 impl Invite {
-    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        if self.cancel {
-            let last = machine.node()?.invitation().await?;
-            machine.node()?.replace_invitation(None, None).await?;
-            note("No line of this machine is valid now.");
-            if let Some(used) = last.filter(Invitation::is_used) {
-                let guests = and(used.guests.iter().map(|guest| guest.describe()));
-                note(&format!(
-                    "The last one was used already, by {guests}.\nIf that was not you, your baker needs new keys."
-                ));
-            }
-            return Ok(());
-        }
+    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let before = machine.status().await?.facts.nodes;
         let Some(done) = self.invite(machine, "invite").await? else {
             show_status(machine, &machine.node()?.status().await?)?;
@@ -78,11 +62,11 @@ impl Invite {
     }
 
     /// Returns the invitation when its guests are members. With `--yes`, it does not wait for guests, and returns none.
-    pub(super) async fn invite(
+    pub(crate) async fn invite(
         &self,
         machine: &Machine,
         command: &str,
-    ) -> Result<Option<Invitation>, ExitError> {
+    ) -> Result<Option<Invitation>> {
         let (node, status) = (machine.node()?, machine.status().await?);
         let invitation = self.open(machine, &status).await?;
         if !invitation.is_used() {
@@ -92,7 +76,7 @@ impl Invite {
                 invitation.code
             );
             note(&introduction(&status, &invitation.replaces));
-            if self.yes {
+            if self.prompt.assumes_yes() {
                 output::line(&line);
                 note("\nFor one hour, this line is worth as much as your secret key.");
                 return Ok(None);
@@ -119,7 +103,7 @@ impl Invite {
     }
 
     /// Returns the open invitation if it fits, or a new one.
-    async fn open(&self, machine: &Machine, status: &Status) -> Result<Invitation, ExitError> {
+    async fn open(&self, machine: &Machine, status: &Status) -> Result<Invitation> {
         let node = machine.node()?;
         let seen = node.invitation().await?;
         let open = seen.clone().filter(|seen| seen.finished.is_none());
@@ -130,17 +114,22 @@ impl Invite {
             return Ok(used.clone());
         }
         let replaces = self.replaces(status, open.as_ref())?;
-        if prompt::is_script() && !self.yes {
+        if self.prompt == Prompt::Unavailable {
             return Err(prompt::missing("--yes"));
         }
-        confirm_stranding(status, &replaces, self.yes)?;
-        let confirmed = Some(keys::enabled(machine).await?.0).filter(|_| self.yes);
+        confirm_stranding(status, &replaces, self.prompt)?;
+        let confirmed =
+            Some(enrolled::enabled(machine).await?.0).filter(|_| self.prompt.assumes_yes());
         if let Some(same) =
             open.filter(|open| open.replaces == replaces && open.confirmed == confirmed)
         {
             return Ok(same);
         }
-        let valid_s = if self.yes { VALID_CONFIRMED_S } else { VALID_S };
+        let valid_s = if self.prompt.assumes_yes() {
+            VALID_CONFIRMED_S
+        } else {
+            VALID_S
+        };
         let new = Invitation {
             code: Code::random().map_err(ExitError::io)?,
             ends_at_s: system_clock()().as_secs().saturating_add(valid_s),
@@ -153,11 +142,7 @@ impl Invite {
         Ok(new)
     }
 
-    fn replaces(
-        &self,
-        status: &Status,
-        open: Option<&Invitation>,
-    ) -> Result<BTreeSet<u64>, ExitError> {
+    fn replaces(&self, status: &Status, open: Option<&Invitation>) -> Result<BTreeSet<u64>> {
         let members = || status.nodes.iter().filter(|node| node.status.stays());
         let is_member = |id: &u64| members().any(|node| node.id == *id);
         let mut ids: BTreeSet<_> = self
@@ -212,7 +197,7 @@ fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
 }
 
 /// Waits for the nodes that an interrupted command was adding, if there are any.
-pub(super) async fn finish_adding_nodes(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) async fn finish_adding_nodes(machine: &Machine) -> Result<()> {
     if let Some(invitation) = machine.node()?.invitation().await?
         && invitation.is_used()
         && invitation.finished.is_none()
@@ -225,7 +210,7 @@ pub(super) async fn finish_adding_nodes(machine: &Machine) -> Result<(), ExitErr
 }
 
 /// Waits until the node has added its confirmed guests, and sent their keys.
-async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, ExitError> {
+async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation> {
     let node = machine.node()?;
     let (start, mut is_slow) = (Instant::now(), false);
     while start.elapsed() < ADDING {
@@ -244,7 +229,7 @@ async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, 
             ));
         }
         if now.finished.is_some() {
-            machine.back_up(); // a recovery needs the new members
+            backups::back_up(machine).await; // a recovery needs the new members
             return Ok(now);
         }
         sleep(PAUSE).await;
@@ -255,7 +240,7 @@ async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, 
     ))
 }
 
-async fn current(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {
+async fn current(node: &AdminClient, code: &Code) -> Result<Invitation> {
     let invitation = node
         .invitation()
         .await?
@@ -265,7 +250,7 @@ async fn current(node: &AdminClient, code: &Code) -> Result<Invitation, ExitErro
     })
 }
 
-async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {
+async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation> {
     let mut shown = Vec::new();
     loop {
         let invitation = current(node, code).await?;
@@ -289,8 +274,8 @@ async fn confirm(
     status: &Status,
     seen: Invitation,
     command: &str,
-) -> Result<(), ExitError> {
-    let (keys, _) = keys::enabled(machine).await?;
+) -> Result<()> {
+    let (keys, _) = enrolled::enabled(machine).await?;
     // Keys that are not enrolled yet may be sent after this yes.
     let has_others = machine
         .node()?
@@ -320,7 +305,7 @@ async fn confirm(
         1 => format!("\nIt gets {secret}, and replaces {old} for good. Is it yours?"),
         _ => format!("\nThey get {secret}, and replace {old} for good. Are they yours?"),
     };
-    if !prompt::agrees(&question, false).await? {
+    if !Prompt::in_person().agrees(&question)? {
         machine.node()?.replace_invitation(None, None).await?;
         return Err(ExitError::failed(format!(
             "nothing was sent, and the line is worthless now. For a new one, run: quorate {command}"
@@ -338,7 +323,7 @@ async fn confirm(
 }
 
 /// Says how the load balancer learns new addresses.
-pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), ExitError> {
+pub(crate) fn show_update(machine: &Machine, addresses: &str) -> Result<()> {
     let config = machine.config()?;
     note(&match config.signer.tls {
         None => format!(
@@ -349,4 +334,12 @@ pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), Exit
         Some(_) => format!("\nAdd {addresses} to the configuration of your baker's load balancer."),
     });
     Ok(())
+}
+
+/// Revokes the current invitation, and returns it.
+pub(crate) async fn revoke(machine: &Machine) -> Result<Option<Invitation>> {
+    let node = machine.node()?;
+    let last = node.invitation().await?;
+    node.replace_invitation(None, None).await?;
+    Ok(last)
 }

@@ -5,20 +5,24 @@
 use std::time::Duration;
 
 use node::exit::ExitError;
+use node::octez_node::OctezNode;
 use status::{Cost, Problem, Status, numbered};
+use tezos::PublicKeyHash;
 
-use super::keys;
+use super::backups;
+use super::key::enrolled;
+use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::output::note;
+use crate::ui::output::note;
 
 /// How long the nodes may take to tell each other about a change, such as a new key.
 const SETTLING: Duration = Duration::from_secs(10);
 
 /// Ends `quorate setup` for a cluster that has all its nodes.
-pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), ExitError> {
-    let (keys, _) = keys::enabled(machine).await?;
+pub(crate) async fn show_ready(machine: &Machine, count: &str) -> Result<()> {
+    let (keys, _) = enrolled::enabled(machine).await?;
     let first = match machine.config()?.octez_node {
-        Some(chain) => keys::first_level(machine, &chain, &keys).await,
+        Some(chain) => enrolled::first_level(machine, &chain, &keys).await,
         None => None,
     };
     let from = first
@@ -42,12 +46,12 @@ pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), Exi
 }
 
 /// Waits for a change to take effect, and then does the same as [`show_status`].
-pub(super) async fn show_health(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) async fn show_health(machine: &Machine) -> Result<()> {
     show_status(machine, &settled_status(machine).await?)
 }
 
 /// Lists the cluster's problems and its fault tolerance. Fails if there is no quorum.
-pub(super) fn show_status(machine: &Machine, status: &Status) -> Result<(), ExitError> {
+pub(crate) fn show_status(machine: &Machine, status: &Status) -> Result<()> {
     if status.may_fail.is_none() {
         return Err(no_quorum(status));
     }
@@ -58,14 +62,14 @@ pub(super) fn show_status(machine: &Machine, status: &Status) -> Result<(), Exit
 }
 
 /// Lists only the problems that can't wait for the end of the command.
-pub(super) async fn show_urgent_problems(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) async fn show_urgent_problems(machine: &Machine) -> Result<()> {
     let mut problems = machine.status().await?.problems();
     problems.retain(Problem::stops_baking);
     show_problems(machine, &problems)
 }
 
 /// Returns the error for a node without a quorum, with the node's own diagnosis of the cause.
-pub(super) fn no_quorum(status: &Status) -> ExitError {
+pub(crate) fn no_quorum(status: &Status) -> ExitError {
     let problems = numbered(&status.problems());
     ExitError::failed(format!(
         "this node has no quorum, so it is not signing.\n\n{}",
@@ -73,7 +77,7 @@ pub(super) fn no_quorum(status: &Status) -> ExitError {
     ))
 }
 
-fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<(), ExitError> {
+fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<()> {
     if problems.is_empty() {
         return Ok(());
     }
@@ -97,14 +101,14 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<(), ExitErro
     Ok(())
 }
 
-async fn settled_status(machine: &Machine) -> Result<Status, ExitError> {
+async fn settled_status(machine: &Machine) -> Result<Status> {
     let is_fully_redundant =
         |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
     machine.status_when(SETTLING, is_fully_redundant).await
 }
 
 /// Shows the line for the baker's machine, with these options.
-pub(super) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result<(), ExitError> {
+pub(crate) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result<()> {
     let config = machine.config()?;
     note(&match config.signer.tls {
         Some(_) => {
@@ -119,9 +123,24 @@ pub(super) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result
 }
 
 /// Says where the data of this machine's previous node has been moved.
-pub(super) fn show_put_aside(dir: &std::path::Path) {
+pub(crate) fn show_put_aside(dir: &std::path::Path) {
     note(&format!(
         "The old node of this machine can never return. Its data is now in\n{}.",
         dir.display()
     ));
+}
+
+/// Says when keys that were just enrolled begin to sign, and backs up their policies.
+pub(crate) async fn show_first_level(
+    machine: &Machine,
+    chain: &OctezNode,
+    keys: &[PublicKeyHash],
+) -> Result<()> {
+    if let Some((first, minutes)) = enrolled::first_level(machine, chain, keys).await {
+        note(&format!(
+            "This machine signs from level {first}, in about {minutes} minutes."
+        ));
+    }
+    backups::back_up(machine).await;
+    machine.status().await.map(drop)
 }

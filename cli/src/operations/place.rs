@@ -7,25 +7,22 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::names::{Address, NodeName, PEERS_PORT};
 
+use crate::Result;
 use crate::local::network::{address_towards, is_own, is_private, private_addresses};
-use crate::local::prompt;
+use crate::ui::prompt;
 
 /// The ports for other nodes, for the baker and for the browser.
-pub(super) const PORTS: [u16; 3] = [PEERS_PORT, 6732, OPS_PORT];
+pub(crate) const PORTS: [u16; 3] = [PEERS_PORT, 6732, OPS_PORT];
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Place {
-    /// IP address of this machine, in the private network of your nodes and your baker
-    #[arg(long, value_name = "IP", value_parser = own_address)]
-    pub(super) address: Option<IpAddr>,
-    /// Name of this node. Default: the host name, or n1, n2 and so on
-    #[arg(long)]
-    pub(super) name: Option<NodeName>,
+/// The address and name that the operator has chosen, if any.
+pub(crate) struct Place {
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) name: Option<NodeName>,
 }
 
 impl Place {
     /// Returns the name that this machine would like to have.
-    pub(super) fn wish(&self) -> Option<NodeName> {
+    pub(crate) fn wish(&self) -> Option<NodeName> {
         let system = rustix::system::uname();
         let host = system.nodename().to_string_lossy();
         let host: Option<NodeName> = host.split('.').next().unwrap_or_default().parse().ok();
@@ -36,7 +33,7 @@ impl Place {
     }
 
     /// Returns the address, if there is no doubt: the only private one, or the one on the way to the octez-node.
-    pub(super) fn found(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
+    pub(crate) fn found(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
         let all = private_addresses();
         let on_the_way = || {
             let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
@@ -52,10 +49,7 @@ impl Place {
             .or_else(on_the_way)
     }
 
-    pub(super) async fn address(
-        &self,
-        octez_node: Option<&OctezNode>,
-    ) -> Result<IpAddr, ExitError> {
+    pub(crate) async fn address(&self, octez_node: Option<&OctezNode>) -> Result<IpAddr> {
         match (self.found(octez_node), private_addresses()) {
             (Some(address), _) => Ok(address),
             (None, all) if all.is_empty() => Err(public()),
@@ -73,7 +67,7 @@ impl Place {
     }
 }
 
-fn own_address(text: &str) -> Result<IpAddr, ExitError> {
+pub(crate) fn own_address(text: &str) -> Result<IpAddr> {
     let address = Address::typed(text, PEERS_PORT).map_err(ExitError::failed)?;
     if !PORTS.contains(&address.port()) {
         return Err(ExitError::failed(
@@ -88,7 +82,7 @@ fn own_address(text: &str) -> Result<IpAddr, ExitError> {
     })
 }
 
-pub(super) fn public() -> ExitError {
+pub(crate) fn public() -> ExitError {
     let what = "on a public address, everybody could ask this node for signatures.\n\
         Connect your machines and your baker in a private network, such as WireGuard,\n\
         and use its addresses. For HTTPS instead, see /usr/share/doc/quorate/by-hand.md.";
@@ -96,7 +90,7 @@ pub(super) fn public() -> ExitError {
 }
 
 /// Checks that a new node may listen on this address.
-pub(super) fn check_address(address: IpAddr) -> Result<(), ExitError> {
+pub(crate) fn check_address(address: IpAddr) -> Result<()> {
     if !is_private(address) {
         return Err(public());
     }

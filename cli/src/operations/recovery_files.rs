@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use node::exit::ExitError;
 use raft_store::disk;
 
-use crate::commands::cluster::recover::read_each;
-use crate::local::machine::{Machine, run};
-use crate::local::output::note;
+use super::backups::{self, read_each};
+use crate::Result;
+use crate::local::machine::Machine;
+use crate::ui::output::note;
 
 const DIR: &str = "recovering";
 
@@ -18,7 +19,7 @@ const DIR: &str = "recovering";
 const BACKUP_PREFIX: &str = "given-";
 
 /// Returns the files of an unfinished recovery.
-pub(super) fn pending(machine: &Machine) -> Vec<PathBuf> {
+pub(crate) fn pending(machine: &Machine) -> Vec<PathBuf> {
     let files = fs::read_dir(machine.beside(DIR))
         .into_iter()
         .flatten()
@@ -33,26 +34,21 @@ pub(super) fn pending(machine: &Machine) -> Vec<PathBuf> {
 }
 
 /// Returns whether the unfinished recovery began with a surviving node on this machine.
-pub(super) fn has_disk_export(machine: &Machine) -> bool {
+pub(crate) fn has_disk_export(machine: &Machine) -> bool {
     pending(machine).iter().any(|file| !is_backup(file))
 }
 
 /// Exports the watermarks of the local node, which must be stopped.
-pub(super) fn export_disk(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) fn export_disk(machine: &Machine) -> Result<()> {
     let dir = machine.beside(DIR);
     disk::create_dir(&dir).map_err(ExitError::io)?;
 
-    let data_dir = machine.config()?.data_dir;
-    run(machine
-        .quorate("watermarks export --out")
-        .arg(dir)
-        .arg("--data-dir")
-        .arg(data_dir))?;
+    backups::write(&machine.export_disk()?, &dir)?;
     Ok(())
 }
 
 /// Stores these backups in place of earlier ones. If there are none, the earlier ones stay in use.
-pub(super) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<(), ExitError> {
+pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()> {
     let dir = machine.beside(DIR);
     let mut earlier = pending(machine);
     earlier.retain(|file| is_backup(file));
@@ -81,7 +77,7 @@ pub(super) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
 }
 
 /// Moves the files aside once the recovery is complete or no longer needed.
-pub(super) fn archive(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) fn archive(machine: &Machine) -> Result<()> {
     let dir = machine.beside(DIR);
     if !dir.exists() {
         return Ok(());

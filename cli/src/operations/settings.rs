@@ -13,26 +13,41 @@ use node::octez_node::OctezNode;
 use raft_store::disk;
 use rules::names::NodeName;
 use rustix::fs::{Mode, OFlags};
+use status::Status;
 use tezos::PublicKeyHash;
 use toml::Value;
+use toml_edit::{DocumentMut, Table};
 use zeroize::Zeroizing;
 
 use super::place::{PORTS, Place, public};
+use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::network::{is_own, is_private};
-use crate::local::output::note;
-use crate::local::prompt;
+use crate::local::node_toml;
 use crate::local::user::PACKAGE_DIR;
+use crate::ui::Prompt;
+use crate::ui::output::note;
+
+/// What varies between the `node.toml` files of new machines.
+pub(crate) struct NewSettings<'a> {
+    pub(crate) name: &'a NodeName,
+    pub(crate) address: IpAddr,
+    pub(crate) octez_node: Option<&'a OctezNode>,
+    pub(crate) heartbeat_url: Option<&'a HeartbeatUrl>,
+    pub(crate) baker: Option<PublicKeyHash>,
+    pub(crate) times: &'a BTreeMap<String, u64>,
+}
 
 /// Writes the first `node.toml` of a machine, and its password.
-pub(super) fn write(
-    machine: &Machine,
-    name: &NodeName,
-    address: IpAddr,
-    (octez_node, heartbeat_url): (Option<&OctezNode>, Option<&HeartbeatUrl>),
-    baker: Option<PublicKeyHash>,
-    times: &BTreeMap<String, u64>,
-) -> Result<(), ExitError> {
+pub(crate) fn write(machine: &Machine, settings: &NewSettings<'_>) -> Result<()> {
+    let NewSettings {
+        name,
+        address,
+        octez_node,
+        heartbeat_url,
+        baker,
+        times,
+    } = *settings;
     let [peers, signer, ops] =
         PORTS.map(|port| Value::from(SocketAddr::new(address, port).to_string()));
     let data_dir = if machine.is_installed() {
@@ -45,7 +60,7 @@ pub(super) fn write(
         Some(value) => format!("{field} = {}", Value::String(value)),
         None => format!("# {field} = \"...\""),
     };
-    let mut text = format!(
+    let template = format!(
         include_str!("node.toml.in"),
         name = Value::from(&**name),
         data_dir = Value::from(data_dir),
@@ -58,7 +73,10 @@ pub(super) fn write(
         peers = peers,
         signer = signer,
         ops = ops,
-    ) + &key_files(machine);
+    );
+    let mut document = parse(&template)?;
+    node_toml::add_keystore(&mut document, node_toml::default_keystore(&password));
+    let mut text = document.to_string();
     if !times.is_empty() {
         text += &format!(
             "\n# The same on every node.\n[times]\n{}",
@@ -93,17 +111,8 @@ pub(super) fn write(
     )
 }
 
-/// Returns the first keystore in that file.
-pub(super) fn key_files(machine: &Machine) -> String {
-    format!(
-        "\n# The password is random, and encrypts the key files of this machine only.\n\
-         [[keystore]]\nbackend = \"file\"\npassword_file = {}\n",
-        Value::String(machine.beside("password").display().to_string())
-    )
-}
-
 /// Adds a keystore, if the node can use it.
-pub(super) async fn try_keystore(machine: &Machine, table: &str) -> Result<(), ExitError> {
+pub(crate) async fn try_keystore(machine: &Machine, table: Table) -> Result<()> {
     let restart = async || {
         machine.restart().await?;
         let errors = machine.node()?.reload(false).await?.errors;
@@ -112,10 +121,10 @@ pub(super) async fn try_keystore(machine: &Machine, table: &str) -> Result<(), E
             .then_some(())
             .ok_or_else(|| ExitError::failed(errors.join("\n")))
     };
-    let old = edit(machine, |text| format!("{text}{table}"))?;
+    let old = edit(machine, |document| node_toml::add_keystore(document, table))?;
     let tried = restart().await;
     if tried.is_err() {
-        edit(machine, |_| old.to_string())?;
+        replace(machine, &old)?;
         restart().await?;
     }
     machine.status().await.and(tried)
@@ -130,12 +139,12 @@ fn has_secret(config: &Config) -> bool {
 }
 
 /// Returns whether `setup` or `join` has written `node.toml`. Both create a node immediately afterwards.
-pub(super) fn is_ours(machine: &Machine) -> bool {
+pub(crate) fn is_ours(machine: &Machine) -> bool {
     fs::read_to_string(&machine.file).is_ok_and(|text| text.contains("# Written by Quorate"))
 }
 
 /// Writes a file that only the owner of the data directory can read.
-pub(super) fn write_secret(path: &Path, secret: &[u8], data_dir: &Path) -> Result<(), ExitError> {
+pub(crate) fn write_secret(path: &Path, secret: &[u8], data_dir: &Path) -> Result<()> {
     let owner = fs::metadata(data_dir)
         .ok()
         .map(|dir| (dir.uid(), dir.gid()));
@@ -148,7 +157,7 @@ fn put(
     bytes: &[u8],
     mode: u32,
     (user, group): (Option<u32>, Option<u32>),
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let staged = disk::staged(path);
     let write = || {
         disk::write_atomically(&staged, &[bytes])?;
@@ -165,21 +174,41 @@ fn put(
 }
 
 /// Changes `node.toml`, if it stays valid. The caller has asked for that. Returns the old text.
-pub(super) fn edit(
+pub(crate) fn edit(
     machine: &Machine,
-    change: impl FnOnce(&str) -> String,
-) -> Result<Zeroizing<String>, ExitError> {
+    change: impl FnOnce(&mut DocumentMut),
+) -> Result<Zeroizing<String>> {
+    let old = read(machine)?;
+    let mut document = parse(&old)?;
+    change(&mut document);
+    replace(machine, &document.to_string())?;
+    Ok(old)
+}
+
+/// Returns whether the only keystore is the one that `setup` or `join` created.
+pub(crate) fn has_only_default_keystore(machine: &Machine) -> Result<bool> {
+    let document = parse(&read(machine)?)?;
+    Ok(node_toml::has_only_default_keystore(
+        &document,
+        &machine.beside("password"),
+    ))
+}
+
+fn read(machine: &Machine) -> Result<Zeroizing<String>> {
+    input::file(&machine.file, WRITTEN_BYTES_MAX).map_err(ExitError::io)
+}
+
+fn parse(text: &str) -> Result<DocumentMut> {
+    // The full error quotes the line, which can contain a secret URL.
+    text.parse::<DocumentMut>()
+        .map_err(|error| ExitError::new(Exit::Config, error.message()))
+}
+
+/// Replaces the text of `node.toml`, if the new one is valid.
+fn replace(machine: &Machine, new: &str) -> Result<()> {
     let file = fs::canonicalize(&machine.file).map_err(ExitError::io)?;
-    let old = input::file(&file, WRITTEN_BYTES_MAX).map_err(ExitError::io)?;
-    let new = change(&old);
-    if new == *old {
-        return Err(ExitError::failed(format!(
-            "change this in {} yourself, then run the same command again",
-            file.display()
-        )));
-    }
     let config =
-        Config::parse(&new, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
+        Config::parse(new, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
     let was = fs::metadata(&file).map_err(ExitError::io)?;
     // Our own file has the same readers as if it had got the secret from the start.
     let (mode, group) = match fs::metadata(machine.beside("password")) {
@@ -194,40 +223,22 @@ pub(super) fn edit(
             file.display()
         ));
     }
-    put(&file, new.as_bytes(), mode, (Some(was.uid()), Some(group)))?;
-    Ok(old)
+    put(&file, new.as_bytes(), mode, (Some(was.uid()), Some(group)))
 }
 
-/// Sets a field before the first table of `node.toml`, after a question.
-pub(super) async fn set(
-    machine: &Machine,
-    field: &str,
-    value: &str,
-    yes: bool,
-) -> Result<(), ExitError> {
+/// Sets a top-level field of `node.toml`, after a question.
+pub(crate) fn set(machine: &Machine, field: &str, value: &str, prompt: Prompt) -> Result<()> {
     let question = format!("Change `{field}` in {}?", machine.file.display());
-    prompt::require(&question, yes, "nothing was changed.").await?;
-    let setting = format!("{field} = {}", Value::from(value));
-    let change = |text: &str| {
-        let mut lines: Vec<_> = text.split('\n').collect();
-        let mut top = lines
-            .iter_mut()
-            .take_while(|line| !line.trim_start().starts_with('['));
-        match top.find(|line| line.split('=').next().map(str::trim) == Some(field)) {
-            Some(line) => *line = &setting,
-            None => lines.insert(0, &setting),
-        }
-        lines.join("\n")
-    };
-    edit(machine, change).map(drop)
+    prompt.require(&question, "nothing was changed.")?;
+    edit(machine, |document| node_toml::set(document, field, value)).map(drop)
 }
 
 /// Moves the node to a new address, if the old one is gone or `--address` names another. Returns whether it has.
-pub(super) async fn follow_address(
+pub(crate) async fn follow_address(
     machine: &Machine,
     place: &Place,
-    yes: bool,
-) -> Result<bool, ExitError> {
+    prompt: Prompt,
+) -> Result<bool> {
     let config = machine.config()?;
     let Some(old) = config.peers_address.ip() else {
         return Ok(false);
@@ -240,39 +251,26 @@ pub(super) async fn follow_address(
     let new = Some(place.address(config.octez_node.as_ref()).await?)
         .filter(|new| is_private(*new))
         .ok_or_else(public)?;
-    if !prompt::agrees(
-        &format!("This machine was at {old}, and is at {new} now. Tell the others?"),
-        yes,
-    )
-    .await?
-    {
+    if !prompt.agrees(&format!(
+        "This machine was at {old}, and is at {new} now. Tell the others?"
+    ))? {
         return Ok(false);
     }
-    let start = |quote, address| {
-        format!(
-            "{quote}{}",
-            SocketAddr::new(address, 0)
-                .to_string()
-                .trim_end_matches('0')
-        )
-    };
-    let has_old = |it: Config| {
-        it.peers_address.ip() == Some(old)
-            || [it.peers_listen, it.signer.listen, it.ops_listen]
-                .iter()
-                .any(|it| it.ip() == old)
-    };
-    edit(machine, |text| {
-        let moved = ['"', '\''].iter().fold(text.to_owned(), |text, quote| {
-            text.replace(&start(quote, old), &start(quote, new))
-        });
-        // TOML has more ways to write an address.
-        if Config::parse(&moved, &machine.file).is_ok_and(has_old) {
-            text.to_owned()
-        } else {
-            moved
-        }
+
+    edit(machine, |document| {
+        node_toml::move_address(document, old, new)
     })?;
     machine.stop().await?;
     Ok(true)
+}
+
+/// Asks before a node restarts that the others need.
+pub(crate) fn check_spare(status: &Status, prompt: Prompt) -> Result<()> {
+    let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
+    if !is_needed {
+        return Ok(());
+    }
+
+    let question = "No node may fail now, so signing may stop while this one restarts. Continue?";
+    prompt.require(question, "nothing was changed.")
 }

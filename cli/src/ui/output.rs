@@ -1,111 +1,83 @@
-//! Prints results, and asks questions at a terminal.
-//!
-//! **Invariant:** no terminal code is printed, wherever a text comes from.
+//! Prints results to standard output and everything else to standard error, so that scripts can
+//! read the result alone. Secrets are redacted on standard error.
 
-use std::io::{self, IsTerminal as _, Write as _};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io::{self, Write as _};
 
-use node::exit::{Exit, ExitError};
-use node::input::without_secrets;
-use node::keys::password::Password;
+use node::exit::ExitError;
 use serde::Serialize;
-use tezos::printed::visible;
-use tezos::typed::trim;
-use zeroize::Zeroizing;
 
-use super::terminal;
+use super::progress::suspend;
+use super::stream::Stream;
+use super::table::Table;
+use super::text::{Style, Text};
+use crate::Result;
 
-/// Prints a result to standard output. A closed pipe is not an error.
-pub(crate) fn line(text: &str) {
-    writeln!(io::stdout(), "{}", visible(text)).ok();
+/// Prints a result without styling or wrapping it.
+pub fn line(text: &str) {
+    print(&Text::new(Style::Verbatim, text));
 }
 
-/// Prints a note or an error to standard error, so that scripts can read the result alone.
-pub(crate) fn note(text: &str) {
-    writeln!(io::stderr(), "{}", visible(&without_secrets(text))).ok();
+/// Prints a result, which is styled and wrapped on a terminal.
+pub fn print(text: &Text) {
+    write_line(Stream::Stdout, text);
+}
+
+pub fn table(table: &Table) {
+    suspend(|| Stream::Stdout.write(&table.render()));
 }
 
 /// Prints a result as JSON.
-pub(crate) fn json(value: &impl Serialize) -> Result<(), ExitError> {
+pub fn json(value: &impl Serialize) -> Result<()> {
     let text = serde_json::to_string(value)
         .map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
-    writeln!(io::stdout(), "{text}").ok();
+
+    // JSON leaves DEL and the C1 controls unescaped, and some terminals act on them.
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    suspend(|| writeln!(io::stdout(), "{escaped}").ok());
     Ok(())
 }
 
-/// Asks the operator to confirm, unless `yes` is set.
-pub(crate) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
-    if yes {
-        return Ok(());
-    }
-    if !io::stdin().is_terminal() {
-        let what = "cannot ask for confirmation without a terminal; use `--yes`";
-        return Err(ExitError::new(Exit::Config, what));
-    }
-    let answer = ask(&format!("{question} Type yes to continue: ")).unwrap_or_default();
-    match answer.to_lowercase().as_str() {
-        "yes" | "y" => Ok(()),
-        _ => Err(ExitError::failed("canceled; nothing was changed")),
-    }
+/// Prints to standard error without styling or wrapping.
+pub fn note(text: &str) {
+    eprint(&Text::new(Style::Verbatim, text));
 }
 
-/// Prints warnings, then asks the operator to confirm despite them.
-pub(crate) fn confirm_despite(
-    warnings: &[String],
-    question: &str,
-    yes: bool,
-) -> Result<(), ExitError> {
-    for warning in warnings {
-        note(&format!("WARNING: {warning}"));
-    }
-    match warnings {
-        [] => confirm(question, yes),
-        _ => confirm(&format!("A baker may lose signatures. {question}"), yes),
-    }
+/// Prints to standard error, styled and wrapped on a terminal.
+pub fn eprint(text: &Text) {
+    write_line(Stream::Stderr, &text.redacted());
 }
 
-/// Asks a question, and returns the typed line.
-pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
-    write!(io::stderr(), "{}", visible(question)).ok();
-    HAS_ASKED.fetch_or(io::stdin().is_terminal(), Ordering::Relaxed);
-    let mut answer = String::new();
-    let bytes = io::stdin()
-        .read_line(&mut answer)
-        .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))?;
-    match bytes {
-        0 => Err(ExitError::failed("canceled")),
-        _ => Ok(trim(&answer).to_owned()),
-    }
+/// Prints prose to standard error, wrapped on a terminal.
+pub fn paragraph(text: &str) {
+    eprint(&Text::plain(text));
 }
 
-/// Asks for a pasted secret, which may have several lines.
-pub(crate) fn pasted(
-    question: &str,
-    continues: impl Fn(&str) -> bool,
-) -> Result<Zeroizing<String>, ExitError> {
-    HAS_ASKED.store(true, Ordering::Relaxed);
-    terminal::secret(question, continues)
-        .map_err(|error| ExitError::io(format!("the terminal cannot be read: {error}")))
+pub fn warning(text: &str) {
+    labeled(Style::Warning, "warning:", text);
 }
 
-/// Asks for a password without showing it.
-pub(crate) fn password(question: &str) -> Result<Password, ExitError> {
-    let typed = pasted(question, |_| false).map_err(|error| {
-        ExitError::new(
-            Exit::Password,
-            format!("cannot ask for a password ({error}); use `--password-file`"),
-        )
-    })?;
-    // A copy may have empty lines around it.
-    Ok(Password::new(typed.trim_matches('\n').as_bytes()))
+/// Prints a warning about something that can cost signatures, keys or funds.
+pub fn danger(text: &str) {
+    labeled(Style::Warning, "WARNING:", text);
 }
 
-/// Whether the terminal was read. Only then, its input is not meant for the shell.
-static HAS_ASKED: AtomicBool = AtomicBool::new(false);
+/// Prints an error. `Machine::why_off` looks for this label in the log of a node.
+pub fn error(text: &str) {
+    labeled(Style::Error, "quorate:", text);
+}
 
-/// Ends the dialog. A secret may have been pasted at any question, and be longer than its answer.
-pub(crate) fn finish() {
-    if HAS_ASKED.load(Ordering::Relaxed) {
-        terminal::discard_input();
-    }
+fn labeled(style: Style, label: &str, text: &str) {
+    eprint(&Text::new(style, label).then(Style::Plain, format!(" {text}")));
+}
+
+fn write_line(stream: Stream, text: &Text) {
+    let line = text.render(stream.width()) + "\n";
+    suspend(|| stream.write(&line));
 }

@@ -125,25 +125,15 @@ fn a_new_address_moves_every_line_or_none() {
     let (site, _) = alone();
     let file = site.sh(1, "cat node.toml").unwrap();
     let signer = site.real("\"10.0.0.1:6732\"");
-    site.write(
-        1,
-        "node.toml",
-        &file.replace(&signer, &signer.replacen('1', "\\u0031", 1)),
-    );
-    let moving = "setup --yes --address 10.0.0.4";
-    assert!(site.script(1, moving).unwrap_err().contains("yourself"));
-    site.write(
-        1,
-        "node.toml",
-        &file.replace(&signer, &signer.replace('"', "'")),
-    );
-    site.script(1, moving).unwrap();
-    assert!(
-        !site
-            .sh(1, "cat node.toml")
-            .unwrap()
-            .contains(&site.real("10.0.0.1:"))
-    );
+    let ops = site.real("\"10.0.0.1:7201\"");
+    let reformatted = file
+        .replace(&signer, &signer.replacen('1', "\\u0031", 1))
+        .replace(&ops, &ops.replace('"', "'"));
+    site.write(1, "node.toml", &reformatted);
+
+    site.script(1, "setup --yes --address 10.0.0.4").unwrap();
+    let expected = file.replace(&site.real("10.0.0.1:"), &site.real("10.0.0.4:"));
+    assert_eq!(site.sh(1, "cat node.toml").unwrap(), expected);
 }
 
 #[test]

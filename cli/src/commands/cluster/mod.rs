@@ -1,9 +1,6 @@
 //! `quorate cluster`: create a cluster, show its nodes, and change them.
 
-pub(super) mod change;
-mod forget;
-pub(super) mod recover;
-mod recover_shared;
+mod recover;
 
 use std::path::Path;
 
@@ -13,9 +10,12 @@ use node::cluster::MemberSpec;
 use node::exit::{Exit, ExitError};
 use rules::names::{Address, PEERS_PORT};
 
-use super::args::Json;
-use super::status;
-use crate::local::{output, with_node};
+use super::shared::args::Json;
+use crate::Result;
+use crate::local::with_node;
+use crate::operations::cluster::{change, forget};
+use crate::operations::status::settled;
+use crate::ui::{Prompt, output};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -58,7 +58,7 @@ pub(super) enum Command {
         yes: bool,
     },
     /// Let this new cluster sign with the keys of one that lost its majority. For a guided recovery, use `quorate recover`
-    Recover(recover::Args),
+    Recover(recover::RecoverArgs),
     /// Stop looking for a node of the lost cluster, because its disk is destroyed or erased
     Forget {
         /// Its last address
@@ -82,28 +82,28 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
         match self {
             Self::Bootstrap { members, single } => bootstrap(file, members, single),
-            Self::Status(args) => status::run(file, true, args.json),
+            Self::Status(args) => show_status(file, args.json),
             Self::Replace { nodes, yes } => {
-                let (join, leave) = change::parse_pairs(&nodes)?;
-                change::run(file, join, &leave, yes)
+                let (join, leave) = parse_pairs(&nodes)?;
+                change::run(file, join, &leave, Prompt::new(yes))
             }
-            Self::Add { members } => change::run(file, members, &[], true),
-            Self::Remove { nodes, yes } => change::run(file, Vec::new(), &nodes, yes),
+            Self::Add { members } => change::run(file, members, &[], Prompt::AssumeYes),
+            Self::Remove { nodes, yes } => change::run(file, Vec::new(), &nodes, Prompt::new(yes)),
             Self::Recover(args) => args.run(file),
             Self::Forget {
                 address,
                 yes,
                 all: _,
-            } => forget::run(file, address.as_ref(), yes),
+            } => forget_nodes(file, address.as_ref(), Prompt::new(yes)),
             Self::Address { node, address } => set_address(file, &node, address),
         }
     }
 }
 
-fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), ExitError> {
+fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<()> {
     match (members.len(), single) {
         (1, true) | (3 | 5, false) => {}
         (count, _) => {
@@ -131,7 +131,7 @@ fn address(text: &str) -> Result<Address, &'static str> {
         .ok_or("this is not the address of a machine")
 }
 
-fn set_address(file: &Path, node: &str, address: Address) -> Result<(), ExitError> {
+fn set_address(file: &Path, node: &str, address: Address) -> Result<()> {
     with_node(file, async |own| {
         let node = own
             .status()
@@ -146,4 +146,36 @@ fn set_address(file: &Path, node: &str, address: Address) -> Result<(), ExitErro
         ));
         Ok(())
     })
+}
+
+/// Parses pairs of an old node and a new node.
+fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<String>)> {
+    let invalid = |what: String| ExitError::new(Exit::Config, what);
+    let (mut join, mut leave) = (Vec::new(), Vec::new());
+    for pair in args.chunks(2) {
+        let [id, member] = pair else {
+            let what = "each old node needs a new one; use `quorate cluster replace ID MEMBER`";
+            return Err(invalid(what.to_owned()));
+        };
+        leave.push(id.clone());
+        join.push(member.parse()?);
+    }
+    Ok((join, leave))
+}
+
+fn show_status(file: &Path, json: bool) -> Result<()> {
+    let status = with_node(file, async |node| settled(&node).await)?;
+    if json {
+        return output::json(&status);
+    }
+    output::line(&status.cluster_screen());
+    Ok(())
+}
+
+fn forget_nodes(file: &Path, address: Option<&Address>, prompt: Prompt) -> Result<()> {
+    let address = with_node(file, async |node| {
+        forget::forget(&node, address, prompt).await
+    })?;
+    output::line(&format!("the node at {address} is no longer looked for"));
+    Ok(())
 }

@@ -4,7 +4,6 @@
 use std::io;
 use std::path::Path;
 
-use crate::commands::args::key_hash;
 use clap::Subcommand;
 use hsm::{CopyRequest, WrappedKey};
 use node::config::Config;
@@ -13,9 +12,11 @@ use node::input;
 use serde::de::DeserializeOwned;
 use tezos::PublicKeyHash;
 
-use super::keystore::KeystoreArg;
-use super::token::{self, Name, find, with_token};
-use crate::local::output;
+use crate::Result;
+use crate::commands::shared::keystore::{KeystoreArg, NameArgs, report_stored};
+use crate::operations::key::{copy, keystore};
+use crate::operations::parse::key_hash;
+use crate::ui::output;
 
 /// An encrypted key has about 3,000 bytes.
 const BYTES_MAX: usize = 65_536;
@@ -51,7 +52,7 @@ pub(in crate::commands) struct Receive {
     #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     #[command(flatten)]
-    name: Name,
+    name: NameArgs,
     #[command(flatten)]
     keystore: KeystoreArg,
     /// Print JSON
@@ -72,8 +73,8 @@ pub(in crate::commands) struct Lock {
 }
 
 impl Copy {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let config = keystore::become_node_user(file)?;
         match self {
             Self::Request(keystore) => request(&config, &keystore),
             Self::Send(send) => send.run(&config),
@@ -83,89 +84,57 @@ impl Copy {
     }
 }
 
-fn request(config: &Config, keystore: &KeystoreArg) -> Result<(), ExitError> {
-    let source = keystore.token(config)?;
-    let request = with_token(config, source, async |token| Ok(token.request().await?))?;
+fn request(config: &Config, keystore: &KeystoreArg) -> Result<()> {
+    let request = copy::request(config, keystore.number())?;
     output::json(&request)?;
     let fingerprint = request.fingerprint();
     output::note(&format!(
         "fingerprint {fingerprint}\nnext: on the node that has the key, run `quorate key copy send KEY \
          --keystore {} --fingerprint {fingerprint}` with the JSON as input. Send the fingerprint by \
          another way than the JSON",
-        keystore.keystore
+        keystore.number().0
     ));
     Ok(())
 }
 
 impl Send {
-    fn run(&self, config: &Config) -> Result<(), ExitError> {
+    fn run(&self, config: &Config) -> Result<()> {
         let request: CopyRequest = read("a request")?;
-        // Otherwise an attacker who replaces the request would get the key. The right fingerprint is not
-        // shown, because then people would copy it from here.
-        if digits(&request.fingerprint()) != digits(&self.fingerprint) {
-            return Err(ExitError::failed(
-                "the request has another fingerprint, so it may have been replaced, and nothing was sent; ask for the \
-                 fingerprint that `quorate key copy request` printed on the other node, and compare it",
-            ));
-        }
-        let source = self.keystore.token(config)?;
-        let wrapped = with_token(config, source, async |token| {
-            let name = find(token, &self.key).await?;
-            Ok(token.send(request, &name).await?)
-        })?;
+        let wrapped = copy::send(
+            config,
+            self.keystore.number(),
+            &self.key,
+            request,
+            &self.fingerprint,
+        )?;
         output::json(&wrapped)?;
         output::note(&format!(
             "next: on the other node, run `quorate key copy receive {} --keystore {}` with the JSON as \
              input",
-            self.key, self.keystore.keystore
+            self.key,
+            self.keystore.number().0
         ));
         Ok(())
     }
 }
 
 impl Receive {
-    fn run(&self, config: &Config) -> Result<(), ExitError> {
+    fn run(&self, config: &Config) -> Result<()> {
         let wrapped: WrappedKey = read("an encrypted key")?;
-        let key = wrapped.public_key.hash();
-        if key != self.key {
-            let what = format!("the input has the key {key}, not {}", self.key);
-            return Err(ExitError::failed(what));
-        }
         let name = self.name.key_name();
-        let name = match name.is_empty() {
-            true => wrapped.name.clone(),
-            false => name,
-        };
-        let source = self.keystore.token(config)?;
-        let key = with_token(config, source, async |token| {
-            Ok(token.receive(wrapped, &name).await?)
-        })?;
-        let next = format!(
-            "when all nodes have it, run `quorate key copy lock {} --keystore {}` on the first one",
-            self.key, self.keystore.keystore
-        );
-        token::report(config, source, &key, &next, self.json)
+        let stored = copy::receive(config, self.keystore.number(), self.key, wrapped, name)?;
+        report_stored(config, &stored, self.json)
     }
 }
 
 impl Lock {
-    fn run(&self, config: &Config) -> Result<(), ExitError> {
-        let source = self.keystore.token(config)?;
-        let key = with_token(config, source, async |token| {
-            let name = find(token, &self.key).await?;
-            Ok(token.lock(&name).await?)
-        })?;
-        token::report(config, source, &key, "it cannot be copied again", self.json)
+    fn run(&self, config: &Config) -> Result<()> {
+        let stored = copy::lock(config, self.keystore.number(), &self.key)?;
+        report_stored(config, &stored, self.json)
     }
 }
 
-/// Returns the digits of a fingerprint, which people pass on with or without dashes, in either case.
-fn digits(fingerprint: &str) -> String {
-    let digits = fingerprint.chars().filter(char::is_ascii_alphanumeric);
-    digits.collect::<String>().to_lowercase()
-}
-
-fn read<T: DeserializeOwned>(what: &str) -> Result<T, ExitError> {
+fn read<T: DeserializeOwned>(what: &str) -> Result<T> {
     let wrong = |error: String| {
         let what = format!("standard input is not {what} from `quorate key copy`: {error}");
         ExitError::failed(what)

@@ -3,16 +3,17 @@
 use std::path::Path;
 
 use node::admin::{KeyReport, WatermarkReport};
-use node::exit::ExitError;
 use node::keys::share::Holding;
 use tezos::Round;
 
-use super::shares::EXPERIMENTAL;
+use crate::Result;
 use crate::keys_file::describe;
-use crate::local::{output, with_node};
+use crate::local::with_node;
+use crate::operations::key::shares::EXPERIMENTAL;
+use crate::ui::output;
 
 /// Prints all keys.
-pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
+pub(super) fn run(file: &Path, json: bool) -> Result<()> {
     let reports = with_node(file, async |node| node.keys().await)?;
     if json {
         return output::json(&reports);
@@ -27,7 +28,7 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
             .any(|key| key.public_key_hash == rival.key)
     });
     for rival in &rivals {
-        output::note(&format!("WARNING: {rival}"));
+        output::danger(&rival.to_string());
     }
     if reports.keys.is_empty() {
         output::line("no keys; create one with `quorate key generate`, or import one");

@@ -1,48 +1,42 @@
 //! `quorate key`: secret keys of this node, and what the cluster may sign with them.
 
+mod add;
 pub(super) mod apply;
-pub(super) mod change;
-pub(super) mod check;
-mod chosen_password;
+mod change;
+mod check;
 mod copy;
 mod delete;
-pub(super) mod enroll;
-mod imported;
-mod keystore;
+mod enroll;
+mod generate;
+mod import;
 mod list;
-mod passwords;
+mod rotate;
 mod seal;
-mod secret;
-pub(super) mod secret_input;
-pub(super) mod secret_text;
-mod share_import;
-mod shares;
-pub(super) mod signer_files;
-pub(super) mod silence;
 mod split;
-mod token;
-mod whole_key;
+mod trust;
 
 use std::path::Path;
 
-use crate::commands::args::key_hash;
 use clap::Subcommand;
 use node::admin::ReloadResponse;
+use node::exit::ExitError;
 use node::run::harden;
 use tezos::PublicKeyHash;
 
-use super::ExitError;
-use super::args::Json;
-use super::guided::{keys, rotate};
-use crate::local::machine::Machine;
-use crate::local::{output, with_node};
+use super::shared::args::Json;
+use super::shared::key_change::{KeyArgs, RaiseArgs};
+use super::shared::onboarding::AddArgs;
+use crate::Result;
+use crate::local::with_node;
+use crate::operations::parse::key_hash;
+use crate::ui::{Prompt, output};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Ask for the keys of a baker, store them on all nodes, and enroll them
-    Add(keys::Add),
+    Add(AddArgs),
     /// Enroll a baker's next consensus and companion keys, and print the commands that register them
-    Rotate(rotate::Rotate),
+    Rotate(rotate::RotateArgs),
     /// Give the other nodes the secret keys that they lack
     Send {
         /// Skip the confirmation prompt
@@ -50,17 +44,17 @@ pub(super) enum Command {
         yes: bool,
     },
     /// Create a secret key on this node
-    Generate(secret::Generate),
+    Generate(generate::GenerateArgs),
     /// Split a tz4 key into one share for each node, on an offline computer (experimental)
-    Split(split::Split),
+    Split(split::SplitArgs),
     /// Import a secret key from octez-signer, or the shares of this node, from a file or standard input
-    Import(secret::Import),
+    Import(import::ImportArgs),
     /// Store a secret key or a share on disk, encrypted by this node's HSM
-    Seal(seal::Seal),
+    Seal(seal::SealArgs),
     /// Set whose requests the shares on this node sign. Run it on each node
-    Trust(share_import::Trust),
+    Trust(trust::TrustArgs),
     /// Delete whole secret keys from this node
-    Delete(delete::Delete),
+    Delete(delete::DeleteArgs),
     /// Copy a key from one node's HSM to another
     #[command(subcommand)]
     Copy(copy::Copy),
@@ -73,18 +67,18 @@ pub(super) enum Command {
     List(Json),
     /// Let the cluster sign with a key, and set what it may sign
     #[command(alias = "enrol")]
-    Enroll(enroll::Args),
+    Enroll(enroll::EnrollArgs),
     /// Change what a key may sign
-    Edit(change::Edit),
+    Edit(change::EditArgs),
     /// Stop signing with a key on all nodes
-    Disable(change::KeyArgs),
+    Disable(KeyArgs),
     /// Sign with a disabled key again, after 30 levels in which no other signer was seen
-    Enable(change::Enable),
+    Enable(change::EnableArgs),
     /// Change the enrolled keys to match a file. Shows the changes and asks first
-    Apply(apply::Args),
+    Apply(apply::ApplyArgs),
     /// An earlier name of `quorate watermarks raise`
     #[command(hide = true)]
-    Raise(change::Raise),
+    Raise(RaiseArgs),
     /// Print the proof of possession of a tz4 key
     ProvePossession {
         /// The key, tz4...
@@ -94,26 +88,13 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// Opens the files that only the user who typed the command may be able to read.
-    pub(super) fn open_files(&mut self) -> Result<(), ExitError> {
-        if let Self::Import(secret::Import { secret, .. }) | Self::Seal(seal::Seal { secret, .. }) =
-            self
-        {
-            secret.open()?;
-            secret.file().into_iter().for_each(whole_key::warn_if_near);
-        }
-        Ok(())
-    }
-
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
         // Some of these commands have a secret key or a PIN in memory.
         harden()?;
         match self {
-            Self::Add(args) => Machine::with(file, async |machine| args.run(machine).await),
-            Self::Rotate(args) => Machine::with(file, async |machine| args.run(machine).await),
-            Self::Send { yes } => Machine::with(file, async |machine| {
-                keys::send_and_report(machine, yes).await
-            }),
+            Self::Add(args) => add::run(file, args),
+            Self::Rotate(args) => args.run(file),
+            Self::Send { yes } => add::send(file, Prompt::new(yes)),
             Self::Generate(args) => args.run(file),
             Self::Split(args) => args.run(),
             Self::Import(args) => args.run(file),
@@ -128,7 +109,7 @@ impl Command {
             }
             Self::Enroll(args) => args.run(file),
             Self::Edit(args) => args.run(file),
-            Self::Disable(args) => args.disable(file),
+            Self::Disable(args) => change::disable(file, &args),
             Self::Enable(args) => args.run(file),
             Self::Apply(args) => args.run(file),
             Self::Raise(args) => args.run(file),
@@ -143,10 +124,10 @@ impl Command {
 }
 
 /// Prints the result of a reload.
-fn report_reload(loaded: &ReloadResponse) -> Result<(), ExitError> {
+fn report_reload(loaded: &ReloadResponse) -> Result<()> {
     output::line(&format!("keys loaded: {}", loaded.keys.len()));
     for warning in &loaded.warnings {
-        output::note(&format!("warning: {warning}"));
+        output::warning(warning);
     }
     match loaded.errors.as_slice() {
         [] => Ok(()),

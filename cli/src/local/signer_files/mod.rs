@@ -15,21 +15,21 @@ use crate::migrate::octez_baker::chain_of;
 const QUIET: Duration = Duration::from_secs(60);
 
 /// What writes the files of a signer.
-pub(in crate::commands) const SIGNER: &str = "the old signer";
+pub(crate) const SIGNER: &str = "the old signer";
 
 /// The content of a file.
 #[derive(Clone, Debug)]
-pub(in crate::commands) struct SignerFile {
+pub(crate) struct SignerFile {
     /// Its path, for messages.
-    pub(in crate::commands) name: String,
+    pub(crate) name: String,
     /// Its content.
-    pub(in crate::commands) text: String,
+    pub(crate) text: String,
     changed: SystemTime,
 }
 
 impl SignerFile {
     /// Reads an exported file, or one that another signer wrote.
-    pub(in crate::commands) fn read(path: &Path) -> Result<Self, String> {
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
         let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
         std::fs::metadata(path).map_err(unreadable)?;
@@ -47,18 +47,14 @@ impl SignerFile {
     }
 
     /// Returns how many seconds ago it was changed.
-    pub(super) fn age_s(&self, now: SystemTime) -> u64 {
+    pub(crate) fn age_s(&self, now: SystemTime) -> u64 {
         now.duration_since(self.changed)
             .unwrap_or_default()
             .as_secs()
     }
 
     /// Checks that its program, the old signer or the baker, no longer writes this file.
-    pub(in crate::commands) fn check_not_in_use(
-        self,
-        program: &str,
-        now: SystemTime,
-    ) -> Result<Self, String> {
+    pub(crate) fn check_not_in_use(self, program: &str, now: SystemTime) -> Result<Self, String> {
         let name = &self.name;
         let changed = match now.duration_since(self.changed) {
             Ok(age) if age >= QUIET => return Ok(self),
@@ -81,12 +77,12 @@ impl SignerFile {
     clippy::disallowed_methods,
     reason = "it may refuse a file of a signer that still runs, and allows nothing"
 )]
-pub(in crate::commands) fn now() -> SystemTime {
+pub(crate) fn now() -> SystemTime {
     SystemTime::now()
 }
 
 /// Reads octez-signer's files: a base directory, or one file.
-pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, SignerFile)>, String> {
+pub(crate) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, SignerFile)>, String> {
     let no_watermarks = |what: &str| format!("{}: {what}", path.display());
     if path.is_file() {
         let name = path.file_name().and_then(|name| name.to_str());
@@ -125,7 +121,7 @@ pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, Signer
 }
 
 /// Reads octez-baker's files: the directory of its wallet, or one file.
-pub(super) fn of_octez_baker(
+pub(crate) fn of_octez_baker(
     path: &Path,
     now: SystemTime,
 ) -> Result<Vec<(ChainId, SignerFile)>, String> {
@@ -149,7 +145,7 @@ pub(super) fn of_octez_baker(
 }
 
 /// Reads the files of a table that was exported into a directory.
-pub(super) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
+pub(crate) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
     // AWS puts a list of the files beside them.
     let data = path.join("data");
     let mut paths = listed(if data.is_dir() { &data } else { path })?;
@@ -165,7 +161,7 @@ pub(super) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
 
 /// Returns whether a path exists, also as a broken link. Only a file that is certainly absent may be
 /// ignored.
-pub(in crate::commands) fn exists(path: &Path) -> bool {
+pub(crate) fn exists(path: &Path) -> bool {
     let looked = path.symlink_metadata();
     !looked.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
 }
@@ -181,7 +177,7 @@ fn is_renamed(name: &str) -> bool {
 }
 
 /// Reads Signatory's files: a base directory, its `watermark_v2`, or one file.
-pub(super) fn of_signatory(
+pub(crate) fn of_signatory(
     path: &Path,
     now: SystemTime,
 ) -> Result<Vec<(ChainId, SignerFile)>, String> {
@@ -227,7 +223,7 @@ pub(super) fn of_signatory(
 }
 
 /// Returns the sorted paths in a directory.
-pub(in crate::commands) fn listed(directory: &Path) -> Result<Vec<std::path::PathBuf>, String> {
+pub(crate) fn listed(directory: &Path) -> Result<Vec<std::path::PathBuf>, String> {
     let failed = |error: std::io::Error| {
         format!(
             "{}: cannot be listed: {}",

@@ -14,24 +14,25 @@ use tezos::PublicKeyHash;
 use super::findings::{Findings, found};
 use super::ports::{closed, through, try_all};
 use super::{connected, following, requests, wallets};
-use crate::baker_host::client::Client;
+use crate::Result;
+use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::Frontend;
-use crate::baker_host::nodes;
 use crate::baker_host::record::Node;
-use crate::baker_host::survey::{Survey, find_needed_keys, real_path};
+use crate::baker_host::survey::{Survey, find_needed_keys};
+use crate::baker_host::{nodes, services};
 use crate::local::http::get;
 use crate::local::machine::Machine;
 use crate::local::octez::{starts_baker, unidentified_units};
 use crate::local::old_signer::NO_KEY;
 
 /// Checks the signer at a typed address.
-pub(super) async fn look_at(
+pub(crate) async fn look_at(
     findings: &mut Findings,
     machine: &Machine,
     survey: &Survey,
     typed: &str,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let full = if typed.contains("://") {
         typed.to_owned()
     } else {
@@ -77,7 +78,7 @@ pub(super) async fn look_at(
 }
 
 /// Checks a connection, from its load balancer to its bakers. `named` is the wallet that `connect` was just given.
-pub(in crate::commands) async fn look(
+pub(crate) async fn look(
     findings: &mut Findings,
     machine: &Machine,
     survey: &Survey,
@@ -174,7 +175,7 @@ async fn load_balancer(
         );
         let next = format!(
             "{}\nOtherwise, run `quorate check` on a node. If that works, run here, with its address",
-            connection.slot.how_to_disconnect(machine)
+            services::how_to_disconnect(&connection.slot, machine)
         );
         findings.report([problem.run(next, "quorate connect ADDRESS")]);
         return is_up;

@@ -1,7 +1,6 @@
 //! The problems that the node knows, and what only a command can find out about the cluster.
 
 use node::admin::KeyReports;
-use node::exit::ExitError;
 use node::keys::device::listeners::open_to_others;
 use node::octez_node::OctezNode;
 use status::words::{and, capital, duration};
@@ -10,16 +9,17 @@ use tezos::{ChainId, OperationName, PublicKeyHash};
 
 use super::findings::{Findings, found};
 use super::signers;
+use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Scan, Sighting};
 
-pub(super) async fn look(
+pub(crate) async fn look(
     findings: &mut Findings,
     machine: &Machine,
     status: &Status,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
     let headline = if status.not_baking.is_some() {
         status.signing.title.clone()
@@ -206,7 +206,7 @@ async fn other_signers(
     (chain, id): (&OctezNode, ChainId),
     node: &AdminClient,
     keys: &[PublicKeyHash],
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let mut problems = Vec::new();
     for hash in keys {
         let Some(level) = chain.last_attested(&[*hash]).await? else {

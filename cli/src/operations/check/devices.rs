@@ -10,11 +10,12 @@ use node::keys::device::listeners::open_to_others;
 use status::{Cost, Problem};
 
 use super::findings::{Findings, found};
+use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::wallets::{Signs, Wallet};
 
-pub(super) fn look(findings: &mut Findings, machine: &Machine) {
+pub(crate) fn look(findings: &mut Findings, machine: &Machine) {
     let signers = BTreeSet::from_iter(machine.signers());
     if signers.is_empty() {
         return;
@@ -36,10 +37,7 @@ pub(super) fn look(findings: &mut Findings, machine: &Machine) {
 }
 
 /// Checks that the way of the old baker to a signer is closed, before the node begins to use it.
-pub(in crate::commands) fn check_new(
-    machine: &Machine,
-    signer: &SignerAddress,
-) -> Result<(), ExitError> {
+pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()> {
     let old_way = match signer.socket() == Some(SignerAddress::CABLE) {
         true if machine.is_service() => without_firewall(signer),
         true => asked_directly(signer).map(|it| it.next("Stop and disable that baker.")),

@@ -4,27 +4,28 @@ use node::exit::ExitError;
 use node::input::without_secrets;
 use status::{Code, Cost, Problem, numbered};
 
-use crate::local::output::line;
+use crate::Result;
+use crate::ui::output::line;
 
 /// Creates a problem that only this command can see.
-pub(in crate::commands) fn found(cost: Cost, what: impl Into<String>) -> Problem {
+pub(crate) fn found(cost: Cost, what: impl Into<String>) -> Problem {
     Problem::new(Code::Other, cost, what)
 }
 
 #[derive(Default)]
-pub(in crate::commands) struct Findings {
+pub(crate) struct Findings {
     /// The first line.
-    pub(in crate::commands) title: Option<String>,
+    pub(crate) title: Option<String>,
     /// Lines that are neither good nor bad.
-    pub(in crate::commands) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     /// Whether these are the findings with which `quorate connect` ends.
-    pub(super) is_connecting: bool,
+    pub(crate) is_connecting: bool,
     problems: Vec<Problem>,
     fine: Vec<&'static str>,
 }
 
 impl Findings {
-    pub(in crate::commands) fn for_connect() -> Self {
+    pub(crate) fn for_connect() -> Self {
         Self {
             is_connecting: true,
             ..Self::default()
@@ -32,7 +33,7 @@ impl Findings {
     }
 
     /// Returns the cost of a problem that fails `check` but not `connect`, because it doesn't keep the baker from connecting.
-    pub(super) const fn advisory(&self, cost: Cost) -> Cost {
+    pub(crate) const fn advisory(&self, cost: Cost) -> Cost {
         if self.is_connecting {
             Cost::Nothing
         } else {
@@ -41,7 +42,7 @@ impl Findings {
     }
 
     /// Notes problems that aren't listed yet. Unlike [`Self::add`], this claims nothing if there are none.
-    pub(in crate::commands) fn report(&mut self, problems: impl IntoIterator<Item = Problem>) {
+    pub(crate) fn report(&mut self, problems: impl IntoIterator<Item = Problem>) {
         for problem in problems {
             if !self
                 .problems
@@ -54,11 +55,7 @@ impl Findings {
     }
 
     /// Notes the problems of one thing. If there are none, `fine` is true of it.
-    pub(in crate::commands) fn add(
-        &mut self,
-        fine: &'static str,
-        problems: impl IntoIterator<Item = Problem>,
-    ) {
+    pub(crate) fn add(&mut self, fine: &'static str, problems: impl IntoIterator<Item = Problem>) {
         let before = self.problems.len();
         self.problems.extend(problems);
         if self.problems.len() == before {
@@ -67,7 +64,7 @@ impl Findings {
     }
 
     /// Prints them. A problem is an error, which has nothing more to say.
-    pub(in crate::commands) fn print(mut self, all: bool) -> Result<(), ExitError> {
+    pub(crate) fn print(mut self, all: bool) -> Result<()> {
         self.problems
             .sort_by_key(|problem| (problem.cost, problem.code));
         let title = self

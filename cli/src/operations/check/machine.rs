@@ -10,12 +10,14 @@ use node::keys::{Keyring, credential};
 use status::{Cost, Problem, Status};
 
 use super::findings::{Findings, found};
-use crate::local::machine::{Machine, NEVER_RETURNS, run, systemctl};
+use crate::Result;
+use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::local::user;
+use crate::local::worker::Task;
 
 /// Returns the status of the node, if it runs.
-pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<Status> {
-    let invalid = run(&mut machine.quorate("config check")).err();
+pub(crate) async fn look(findings: &mut Findings, machine: &Machine) -> Option<Status> {
+    let invalid = Task::CheckConfig.run::<()>(&machine.file).err();
     let is_valid = invalid.is_none();
     let invalid = invalid
         .map(|error| found(Cost::Later, "This node cannot start as it is set up").next(error.what));
@@ -120,7 +122,7 @@ fn off(machine: &Machine, config: &Config, error: &ExitError, is_set_up: bool) -
     problem(format!("This node is off{since}: {why}")).run(next, start)
 }
 
-fn open_secrets(config: &Config, is_proven: bool) -> Result<(), ExitError> {
+fn open_secrets(config: &Config, is_proven: bool) -> Result<()> {
     user::become_owner(config)?;
     for keystore in &config.keystores {
         match (keystore, keystore.secret()) {

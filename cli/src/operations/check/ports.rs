@@ -22,9 +22,7 @@ use crate::local::old_signer::NO_KEY;
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Returns each node with its round-trip time, or with its unreachable ports.
-pub(in crate::commands) async fn try_all(
-    roster: &Roster,
-) -> Vec<(&Server, Result<Duration, Vec<u16>>)> {
+pub(crate) async fn try_all(roster: &Roster) -> Vec<(&Server, Result<Duration, Vec<u16>>)> {
     join_all(
         roster
             .nodes
@@ -35,9 +33,7 @@ pub(in crate::commands) async fn try_all(
 }
 
 /// Names the nodes that are off, and gives the firewall rules for the others once.
-pub(in crate::commands) async fn closed(
-    tried: &[(&Server, Result<Duration, Vec<u16>>)],
-) -> Vec<Problem> {
+pub(crate) async fn closed(tried: &[(&Server, Result<Duration, Vec<u16>>)]) -> Vec<Problem> {
     let failed = tried
         .iter()
         .filter(|(_, trip)| trip.is_err())
@@ -84,7 +80,7 @@ pub(in crate::commands) async fn closed(
 }
 
 /// Returns the rule that lets this machine reach a node.
-pub(in crate::commands) async fn firewall(signer: &Address, ops_port: u16) -> String {
+pub(crate) async fn firewall(signer: &Address, ops_port: u16) -> String {
     let own = lookup_host(&**signer)
         .await
         .ok()
@@ -97,7 +93,7 @@ pub(in crate::commands) async fn firewall(signer: &Address, ops_port: u16) -> St
 }
 
 /// Asks one node for a key that nobody has. The load balancer takes that there only if the node is ready.
-pub(in crate::commands) async fn through(url: &str, name: &str) -> Option<Problem> {
+pub(crate) async fn through(url: &str, name: &str) -> Option<Problem> {
     let start = Instant::now();
     let why = loop {
         let why = match get(&format!("{url}/keys/{NO_KEY}"), Some(name)).await {

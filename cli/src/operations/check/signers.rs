@@ -54,7 +54,7 @@ pub(super) fn problem(sighting: &Sighting<'_>) -> Option<Problem> {
 }
 
 /// Explains what to change if starting this baker would bring back a stopped signer.
-pub(in crate::commands) fn revived_by(baker: &Program, signers: &[Sighting<'_>]) -> Option<String> {
+pub(crate) fn revived_by(baker: &Program, signers: &[Sighting<'_>]) -> Option<String> {
     signers.iter().filter_map(Sighting::program).filter(|signer| signer.pid.is_none()).find_map(|signer| {
         let dependent = signer.started_by.iter().find(|unit| baker.belongs_to(unit))?;
         let advice = how_to_unbind(dependent, &signer.service.as_ref()?.unit);

@@ -1,4 +1,4 @@
-//! `quorate cluster replace`, `add` and `remove`: change which nodes belong to the cluster.
+//! Changes which nodes belong to the cluster.
 //!
 //! The command commits what the cluster should look like, and the leader does the rest. This
 //! process only shows the progress, so ending it changes nothing, and the same command can be run
@@ -15,43 +15,28 @@ use node::ops::load_balancers;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
-use status::NodeReport;
-use status::Status;
 use status::words::and;
-use status::{Silence, unknown_to};
+use status::{NodeReport, Silence, Status, unknown_to};
 use tokio::time::{Instant, sleep};
 
-use crate::commands::key::check;
-use crate::commands::status::settled;
-use crate::local::{AdminClient, output, with_node};
+use crate::Result;
+use crate::local::{AdminClient, with_node};
+use crate::operations::key::check;
+use crate::operations::status::settled;
+use crate::ui::{Prompt, output};
 
 /// How long the command waits for the next step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which it asks the node for its status.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Parses pairs of an old node and a new node.
-pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<String>), ExitError> {
-    let invalid = |what: String| ExitError::new(Exit::Config, what);
-    let (mut join, mut leave) = (Vec::new(), Vec::new());
-    for pair in args.chunks(2) {
-        let [id, member] = pair else {
-            let what = "each old node needs a new one; use `quorate cluster replace ID MEMBER`";
-            return Err(invalid(what.to_owned()));
-        };
-        leave.push(id.clone());
-        join.push(member.parse()?);
-    }
-    Ok((join, leave))
-}
-
 /// Adds and removes nodes, and shows the progress until the change is complete.
-pub(super) fn run(
+pub(crate) fn run(
     file: &Path,
     join: Vec<MemberSpec>,
     leave: &[String],
-    yes: bool,
-) -> Result<(), ExitError> {
+    prompt: Prompt,
+) -> Result<()> {
     let config = Config::load(file)?;
     with_node(file, async |node| {
         let status = node.status().await?;
@@ -62,11 +47,11 @@ pub(super) fn run(
         });
         let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
         check_responding(&status, &leave)?;
-        confirm_stranding(&status, &leave, yes)?;
+        confirm_stranding(&status, &leave, prompt)?;
         for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
             if responds(&status, old) && old.status < NodeStatus::Leaving {
                 let question = format!("Node {} is running. Remove it permanently?", old.id);
-                output::confirm(&question, yes)?;
+                prompt.confirm(&question)?;
             }
         }
         let command = OperatorCommand::ChangeNodes {
@@ -79,7 +64,7 @@ pub(super) fn run(
     })
 }
 
-pub(super) fn show_connect(config: &Config, purpose: &str) {
+pub(crate) fn show_connect(config: &Config, purpose: &str) {
     if config.signer.tls.is_none() {
         output::line(&format!(
             "{purpose}, run on its machine: {}",
@@ -89,7 +74,7 @@ pub(super) fn show_connect(config: &Config, purpose: &str) {
 }
 
 /// Prints what is still to do after a change. `status` is the last one.
-async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
+async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<()> {
     load_balancers::lines(config, &status.hosts())
         .iter()
         .for_each(|line| output::line(line));
@@ -113,11 +98,11 @@ async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result
 }
 
 /// Asks before removing every running node that some baker host knows, and warns if a host won't be able to follow.
-pub(in crate::commands) fn confirm_stranding(
+pub(crate) fn confirm_stranding(
     status: &Status,
     leave: &BTreeSet<u64>,
-    yes: bool,
-) -> Result<(), ExitError> {
+    prompt: Prompt,
+) -> Result<()> {
     // A repeated command was confirmed the first time.
     if !status
         .nodes
@@ -136,7 +121,7 @@ pub(in crate::commands) fn confirm_stranding(
             "this removes the last node that the load balancer on {hosts} knows.\n\
              A baker there gets no signatures until you run `quorate connect ADDRESS` on that host."
         );
-        return output::confirm_despite(&[warning], "Continue anyway?", yes);
+        return prompt.confirm_despite(&[warning], "Continue anyway?");
     }
 
     let voters = Vec::from_iter(status.nodes.iter().filter(|node| node.votes));
@@ -171,10 +156,7 @@ fn responds(status: &Status, node: &NodeReport) -> bool {
 
 /// Checks that every voter that stays responds. With one missing, the cluster could lose its
 /// majority in the middle of the change.
-pub(in crate::commands) fn check_responding(
-    status: &Status,
-    leave: &BTreeSet<u64>,
-) -> Result<(), ExitError> {
+pub(crate) fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result<()> {
     let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
     let missing = voters.iter().filter(|node| !responds(status, node));
     let missing: Vec<_> = missing.collect();
@@ -231,7 +213,7 @@ impl Progress {
     }
 
     /// Prints each step as soon as it is complete. Returns the last status.
-    async fn watch(mut self, node: &AdminClient) -> Result<Status, ExitError> {
+    async fn watch(mut self, node: &AdminClient) -> Result<Status> {
         let mut last_step = Instant::now();
         // The last status, if this node leaves and no longer votes.
         let mut left = None;

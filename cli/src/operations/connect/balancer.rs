@@ -7,15 +7,18 @@ use node::exit::ExitError;
 use node::facts::Roster;
 use status::words::and;
 
+use crate::Result;
 use crate::baker_host::choice::{Candidate, Choice, Profile, choose};
-use crate::baker_host::connection::{Connection, Slot, WriteLock};
+use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::frontend::USUAL;
 use crate::baker_host::record::{Node, Record};
+use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
 use crate::baker_host::{nodes, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::active_signers;
-use crate::local::output::{self, note};
+use crate::ui::Prompt;
+use crate::ui::output::{self, note};
 
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
@@ -23,8 +26,8 @@ pub(super) async fn select(
     survey: &Survey,
     roster: &Roster,
     listen: Option<SocketAddr>,
-    yes: bool,
-) -> Result<Connection, ExitError> {
+    prompt: Prompt,
+) -> Result<Connection> {
     let new = Profile::of(roster);
     let candidates = join_all(
         survey
@@ -42,14 +45,14 @@ pub(super) async fn select(
                 && old.record.cluster_id != new.id
                 && nodes::majority_list(&old.record).await.is_some()
             {
-                confirm_replacement(&old.profile(), &new, yes)?;
+                confirm_replacement(&old.profile(), &new, prompt)?;
             }
             existing
         }
         Choice::Replace(index) => {
             candidates
                 .get(index)
-                .map(|old| confirm_replacement(&old.cluster, &new, yes))
+                .map(|old| confirm_replacement(&old.cluster, &new, prompt))
                 .transpose()?;
             survey.connections.get(index)
         }
@@ -83,7 +86,7 @@ pub(super) async fn start(
     machine: &Machine,
     connection: &mut Connection,
     roster: &Roster,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let config = connection.config_or_new(machine, roster);
 
     let mut servers = Vec::new();
@@ -106,7 +109,7 @@ pub(super) async fn start(
     if services::uses_systemd(machine)
         && let Err(error) = services::start_follower()
     {
-        note(&format!("warning: {error}"));
+        output::warning(&error.to_string());
     }
     Ok(())
 }
@@ -162,16 +165,16 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
     }
 }
 
-fn confirm_replacement(old: &Profile, new: &Profile, yes: bool) -> Result<(), ExitError> {
+fn confirm_replacement(old: &Profile, new: &Profile, prompt: Prompt) -> Result<()> {
     note(&format!(
         "The load balancer asks {}.\nIt will ask {} instead.",
         and(&old.addresses),
         and(&new.addresses)
     ));
     if old.has_other_keys(new) {
-        note("WARNING: that cluster has none of the keys that your baker asks for.");
+        output::danger("that cluster has none of the keys that your baker asks for.");
     }
-    output::confirm("Is that your cluster now?", yes)
+    prompt.confirm("Is that your cluster now?")
 }
 
 /// Applies `--listen` to an existing load balancer, unless that would disconnect a wallet.
@@ -179,7 +182,7 @@ fn with_listen(
     survey: &Survey,
     old: &Connection,
     listen: Option<SocketAddr>,
-) -> Result<Connection, ExitError> {
+) -> Result<Connection> {
     let mut moved = old.clone();
     let Some(listen) = listen.filter(|listen| !old.frontend().accepts(*listen)) else {
         return Ok(moved);
@@ -213,7 +216,7 @@ fn with_listen(
 }
 
 /// Returns the requested address if it is free, or else the first free port from the usual one on.
-fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<SocketAddr, ExitError> {
+fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<SocketAddr> {
     let claim = |address: SocketAddr| {
         // Another cluster's load balancer may be stopped at the moment.
         if survey

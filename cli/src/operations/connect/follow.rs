@@ -11,18 +11,20 @@ use raft_store::disk;
 use status::words::and;
 use tokio::time::{sleep, timeout};
 
-use crate::baker_host::connection::{Connection, Slot, WriteLock};
+use crate::Result;
+use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::record::{Node, Record};
+use crate::baker_host::slot::Slot;
 use crate::baker_host::{nodes, services, trust};
 use crate::local::machine::Machine;
-use crate::local::output::note;
+use crate::ui::output::note;
 
 /// The longest pause between rounds. Each list vouches for the next one, so we must see every membership change, and the
 /// nodes end the pause early for those.
 const INTERVAL: Duration = Duration::from_secs(9);
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) async fn run(machine: &Machine) -> Result<()> {
     if Connection::all(machine).is_empty() {
         return Err(ExitError::new(
             Exit::Config,
@@ -75,7 +77,7 @@ impl Follower<'_> {
     }
 
     /// Runs one round, and describes its outcome.
-    async fn refresh(&self) -> Result<String, ExitError> {
+    async fn refresh(&self) -> Result<String> {
         let before = Connection::load(&self.slot)?;
         let Some(Connection {
             mut record,

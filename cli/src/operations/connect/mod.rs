@@ -1,117 +1,59 @@
-//! `quorate connect`: gives the baker of this machine a load balancer, and points its wallet there.
+//! Sets up the baker host's load balancer, and points its wallets at it.
 //!
 //! **Invariant:** it changes no file of a person without a yes and a copy, and guesses no name.
 
 mod balancer;
-mod follow;
+pub(crate) mod follow;
 mod plan;
 mod second_baker;
-mod show;
+pub(crate) mod show;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
 use nix::unistd::Uid;
-use node::config::OPS_PORT;
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
 use node::request::reply::UNKNOWN_KEY_MARK;
-use rules::names::{Address, PEERS_PORT};
+use rules::names::Address;
 use status::{Cost, Problem};
 use tezos::{PublicKey, PublicKeyHash};
 
 use self::plan::{Plan, Target};
-use super::args::key_hash;
 use super::check::baker;
 use super::check::findings::{Findings, found};
 use super::check::ports::{closed, firewall, through, try_all};
-use crate::baker_host::client::Client;
+use crate::Result;
+use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::USUAL;
-use crate::baker_host::nodes::RosterError;
-use crate::baker_host::survey::{Survey, find_needed_keys, real_path};
-use crate::baker_host::{nodes, services};
+use crate::baker_host::nodes::{self, RosterError};
+use crate::baker_host::services;
+use crate::baker_host::survey::{Survey, find_needed_keys};
 use crate::local::http::get;
 use crate::local::line::Line;
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode, NO_KEY};
-use crate::local::output::{self, note};
 use crate::local::wallets::REQUESTS;
+use crate::ui::Prompt;
+use crate::ui::output::{self, note};
 
 const GUESSED_WALLET: &str = "\nWARNING: no baker was found, so this wallet is only a guess, and no signer will be disabled.\n\
     A baker that uses another wallet bypasses Quorate and can double sign. In that case, keep it off\n\
     until you have run `quorate connect ADDRESS --base-dir DIR` with its wallet.";
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Connect {
-    /// Address of any node. Default: those that the load balancer knows
-    #[arg(value_name = "ADDRESS", value_parser = node_address)]
-    node: Option<Address>,
-    /// Give the baker this key too. May be repeated. Default: the keys in its wallet and its active and pending keys, or the only one
-    #[arg(long, value_name = "KEY", value_parser = key_hash)]
-    key: Vec<PublicKeyHash>,
-    /// Change only this wallet. Default: that of your baker, and each one that has a key of the cluster
-    #[arg(long, value_name = "DIR", value_parser = crate::path_argument::parser())]
-    base_dir: Option<PathBuf>,
-    /// Address of the load balancer. Default: 127.0.0.1:6732, or the next free port
-    #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
-    listen: Option<SocketAddr>,
-    /// Only create the key with which your baker signs its requests, and print its public key
-    #[arg(long, conflicts_with_all = ["node", "key", "listen"])]
-    request_key: bool,
-    /// Only show the bakers and signers of this machine, and how to stop them
-    #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir"])]
-    show: bool,
-    /// Run in the foreground, and update the load balancers whenever the nodes change. Needed only without systemd
-    #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir", "show"])]
-    follow: bool,
-    /// Only install and restart the unit that runs `--follow`. The package does this when it is upgraded
-    #[arg(long, hide = true, exclusive = true)]
-    install_follower: bool,
-    /// Run the commands without a question
-    #[arg(long)]
-    yes: bool,
-}
-
-fn node_address(text: &str) -> Result<Address, &'static str> {
-    let address = Address::typed(text, OPS_PORT)?;
-    // People copy the addresses in `quorate cluster status`, and in wallets.
-    match [PEERS_PORT, USUAL.port()].contains(&address.port()) {
-        true => Address::typed(address.host(), OPS_PORT),
-        false => Ok(address),
-    }
-}
-
-fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
-    let address = text
-        .parse::<SocketAddr>()
-        .ok()
-        .filter(|address| address.port() != 0);
-    address.ok_or("expected an IP address and a port, such as 127.0.0.1:6732")
+/// What to connect. Anything that is left out is discovered on this host.
+pub(crate) struct Connect {
+    pub(crate) node: Option<Address>,
+    pub(crate) key: Vec<PublicKeyHash>,
+    pub(crate) base_dir: Option<PathBuf>,
+    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) prompt: Prompt,
 }
 
 impl Connect {
-    pub(super) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        if self.follow {
-            return follow::run(machine).await;
-        }
-        if self.install_follower {
-            return if services::uses_systemd(machine) {
-                services::start_follower()
-            } else {
-                Ok(())
-            };
-        }
-        if self.show || self.request_key {
-            let survey = take_survey(machine);
-            if self.request_key {
-                return self.request_key(&survey).await;
-            }
-            show::run(machine, &survey.programs);
-            return Ok(());
-        }
-
+    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let survey = take_survey(machine);
         let has_wallet = self.named_wallet(&survey)?.is_some() || !survey.clients().is_empty();
         if survey.connections.is_empty()
@@ -139,7 +81,7 @@ impl Connect {
         match unreadable {
             // The unreadable files could be this cluster's.
             Some(error) if known.is_none() => return Err(error),
-            Some(error) => note(&format!("warning: {error}")),
+            Some(error) => output::warning(&error.to_string()),
             None => {}
         }
         if let Some(record) = known
@@ -156,7 +98,7 @@ impl Connect {
         machine: &Machine,
         survey: &Survey,
         unreadable: Option<ExitError>,
-    ) -> Result<(), ExitError> {
+    ) -> Result<()> {
         let needs_address = |why: &str| {
             ExitError::new(
                 Exit::Config,
@@ -179,7 +121,7 @@ impl Connect {
                 None => Some(needs_address(&format!(
                     "no node of the cluster behind {} responds.\n{}\nOtherwise, ",
                     connection.frontend().url,
-                    connection.slot.how_to_disconnect(machine)
+                    services::how_to_disconnect(&connection.slot, machine)
                 ))),
             });
         }
@@ -188,12 +130,7 @@ impl Connect {
         errors.into_iter().reduce(merge).map_or(Ok(()), Err)
     }
 
-    async fn connect(
-        &self,
-        machine: &Machine,
-        survey: &Survey,
-        roster: &Roster,
-    ) -> Result<(), ExitError> {
+    async fn connect(&self, machine: &Machine, survey: &Survey, roster: &Roster) -> Result<()> {
         let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
         if let Some(key) = self.key.iter().find(|key| !keys.contains(key)) {
             return Err(ExitError::failed(format!(
@@ -210,7 +147,7 @@ impl Connect {
         }
 
         let mut connection =
-            balancer::select(machine, survey, roster, self.listen, self.yes).await?;
+            balancer::select(machine, survey, roster, self.listen, self.prompt).await?;
         let mut clients = self
             .named_wallet(survey)?
             .map_or_else(|| survey.clients_for(&connection), |client| vec![client]);
@@ -286,14 +223,14 @@ impl Connect {
         Ok(())
     }
 
-    fn named_wallet<'a>(&self, survey: &'a Survey) -> Result<Option<Client<'a>>, ExitError> {
+    fn named_wallet<'a>(&self, survey: &'a Survey) -> Result<Option<Client<'a>>> {
         self.base_dir
             .as_deref()
             .map(|dir| Client::named(&survey.programs, dir))
             .transpose()
     }
 
-    fn install_haproxy(&self) -> Result<(), ExitError> {
+    fn install_haproxy(&self) -> Result<()> {
         if Path::new(services::HAPROXY).exists() {
             return Ok(());
         }
@@ -305,12 +242,12 @@ impl Connect {
     }
 
     /// Shows commands, and asks for a yes.
-    fn agree(&self, lines: &[Line]) -> Result<(), ExitError> {
+    fn agree(&self, lines: &[Line]) -> Result<()> {
         if lines.is_empty() {
             return Ok(());
         }
         note(&format!("{}\n", list(lines)));
-        output::confirm("Run these commands?", self.yes).map_err(|error| {
+        self.prompt.confirm("Run these commands?").map_err(|error| {
             if error.exit == Exit::Failed {
                 ExitError::failed("none of these commands was run.")
             } else {
@@ -319,7 +256,7 @@ impl Connect {
         })
     }
 
-    async fn request_key(&self, survey: &Survey) -> Result<(), ExitError> {
+    pub(crate) async fn request_key(&self, survey: &Survey) -> Result<()> {
         let clients = self
             .named_wallet(survey)?
             .map_or_else(|| survey.clients(), |client| vec![client]);
@@ -367,11 +304,11 @@ impl Connect {
     }
 }
 
-fn take_survey(machine: &Machine) -> Survey {
+pub(crate) fn take_survey(machine: &Machine) -> Survey {
     Survey::take(Connection::all(machine).into_iter().flatten().collect())
 }
 
-async fn roster_from(node: &Address) -> Result<Roster, ExitError> {
+async fn roster_from(node: &Address) -> Result<Roster> {
     let what = match nodes::roster(node).await {
         Ok(roster) => return Ok(roster),
         Err(RosterError::Unusable(why)) => format!("{node} {why}."),
@@ -450,7 +387,7 @@ fn list(lines: &[Line]) -> String {
 }
 
 /// Runs commands. After an error, the person must also run the `later` ones.
-fn execute(lines: &[Line], later: &[Line]) -> Result<(), ExitError> {
+fn execute(lines: &[Line], later: &[Line]) -> Result<()> {
     lines.iter().enumerate().try_for_each(|(done, line)| {
         line.run().map(drop).map_err(|error| {
             let rest = list(&[lines.get(done..).unwrap_or_default(), later].concat());

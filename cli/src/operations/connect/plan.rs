@@ -12,15 +12,16 @@ use status::words::{TWO_BAKERS, and, capital};
 use status::{Cost, Problem};
 use tezos::PublicKeyHash;
 
+use crate::Result;
 use crate::baker_host::client::Client;
 use crate::baker_host::frontend::Frontend;
-use crate::commands::check::findings::{Findings, found};
-use crate::commands::check::signers::revived_by;
 use crate::local::line::{Line, account};
 use crate::local::old_signer::{Sighting, stored_keys};
-use crate::local::output::note;
 use crate::local::stopping::{can_restart, stop_command};
 use crate::local::wallets::{Alias, REQUESTS, Signs, Wallet};
+use crate::operations::check::findings::{Findings, found};
+use crate::operations::check::signers::revived_by;
+use crate::ui::output::note;
 
 /// A wallet, and the keys that it should request from the cluster.
 pub(super) struct Target<'a> {
@@ -38,7 +39,7 @@ pub(super) fn targets<'a>(
     clients: &'a [Client<'a>],
     roster: &'a Roster,
     named: &[PublicKeyHash],
-) -> Result<Vec<Target<'a>>, ExitError> {
+) -> Result<Vec<Target<'a>>> {
     let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
     if clients.is_empty() || keys.is_empty() {
         return Ok(Vec::new());
@@ -191,7 +192,7 @@ impl Plan {
     }
 
     /// Checks that each name has kept its address. Octez stores whichever public key a node sends.
-    pub(super) fn check_imports(&self) -> Result<(), ExitError> {
+    pub(super) fn check_imports(&self) -> Result<()> {
         for (wallet, name, key) in &self.imported {
             if !wallet
                 .aliases()

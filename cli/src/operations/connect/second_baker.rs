@@ -12,6 +12,7 @@ use status::LEVEL_S;
 use tezos::{Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
+use crate::Result;
 use crate::baker_host::client::Client;
 use crate::baker_host::nodes;
 use crate::baker_host::record::Record;
@@ -25,7 +26,7 @@ pub(super) async fn check(
     clients: &[Client<'_>],
     (roster, record): (&Roster, &Record),
     named: &[PublicKeyHash],
-) -> Result<(), ExitError> {
+) -> Result<()> {
     for key in roster.keys.iter().filter(|key| key.is_baking()) {
         let mut users = Vec::from_iter(
             clients

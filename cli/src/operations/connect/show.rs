@@ -6,10 +6,10 @@ use crate::local::line::account;
 use crate::local::machine::Machine;
 use crate::local::octez::{Program, unidentified_units};
 use crate::local::old_signer::active_signers;
-use crate::local::output::{line, note};
 use crate::local::stopping::stop_command;
+use crate::ui::output::{line, note};
 
-pub(super) fn run(machine: &Machine, programs: &[Program]) {
+pub(crate) fn run(machine: &Machine, programs: &[Program]) {
     let mut listed = Vec::from_iter(
         programs
             .iter()

@@ -1,4 +1,4 @@
-//! `quorate drill`: freezes this node for three levels, and watches from the other nodes what the baker gets.
+//! Freezes this node, and checks that the other nodes keep signing.
 //!
 //! A frozen node is the hardest failure for the others: its ports still accept connections.
 //!
@@ -20,8 +20,10 @@ use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
 use self::tally::{LONGEST, Tally};
+use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::output::{self, note};
+use crate::ui::Prompt;
+use crate::ui::output::{self, note};
 
 /// Freezes the process `$0` until its input ends, at most for `$1` seconds.
 const GUARDIAN: &str = r#"trap '' HUP INT QUIT TERM TSTP PIPE; kill -STOP "$0" || exit; echo; timeout -s KILL "$1" cat; kill -CONT "$0""#;
@@ -35,95 +37,86 @@ const STATUS_REFRESH: Duration = Duration::from_secs(1);
 /// How long to wait before reporting a lost key, because a device check may have timed out during the freeze.
 const KEY_RECOVERY: Duration = Duration::from_secs(5);
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Drill {
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
-}
+pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
+    let status = machine.status().await?;
+    check_may_fail(&status)?;
+    let name = status.own_name();
+    let question = format!(
+        "This freezes {name} for three levels. If the others cannot take over, you lose an attestation, or a block\n\
+         if one is due."
+    );
+    prompt.confirm(&question)?;
 
-impl Drill {
-    pub(super) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let status = machine.status().await?;
-        check_may_fail(&status)?;
-        let name = status.own_name();
-        let question = format!(
-            "This freezes {name} for three levels. If the others cannot take over, you lose an attestation, or a block\n\
-             if one is due."
-        );
-        output::confirm(&question, self.yes)?;
+    let (own, mut others) = replies::subscribe(machine, &status).await?;
+    note("Waiting for the next attestation of your baker...");
+    let attested_at = replies::next_attestation(machine, own, &mut others).await?;
 
-        let (own, mut others) = replies::subscribe(machine, &status).await?;
-        note("Waiting for the next attestation of your baker...");
-        let attested_at = replies::next_attestation(machine, own, &mut others).await?;
-
-        // The cluster may have changed since the prompt. Waiting for it to settle would run into the next level.
-        check_may_fail(&machine.node()?.status().await?)?;
-        let roster = machine.node()?.roster().await?;
-        let frozen = Frozen::new(
-            machine
-                .pid()?
-                .ok_or_else(|| ExitError::failed("this node has stopped"))?,
-        )?;
-        note(&format!("{name} is frozen. Ctrl-C wakes it."));
-
-        let start = Instant::now();
-        let mut tally = Tally::new(&roster, attested_at.elapsed());
-        let verdict = loop {
-            let verdict = match others.next().await {
-                Some((_, Ok(answer))) => tally.add(answer, start.elapsed()),
-                Some((other, Err(_))) => Some(Err(format!("{other} does not answer either"))),
-                None => Some(Err("no other node answers".to_owned())),
-            };
-            if let Some(verdict) = verdict {
-                break verdict;
-            }
-        };
-        drop(frozen);
-        let seconds = start.elapsed().as_secs();
-
-        let back = wait_for_recovery(machine, &status).await?;
-        let after = machine.node()?.roster().await?;
-        let verdict = verdict.and_then(|()| tally.check_start(&after));
-        output::line(&format!("{name} was out for {seconds} seconds. {tally}"));
+    // The cluster may have changed since the prompt. Waiting for it to settle would run into the next level.
+    check_may_fail(&machine.node()?.status().await?)?;
+    let roster = machine.node()?.roster().await?;
+    let frozen = Frozen::new(
         machine
-            .node()?
-            .note_drill(verdict.is_err() || back.may_fail < status.may_fail)
-            .await?;
+            .pid()?
+            .ok_or_else(|| ExitError::failed("this node has stopped"))?,
+    )?;
+    note(&format!("{name} is frozen. Ctrl-C wakes it."));
 
-        if let Some((node, key)) = lost_keys(&status, &back)
-            .next()
-            .filter(|_| back.may_fail < status.may_fail)
-        {
-            let reason = verdict
-                .err()
-                .unwrap_or_else(|| "fault tolerance has dropped".to_owned());
-            return Err(ExitError::failed(format!(
-                "the drill has failed: {reason}.\n{} can no longer sign with {key}. Run `quorate check` on that node.",
-                node.name
-            )));
+    let start = Instant::now();
+    let mut tally = Tally::new(&roster, attested_at.elapsed());
+    let verdict = loop {
+        let verdict = match others.next().await {
+            Some((_, Ok(answer))) => tally.add(answer, start.elapsed()),
+            Some((other, Err(_))) => Some(Err(format!("{other} does not answer either"))),
+            None => Some(Err("no other node answers".to_owned())),
+        };
+        if let Some(verdict) = verdict {
+            break verdict;
         }
-        if let Err(why) = verdict {
-            return Err(ExitError::failed(format!(
-                "the drill has failed: {why}.\nRun `quorate check` on the machine of your baker, and on another node.\nIf they find nothing, the chain may have been late; try again."
-            )));
-        } else if back.may_fail < status.may_fail {
-            return Err(ExitError::failed(format!(
-                "{name} is awake, but has not caught up. Run: quorate check"
-            )));
-        }
-        output::line(&format!("{name} has passed. {}", back.summary()));
+    };
+    drop(frozen);
+    let seconds = start.elapsed().as_secs();
 
-        let problems = back.problems();
-        if !problems.is_empty() {
-            note(&format!("\n{}", numbered(&problems).trim_end()));
-        }
-        Ok(())
+    let back = wait_for_recovery(machine, &status).await?;
+    let after = machine.node()?.roster().await?;
+    let verdict = verdict.and_then(|()| tally.check_start(&after));
+    output::line(&format!("{name} was out for {seconds} seconds. {tally}"));
+    machine
+        .node()?
+        .note_drill(verdict.is_err() || back.may_fail < status.may_fail)
+        .await?;
+
+    if let Some((node, key)) = lost_keys(&status, &back)
+        .next()
+        .filter(|_| back.may_fail < status.may_fail)
+    {
+        let reason = verdict
+            .err()
+            .unwrap_or_else(|| "fault tolerance has dropped".to_owned());
+        return Err(ExitError::failed(format!(
+            "the drill has failed: {reason}.\n{} can no longer sign with {key}. Run `quorate check` on that node.",
+            node.name
+        )));
     }
+    if let Err(why) = verdict {
+        return Err(ExitError::failed(format!(
+            "the drill has failed: {why}.\nRun `quorate check` on the machine of your baker, and on another node.\nIf they find nothing, the chain may have been late; try again."
+        )));
+    } else if back.may_fail < status.may_fail {
+        return Err(ExitError::failed(format!(
+            "{name} is awake, but has not caught up. Run: quorate check"
+        )));
+    }
+    output::line(&format!("{name} has passed. {}", back.summary()));
+
+    let problems = back.problems();
+    if !problems.is_empty() {
+        note(&format!("\n{}", numbered(&problems).trim_end()));
+    }
+    Ok(())
 }
 
 /// Checks that the cluster tolerates the failure of this node, and that nothing else is wrong with baking.
-fn check_may_fail(status: &Status) -> Result<(), ExitError> {
+fn check_may_fail(status: &Status) -> Result<()> {
     let mut problems = status.problems();
     problems.retain(|it| {
         it.cost <= Cost::Now || matches!(it.code, status::Code::Balancer) && it.cost == Cost::Soon
@@ -142,7 +135,7 @@ fn check_may_fail(status: &Status) -> Result<(), ExitError> {
 }
 
 /// Waits until fault tolerance is restored, unless a node has lost a key: waiting won't repair a failed device.
-async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status, ExitError> {
+async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status> {
     let resumed_at = Instant::now();
     sleep(STATUS_REFRESH).await;
 
@@ -178,7 +171,7 @@ struct Frozen {
 }
 
 impl Frozen {
-    fn new(node: Pid) -> Result<Self, ExitError> {
+    fn new(node: Pid) -> Result<Self> {
         let failed =
             |why: io::Error| ExitError::failed(format!("this node cannot be frozen: {why}"));
         // In a container, the first process ignores the signal.

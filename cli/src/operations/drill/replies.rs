@@ -18,6 +18,7 @@ use tezos::{Kind, Level};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::PATIENCE;
+use crate::Result;
 use crate::local::machine::{Machine, PAUSE};
 
 /// Time for a reply to reach the baker, and for the baker's request for its companion key to be granted.
@@ -30,10 +31,7 @@ const RETRY_PERIOD: Duration = Duration::from_secs(2);
 pub(super) type Replies = LocalBoxStream<'static, (String, io::Result<Option<Answer>>)>;
 
 /// Subscribes to the replies of this node, and to those of the other voters, in that order.
-pub(super) async fn subscribe(
-    machine: &Machine,
-    status: &Status,
-) -> Result<(Replies, Replies), ExitError> {
+pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<(Replies, Replies)> {
     let config = machine.config()?;
     let identity = DataDir::identity_at(&config.data_dir).ok_or_else(|| {
         ExitError::failed("the key of this node cannot be read; run: quorate check")
@@ -67,7 +65,7 @@ pub(super) async fn subscribe(
     Ok((own, stream::select_all(others).boxed_local()))
 }
 
-async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies, ExitError> {
+async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies> {
     let start = Instant::now();
     while start.elapsed() < RETRY_PERIOD {
         if let Ok(answers) = Answers::of(node, key).await {
@@ -95,7 +93,7 @@ pub(super) async fn next_attestation(
     machine: &Machine,
     own: Replies,
     others: &mut Replies,
-) -> Result<Instant, ExitError> {
+) -> Result<Instant> {
     let node = machine.node()?;
     let initial_level = highest_granted(&node.roster().await?);
     let start = Instant::now();

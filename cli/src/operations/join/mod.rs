@@ -1,4 +1,6 @@
-//! `quorate join`: creates the node of this machine, and introduces it to the one that has invited it.
+//! Creates this machine's node, and introduces it to the node that invited it.
+
+mod old_node;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -9,10 +11,9 @@ use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::ops::heartbeat_url;
-use node::peers::guests;
 use node::peers::invitation::{Code, Guest, Refusal, Visit, Welcome, firewall};
-use node::peers::resolver;
 use node::peers::tls_transport::key_at;
+use node::peers::{guests, resolver};
 use raft_store::replica::system_clock;
 use rules::names::{Address, NodeName, PEERS_PORT, Version};
 use status::Status;
@@ -20,35 +21,29 @@ use status::words::duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use super::device::{self, Choice};
 use super::invite::ADDING;
+use super::onboarding::device::{self, Choice};
+use super::onboarding::secrets;
 use super::place::{self, Place};
-use super::{next_steps, old_node, secrets, settings};
+use super::settings::{self, NewSettings};
+use super::{backups, next_steps};
+use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::network::address_towards;
-use crate::local::output::note;
-use crate::local::prompt;
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const VISIT_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOCK_DIFFERENCE_MAX_S: u64 = 10;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Join {
-    /// The machine that has printed the line
-    #[arg(value_name = "ADDRESS")]
-    host: String,
-    /// The code in the line
-    code: Vec<String>,
-    #[command(flatten)]
-    place: Place,
-    /// If the keys of the cluster are in devices: the address of the signer on this machine, such as
-    /// `http://127.0.0.1:20190`. With `none`, this machine only votes
-    #[arg(long, value_name = "ADDRESS")]
-    signer: Option<Choice>,
-    /// Change an existing node.toml, and put the old node of this machine aside, without a question
-    #[arg(long)]
-    yes: bool,
+/// The join command as it was pasted, and the choices for this machine.
+pub(crate) struct Join {
+    pub(crate) host: String,
+    pub(crate) code: Vec<String>,
+    pub(crate) place: Place,
+    pub(crate) signer: Option<Choice>,
+    pub(crate) prompt: Prompt,
 }
 
 /// The way to the inviting node.
@@ -60,7 +55,7 @@ struct Way {
 }
 
 impl Join {
-    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let (host, code) = read_line(&format!("{} {}", self.host, self.code.join(" ")))?;
         let address = self.own_address(&host).await?;
         let mut status = machine.status().await.ok();
@@ -69,7 +64,7 @@ impl Join {
             None => false,
         };
         let (own, listen, wish) = if machine.file.exists() {
-            if !is_member && settings::follow_address(machine, &self.place, self.yes).await? {
+            if !is_member && settings::follow_address(machine, &self.place, self.prompt).await? {
                 status = None;
             }
             let config = machine.config()?;
@@ -134,7 +129,7 @@ impl Join {
     }
 
     /// Returns the address of this machine on the way to the inviting node.
-    async fn own_address(&self, host: &Address) -> Result<IpAddr, ExitError> {
+    async fn own_address(&self, host: &Address) -> Result<IpAddr> {
         let own = lookup_host(&**host)
             .await
             .ok()
@@ -153,10 +148,10 @@ impl Join {
         way: &Way,
         welcome: &Welcome,
         address: IpAddr,
-    ) -> Result<(), ExitError> {
+    ) -> Result<()> {
         let keys = Vec::from_iter(welcome.device_keys.iter().copied());
         let must_ask = !keys.is_empty() && self.signer.is_none() && machine.signers().is_empty();
-        if must_ask && prompt::is_script() {
+        if must_ask && !prompt::has_terminal() {
             return Err(prompt::missing(
                 "--signer ADDRESS, or --signer none if this machine has no device",
             ));
@@ -170,21 +165,23 @@ impl Join {
         }
         if !machine.file.exists() {
             let chain = octez_node(welcome, &way.host).await;
-            let urls = (chain.as_ref(), welcome.heartbeat_url.as_ref());
             settings::write(
                 machine,
-                &welcome.name,
-                address,
-                urls,
-                welcome.baker,
-                &welcome.times,
+                &NewSettings {
+                    name: &welcome.name,
+                    address,
+                    octez_node: chain.as_ref(),
+                    heartbeat_url: welcome.heartbeat_url.as_ref(),
+                    baker: welcome.baker,
+                    times: &welcome.times,
+                },
             )?;
         }
-        old_node::give_up(machine, welcome, self.yes).await?;
+        old_node::give_up(machine, welcome, self.prompt).await?;
         let name = machine.config()?.name;
         if name.map_or_else(|| self.place.name.is_some(), |name| name != welcome.name) {
             note(&format!("This machine gets the name {}.", welcome.name));
-            settings::set(machine, "name", &welcome.name, self.yes).await?;
+            settings::set(machine, "name", &welcome.name, self.prompt)?;
         }
         name_differences(&machine.config()?, welcome).await;
         if let Some(old) = machine.create(&welcome.members).await? {
@@ -192,9 +189,11 @@ impl Join {
         }
         let question = "This cluster signs with devices. A machine without one only votes.\nIs the key in a device on this machine?";
         if must_ask && !device::ask(machine, question, &keys).await? {
-            Choice::VotesOnly.apply(machine, &[], true).await?;
+            Choice::VotesOnly
+                .apply(machine, &[], Prompt::AssumeYes)
+                .await?;
         } else if let Some(choice) = &self.signer {
-            choice.apply(machine, &keys, true).await?;
+            choice.apply(machine, &keys, Prompt::AssumeYes).await?;
         }
         if welcome.has_shares {
             note(&format!(
@@ -202,7 +201,7 @@ impl Join {
                 welcome.host
             ));
         }
-        if welcome.has_hsm && !prompt::is_script() && !machine.config()?.keystores.is_empty() {
+        if welcome.has_hsm && prompt::has_terminal() && !machine.config()?.keystores.is_empty() {
             note(&format!(
                 "{} signs with an HSM. Its PIN stays there.",
                 welcome.host
@@ -217,7 +216,7 @@ impl Join {
 
 impl Way {
     /// Takes a place for the node that runs now.
-    async fn arrive(&self, machine: &Machine, name: NodeName) -> Result<(), ExitError> {
+    async fn arrive(&self, machine: &Machine, name: NodeName) -> Result<()> {
         let own: MemberSpec = machine
             .node()?
             .status()
@@ -238,7 +237,7 @@ impl Way {
         show_next(machine, &welcome).await
     }
 
-    async fn visit(&self, visit: Visit) -> Result<Welcome, ExitError> {
+    async fn visit(&self, visit: Visit) -> Result<Welcome> {
         let Self { host, own, code } = self;
         let silent = |error: io::Error| {
             ExitError::failed(firewall(
@@ -279,7 +278,7 @@ impl Way {
 }
 
 /// Reads the printed line, also with the prompt and the command in front of it.
-fn read_line(line: &str) -> Result<(Address, Code), ExitError> {
+fn read_line(line: &str) -> Result<(Address, Code)> {
     let wrong =
         |what: String| ExitError::new(Exit::Config, format!("{what}. Copy the whole line again."));
     let mut words = line
@@ -298,7 +297,7 @@ fn read_line(line: &str) -> Result<(Address, Code), ExitError> {
     ))
 }
 
-fn check_fits(host: &str, (version, its_s): (&Version, u64), now_s: u64) -> Result<(), ExitError> {
+fn check_fits(host: &str, (version, its_s): (&Version, u64), now_s: u64) -> Result<()> {
     let own = Version::own();
     let what = match now_s.abs_diff(its_s) {
         _ if own != *version => format!("this is Quorate {own}. Install {version}, as on {host}."),
@@ -372,7 +371,7 @@ async fn octez_node(welcome: &Welcome, host: &Address) -> Option<OctezNode> {
     None
 }
 
-async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError> {
+async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<()> {
     match (welcome.missing, welcome.is_confirmed) {
         (1.., _) if welcome.members.len() == 1 => {
             note("Now run the same line on the third machine.")
@@ -410,7 +409,7 @@ async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError
                     welcome.host
                 )));
             }
-            machine.back_up();
+            backups::back_up(machine).await;
             next_steps::show_status(machine, &machine.node()?.status().await?)?;
         }
     }

@@ -9,20 +9,17 @@ use raft_store::identity::ClusterState;
 use rules::member::Member;
 use status::Status;
 
-use super::keys;
-use crate::local::machine::{Machine, NEVER_RETURNS, run};
-use crate::local::prompt;
+use crate::Result;
+use crate::local::machine::{Machine, NEVER_RETURNS};
+use crate::operations::key::enrolled;
+use crate::ui::Prompt;
 
 /// Asks before a node is given up that may still be of use. It is an error if its cluster needs it.
-pub(super) async fn give_up(
-    machine: &Machine,
-    welcome: &Welcome,
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, prompt: Prompt) -> Result<()> {
     if machine.has_node() && !is_useless(machine, welcome).await? {
         let question =
             "This machine has a node of another cluster. It can never return there. Put it aside?";
-        prompt::require(question, yes, "the old node stays as it is.").await?;
+        prompt.require(question, "the old node stays as it is.")?;
     }
     if let Ok(status) = machine.status().await
         && status.nodes.len() > 1
@@ -37,17 +34,13 @@ pub(super) async fn give_up(
             )));
         }
         let question = format!("{name} runs here, and works. It can never return. Put it aside?");
-        prompt::require(&question, yes, "the node stays as it is.").await?;
+        prompt.require(&question, "the node stays as it is.")?;
     }
     Ok(())
 }
 
 /// Returns whether the running node is in one cluster with `host`. It is an error if another cluster needs it.
-pub(super) async fn is_member_with(
-    machine: &Machine,
-    status: &Status,
-    host: &str,
-) -> Result<bool, ExitError> {
+pub(super) async fn is_member_with(machine: &Machine, status: &Status, host: &str) -> Result<bool> {
     let key = key_at(host).await;
     if status
         .nodes
@@ -59,7 +52,7 @@ pub(super) async fn is_member_with(
     if status.may_fail.is_none() || status.has_given_way() {
         return Ok(false);
     }
-    let (name, (keys, _)) = (status.own_name(), keys::enabled(machine).await?);
+    let (name, (keys, _)) = (status.own_name(), enrolled::enabled(machine).await?);
     let others: Vec<_> = status
         .nodes
         .iter()
@@ -80,13 +73,13 @@ pub(super) async fn is_member_with(
 
 /// Returns whether no cluster but the inviting one can miss the old node. It is not started to find that out: its
 /// cluster may have been recovered elsewhere.
-async fn is_useless(machine: &Machine, welcome: &Welcome) -> Result<bool, ExitError> {
+async fn is_useless(machine: &Machine, welcome: &Welcome) -> Result<bool> {
     let (node, dir) = (machine.node()?, machine.config()?.data_dir);
     let old: WatermarkExport = match node.status().await {
         Ok(status) if status.me.is_none() => return Ok(true),
         Ok(_) => node.watermarks().await?,
-        Err(_off) => match run(machine.quorate("watermarks export --data-dir").arg(&dir)) {
-            Ok(json) => serde_json::from_str(&json).map_err(ExitError::failed)?,
+        Err(_off) => match machine.export_disk() {
+            Ok(export) => export,
             Err(error) => {
                 return Ok(NEVER_RETURNS.contains(&error.exit)
                     || !matches!(

@@ -1,48 +1,27 @@
-//! `quorate key apply`: changes the enrolled keys to match a file.
+//! Changes the enrolled keys to match a declaration.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use node::admin::{KeyReports, check_no_token_has, key_set_to_deterministic};
 use node::config::Config;
-use node::exit::{Exit, ExitError};
-use node::input::{self, WRITTEN_BYTES_MAX};
+use node::exit::ExitError;
 use tezos::PublicKey;
 
 use super::check;
 use super::silence::Silence;
+use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
-use crate::keys_file::{self, DeclaredKey, warnings};
-use crate::local::{AdminClient, activated_key, output, with_node};
+use crate::keys_file::{DeclaredKey, warnings};
+use crate::local::{AdminClient, activated_key};
+use crate::ui::{Prompt, output};
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Args {
-    /// File with a `[[key]]` for each key: public_key, enabled, role, chains or any_chain_from,
-    /// kinds, operations, ballots, authorized_keys, signatures
-    #[arg(value_parser = crate::path_argument::parser())]
-    file: PathBuf,
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
-}
-
-impl Args {
-    pub(in crate::commands) fn run(self, config: &Path) -> Result<(), ExitError> {
-        let file = self.file.display();
-        let invalid = |what: String| ExitError::new(Exit::Config, what);
-        let text = input::file(&self.file, WRITTEN_BYTES_MAX).map_err(invalid)?;
-        let wanted =
-            keys_file::parse(&text).map_err(|errors| invalid(format!("{file}: {errors}")))?;
-        with_node(config, |node| apply(config, node, wanted, self.yes))
-    }
-}
-
-async fn apply(
+pub(crate) async fn apply(
     config: &Path,
     node: AdminClient,
     mut wanted: Vec<DeclaredKey>,
-    yes: bool,
-) -> Result<(), ExitError> {
+    prompt: Prompt,
+) -> Result<()> {
     let now = node.keys().await?;
     let notes = keep_silent((config, &node), &now, &mut wanted).await?;
     notes.iter().for_each(|note| output::note(note));
@@ -70,17 +49,17 @@ async fn apply(
         }
         warnings::note_if_irreversible(&now, steps.iter().map(|step| &step.command));
         let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
-        output::confirm_despite(&warnings, "Apply these changes?", yes)
+        prompt.confirm_despite(&warnings, "Apply these changes?")
     };
     let activated: Vec<_> = steps
         .iter()
         .filter_map(|step| activated_key(&step.command))
         .collect();
-    let mut preflight = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, yes)?;
+    let mut preflight = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, prompt)?;
     let clearance = preflight.clear_with_prompt(&activated, confirm).await?;
 
     // The question may have been open for longer than the silent levels take.
-    if !yes {
+    if !prompt.assumes_yes() {
         keep_silent((config, &node), &now, &mut wanted).await?;
     }
     for step in plan::plan(&now, &wanted) {
@@ -104,7 +83,7 @@ async fn keep_silent(
     (config, node): (&Path, &AdminClient),
     now: &KeyReports,
     wanted: &mut [DeclaredKey],
-) -> Result<Vec<String>, ExitError> {
+) -> Result<Vec<String>> {
     let changed = wanted.iter_mut().filter_map(|declared| {
         let key = declared.enrollment.public_key.hash();
         let (enrolled, chains) = (now.enrolled(key), &mut declared.enrollment.policy.chains);
@@ -127,11 +106,7 @@ async fn keep_silent(
 }
 
 /// Refuses a plan that the cluster would refuse in the middle.
-pub(super) async fn check_plan(
-    node: &AdminClient,
-    now: &KeyReports,
-    steps: &[Step],
-) -> Result<(), ExitError> {
+pub(crate) async fn check_plan(node: &AdminClient, now: &KeyReports, steps: &[Step]) -> Result<()> {
     let refused = |what: String| ExitError::failed(format!("{what}\nnothing was changed"));
     plan::check(now, steps).map_err(refused)?;
     let keys = steps

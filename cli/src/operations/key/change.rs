@@ -1,12 +1,11 @@
-//! `quorate key edit`, `disable` and `enable`, and `quorate watermarks raise`.
+//! Edits, disables and enables an enrolled key, and raises its watermarks.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
-use crate::commands::args::key_hash;
 use node::admin::{KeyPolicyReport, KeyReports};
-use node::cluster::{OutstandingGrants, OutstandingReason};
+use node::cluster::OutstandingGrants;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::facts::RosterKey;
@@ -18,90 +17,26 @@ use serde::Serialize;
 use status::words::TWO_BAKERS;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use super::super::args::PolicyArgs;
-use super::check;
 use super::silence::Silence;
+use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::{describe, warnings};
-use crate::local::{output, with_node};
+use crate::local::with_node;
+use crate::ui::{Prompt, output};
 
-#[derive(Clone, Debug, clap::Args)]
-pub(in crate::commands) struct KeyArgs {
-    /// The key, tz1... to tz4...
-    #[arg(value_parser = key_hash)]
-    key: PublicKeyHash,
-    /// Fail if the key has changed since generation N
-    #[arg(long, value_name = "N")]
-    generation: Option<u64>,
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Edit {
-    #[command(flatten)]
-    args: KeyArgs,
-    #[command(flatten)]
-    policy: PolicyArgs,
-}
-
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Enable {
-    #[command(flatten)]
-    args: KeyArgs,
-    /// RPC address of an octez-node, for the current level. Default: `octez_node` of the configuration
-    #[arg(long, value_name = "[CHAIN=]URL")]
-    head: Option<OctezNode>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Raise {
-    #[command(flatten)]
-    args: KeyArgs,
-    /// The chain, NetX...
-    #[arg(long)]
-    chain: ChainId,
-    /// The new level of the high watermark
-    #[arg(long)]
-    level: Level,
-    /// Only for this kind: block, preattestation or attestation
-    #[arg(long)]
-    kind: Option<Kind>,
-}
-
-impl Edit {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let (args, edit) = (self.args, self.policy.edit());
-        let key = args.key;
-        if edit == KeyEdit::default() {
-            let what = "nothing to change; see `quorate key edit --help` for the options";
-            return Err(ExitError::new(Exit::Config, what));
-        }
-        let question = format!("Apply these changes to {key}?");
-        args.run(file, &question, |enrolled, generation| {
-            for line in describe::edit(&enrolled.policy, &edit) {
-                output::note(&line);
-            }
-            warn_of_losses(enrolled, &edit);
-            OperatorCommand::Edit {
-                key,
-                generation,
-                edit: Box::new(edit),
-            }
-        })
-    }
+/// The key to change. With a `generation`, the change fails if someone else has changed the key since.
+pub(crate) struct KeyChange {
+    pub(crate) key: PublicKeyHash,
+    pub(crate) generation: Option<u64>,
+    pub(crate) prompt: Prompt,
 }
 
 /// Says what a new policy takes away.
-pub(super) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
+pub(crate) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
     let lost = lost(enrolled, edit).join(" ");
     if !lost.is_empty() {
-        output::note(&format!(
-            "WARNING: this takes away `{lost}`, because it replaces whole lists. To keep them, repeat them in the \
+        output::danger(&format!(
+            "this takes away `{lost}`, because it replaces whole lists. To keep them, repeat them in the \
              command"
         ));
     }
@@ -148,19 +83,39 @@ fn removed<T: Display + PartialEq>(
     lost.map(|item| format!("--{option} {item}")).collect()
 }
 
-impl Raise {
-    pub(in crate::commands) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let Self {
-            args,
-            chain,
-            level,
-            kind,
-        } = self;
-        let key = args.key;
+impl KeyChange {
+    pub(crate) fn edit(&self, file: &Path, edit: KeyEdit) -> Result<ChangeOutput> {
+        let key = self.key;
+        if edit == KeyEdit::default() {
+            let what = "nothing to change; see `quorate key edit --help` for the options";
+            return Err(ExitError::new(Exit::Config, what));
+        }
+        let question = format!("Apply these changes to {key}?");
+        self.commit(file, &question, |enrolled, generation| {
+            for line in describe::edit(&enrolled.policy, &edit) {
+                output::note(&line);
+            }
+            warn_of_losses(enrolled, &edit);
+            OperatorCommand::Edit {
+                key,
+                generation,
+                edit: Box::new(edit),
+            }
+        })
+    }
+
+    pub(crate) fn raise(
+        &self,
+        file: &Path,
+        chain: ChainId,
+        kind: Option<Kind>,
+        level: Level,
+    ) -> Result<ChangeOutput> {
+        let key = self.key;
         let question = format!(
             "Never sign with {key} on {chain} at or below level {level}? This cannot be undone."
         );
-        args.run(file, &question, |_, generation| {
+        self.commit(file, &question, |_, generation| {
             OperatorCommand::RaiseWatermark {
                 key,
                 generation,
@@ -170,26 +125,25 @@ impl Raise {
             }
         })
     }
-}
 
-impl Enable {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let Self { args, head } = self;
-        let key = args.key;
+    pub(crate) fn enable(&self, file: &Path, head: Option<OctezNode>) -> Result<ChangeOutput> {
+        let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let enrolled = args.enrolled(&reports)?;
-            let mut generation = args.generation.unwrap_or(enrolled.generation);
+            let enrolled = self.enrolled(&reports)?;
+            let mut generation = self.generation.unwrap_or(enrolled.generation);
 
             let enable = OperatorCommand::Enable { key, generation };
             let question = format!("Sign with {key} again? No other signer may use this key.");
             let confirm = async || {
-                output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)
+                self.prompt
+                    .confirm_despite(&warnings::of(&reports, [&enable]), &question)
             };
-            let clearance = Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, args.yes)?
-                .with_octez_nodes(head.as_slice())
-                .clear_with_prompt(&[key], confirm)
-                .await?;
+            let clearance =
+                Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, self.prompt)?
+                    .with_octez_nodes(head.as_slice())
+                    .clear_with_prompt(&[key], confirm)
+                    .await?;
 
             // After the question, because it may have been open for long.
             if !enrolled.enabled {
@@ -213,44 +167,37 @@ impl Enable {
             }
             let enable = OperatorCommand::Enable { key, generation };
             let committed = clearance.propose(&node, enable).await?;
-            if args.json {
-                return output::json(&ChangeOutput {
-                    committed,
-                    outstanding: None,
-                });
-            }
-            output::line("done");
-            check::print_missing(&node, &[key]).await;
-            Ok(())
+            Ok(ChangeOutput {
+                committed,
+                outstanding: None,
+            })
         })
     }
-}
 
-impl KeyArgs {
-    pub(super) fn disable(self, file: &Path) -> Result<(), ExitError> {
+    pub(crate) fn disable(&self, file: &Path) -> Result<ChangeOutput> {
         let key = self.key;
         let question = format!("Stop signing with {key} on all nodes?");
-        self.run(file, &question, |_, generation| OperatorCommand::Disable {
+        self.commit(file, &question, |_, generation| OperatorCommand::Disable {
             key,
             generation,
         })
     }
 
     /// Returns the policy of the key.
-    fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport, ExitError> {
+    fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport> {
         let key = self.key;
         let missing =
             || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
         reports.enrolled(key).ok_or_else(missing)
     }
 
-    /// Asks the operator, commits the command, and prints the result.
-    fn run(
-        self,
+    /// Asks the operator, and commits the command.
+    fn commit(
+        &self,
         file: &Path,
         question: &str,
         command: impl FnOnce(&KeyPolicyReport, u64) -> OperatorCommand,
-    ) -> Result<(), ExitError> {
+    ) -> Result<ChangeOutput> {
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let enrolled = self.enrolled(&reports)?;
@@ -263,7 +210,10 @@ impl KeyArgs {
                 .iter()
                 .flat_map(|it| &it.keys)
                 .find(|it| it.key == self.key && it.is_baking());
-            if matches!(command, OperatorCommand::Disable { .. }) && !self.yes && baking.is_some() {
+            if matches!(command, OperatorCommand::Disable { .. })
+                && !self.prompt.assumes_yes()
+                && baking.is_some()
+            {
                 warnings.push(format!("{} has attested in the last minute", self.key));
             }
             if let OperatorCommand::Edit { edit, .. } = &command {
@@ -285,7 +235,7 @@ impl KeyArgs {
                     );
                 }
             }
-            output::confirm_despite(&warnings, question, self.yes)?;
+            self.prompt.confirm_despite(&warnings, question)?;
             // Earlier grants must not be signed after these commands.
             let waits = matches!(
                 command,
@@ -296,17 +246,10 @@ impl KeyArgs {
                 true => Some(node.outstanding(committed.entry).await?),
                 false => None,
             };
-            match &outstanding {
-                _ if self.json => {
-                    return output::json(&ChangeOutput {
-                        committed,
-                        outstanding,
-                    });
-                }
-                Some(outstanding) => report(outstanding),
-                None => output::line("done"),
-            }
-            Ok(())
+            Ok(ChangeOutput {
+                committed,
+                outstanding,
+            })
         })
     }
 }
@@ -327,26 +270,7 @@ fn locked_out(key: &RosterKey, clients: &BTreeSet<PublicKeyHash>) -> Option<Stri
 
 /// The result of a command, as JSON.
 #[derive(Debug, Serialize)]
-struct ChangeOutput {
-    committed: Committed,
-    outstanding: Option<OutstandingGrants>,
-}
-
-fn report(outstanding: &OutstandingGrants) {
-    if outstanding.done() {
-        output::line("done: no earlier request can still be signed");
-        return;
-    }
-    for (node, reason) in &outstanding.waiting {
-        let reason = match reason {
-            OutstandingReason::NotHeard => "does not respond",
-            OutstandingReason::Behind { .. } => "has not applied the change yet",
-            OutstandingReason::Granted { .. } => "is still signing an earlier request",
-        };
-        output::line(&format!("node {node} {reason}"));
-    }
-    output::line(
-        "the change is committed, but these nodes may still sign an earlier request; do not start \
-         another signer before the same command says `done`",
-    );
+pub(crate) struct ChangeOutput {
+    pub(crate) committed: Committed,
+    pub(crate) outstanding: Option<OutstandingGrants>,
 }

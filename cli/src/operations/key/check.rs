@@ -1,9 +1,8 @@
-//! `quorate key check`: checks that every node can sign with every enrolled key.
+//! Finds out which nodes can sign with which keys.
 //!
 //! A node reports that it can sign only after its secret key has signed for that public key.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use node::admin::NodeKeyStatus;
@@ -11,20 +10,22 @@ use node::cluster::NodeShares;
 use node::exit::ExitError;
 use serde::Serialize;
 use status::words::NEEDS_DEVICE;
-use status::{Code, Cost, Facts, Problem, numbered};
+use status::{Code, Facts, Problem};
 use tezos::PublicKeyHash;
 use tokio::time::sleep;
 
-use super::super::status::settled;
 use super::shares::SharedKey;
-use crate::local::{AdminClient, output, with_node};
+use crate::Result;
+use crate::local::AdminClient;
+use crate::operations::status::settled;
+use crate::ui::output;
 
 /// What a node reports for a key that it does not have.
 const NO_SECRET_KEY: &str = "this node does not have the secret key";
 
 /// Which nodes can sign with a key.
 #[derive(Debug, Eq, PartialEq, Serialize)]
-struct Row {
+pub(crate) struct Row {
     key: PublicKeyHash,
     /// By node id; `None` if the node does not respond.
     nodes: BTreeMap<u64, Option<bool>>,
@@ -38,40 +39,8 @@ struct Row {
     votes_only: BTreeSet<u64>,
 }
 
-/// Prints which nodes can sign with each key.
-pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
-    let (rows, problems) = with_node(file, async |node| {
-        let keys = enabled_keys(&node).await?;
-        Ok((rows(&node, &keys, true).await?, beside_shares(&node).await?))
-    })?;
-    if json {
-        output::json(&rows)?;
-    } else {
-        if rows.is_empty() {
-            output::line("no enrolled key may sign; see `quorate key list`");
-        }
-        rows.iter().for_each(Row::print);
-    }
-    if !problems.is_empty() {
-        output::note(&format!("\n{}", numbered(&problems).trim_end()));
-    }
-    match rows.iter().all(Row::is_complete)
-        && problems.iter().all(|problem| problem.cost >= Cost::Little)
-    {
-        true => Ok(()),
-        false if rows.iter().all(Row::can_sign) => Err(ExitError::failed(
-            "every node can sign, but the shares are not as they should be; fix the errors above, then run \
-             `quorate key check` again",
-        )),
-        false => Err(ExitError::failed(
-            "some nodes cannot sign with some keys; fix the errors above, then run `quorate key \
-             reload` on these nodes",
-        )),
-    }
-}
-
 /// Returns what the nodes have beside their shares. What was just changed on another node needs a moment to get here.
-async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>, ExitError> {
+pub(crate) async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>> {
     if node.status().await?.shared_keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -88,7 +57,7 @@ async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>, ExitError> {
 
 /// Prints which nodes cannot sign with these keys yet, and what to do there. Returns whether every node
 /// can. An error is only a note, because the command before has worked.
-pub(in crate::commands) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) -> bool {
+pub(crate) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) -> bool {
     if keys.is_empty() {
         return true;
     }
@@ -112,9 +81,7 @@ pub(in crate::commands) async fn print_missing(node: &AdminClient, keys: &[Publi
 }
 
 /// Returns the keys that may sign, after this node has applied everything that was committed.
-pub(in crate::commands) async fn enabled_keys(
-    node: &AdminClient,
-) -> Result<Vec<PublicKeyHash>, ExitError> {
+pub(crate) async fn enabled_keys(node: &AdminClient) -> Result<Vec<PublicKeyHash>> {
     let state = node.watermarks().await?;
     if !state.confirmed {
         return Err(ExitError::failed(
@@ -127,11 +94,11 @@ pub(in crate::commands) async fn enabled_keys(
 }
 
 /// Asks each node about these keys. With `delete_old`, the nodes first delete the shares that none of them needs.
-async fn rows(
+pub(crate) async fn rows(
     node: &AdminClient,
     keys: &[PublicKeyHash],
     delete_old: bool,
-) -> Result<Vec<Row>, ExitError> {
+) -> Result<Vec<Row>> {
     // A node that has just started does not reach the others yet.
     let status = settled(node).await?;
     let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
@@ -257,17 +224,17 @@ impl Row {
         self
     }
 
-    fn can_sign(&self) -> bool {
+    pub(crate) fn can_sign(&self) -> bool {
         self.nodes
             .iter()
             .all(|(id, can_sign)| *can_sign == Some(true) || self.votes_only.contains(id))
     }
 
-    fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.can_sign() && self.errors.is_empty()
     }
 
-    fn print(&self) {
+    pub(crate) fn print(&self) {
         output::line(&self.to_string());
         for (node, error) in &self.errors {
             output::line(&format!("  node {node}: {error}"));

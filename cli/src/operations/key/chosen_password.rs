@@ -1,13 +1,13 @@
 //! The password that a user chooses for `whole.key` when running `quorate key split` without `--whole-key`.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal as _};
 
 use node::exit::{Exit, ExitError};
 use node::keys::password::Password;
 
 use super::passwords::Passwords;
-use crate::local::output;
+use crate::Result;
+use crate::ui::{output, prompt};
 
 const RECOMMENDED_LENGTH: usize = 12;
 const RECOMMENDED_DISTINCT_CHARACTERS: usize = 6;
@@ -15,7 +15,7 @@ const RECOMMENDED_DISTINCT_CHARACTERS: usize = 6;
 /// Returns the first password in `--password-file`, or prompts for one.
 ///
 /// Version 0.6.0 accepted any nonempty password, so a poor choice only causes a warning.
-pub(super) fn read(passwords: &Passwords) -> Result<Password, ExitError> {
+pub(super) fn read(passwords: &Passwords) -> Result<Password> {
     let mut lines = passwords.read()?.into_iter();
     let password = match lines.next() {
         Some(password) => password,
@@ -23,18 +23,18 @@ pub(super) fn read(passwords: &Passwords) -> Result<Password, ExitError> {
     };
 
     if lines.next().is_some() {
-        output::note(
-            "warning: the password file contains several lines; the first nonempty line is the password",
+        output::warning(
+            "the password file contains several lines; the first nonempty line is the password",
         );
     }
     if let Some(oddity) = password.unseen() {
-        output::note(&format!(
-            "warning: the password has {oddity}, which you must reproduce exactly to open the key"
+        output::warning(&format!(
+            "the password has {oddity}, which you must reproduce exactly to open the key"
         ));
     }
     if is_weak(password.as_bytes()) {
-        output::note(&format!(
-            "warning: the password has fewer than {RECOMMENDED_LENGTH} characters or too few different ones, so \
+        output::warning(&format!(
+            "the password has fewer than {RECOMMENDED_LENGTH} characters or too few different ones, so \
              anyone who obtains whole.key could guess it. Use `--whole-key FILE` to get a generated password"
         ));
     }
@@ -46,8 +46,8 @@ fn is_weak(password: &[u8]) -> bool {
         || BTreeSet::from_iter(password).len() < RECOMMENDED_DISTINCT_CHARACTERS
 }
 
-fn prompt() -> Result<Password, ExitError> {
-    if !io::stdin().is_terminal() {
+fn prompt() -> Result<Password> {
+    if !prompt::has_terminal() {
         return Err(ExitError::new(
             Exit::Password,
             "there is no terminal to prompt for a password; use `--whole-key FILE` to store the key under a \
@@ -56,14 +56,14 @@ fn prompt() -> Result<Password, ExitError> {
     }
 
     // If both answers are typed ahead, the first prompt receives them together.
-    let typed = output::password("new password of the whole key: ")?;
+    let typed = prompt::password("new password of the whole key: ")?;
     let password = Password::first_line(typed.as_bytes(), "the password")?;
     let confirmation = match Password::all_lines(typed.as_bytes(), "the password")?
         .into_iter()
         .nth(1)
     {
         Some(confirmation) => confirmation,
-        None => output::password("the same again: ")?,
+        None => prompt::password("the same again: ")?,
     };
 
     if confirmation.as_bytes() != password.as_bytes() {

@@ -1,4 +1,4 @@
-//! `quorate key delete`: deletes whole keys from this node.
+//! Deletes full keys from this node, if it can sign without them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,72 +11,52 @@ use raft_store::disk;
 use status::words::and;
 use tezos::PublicKeyHash;
 
+use super::keystore;
 use super::shares::SharedKey;
-use crate::commands::args::key_hash;
-use crate::local::{AdminClient, output, with_node};
+use crate::Result;
+use crate::local::{AdminClient, with_node};
+use crate::ui::Prompt;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Delete {
-    /// The keys, tz1... to tz4... Each must be disabled, not enrolled, or shared
-    #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
-    keys: Vec<PublicKeyHash>,
-    /// Say yes: you have another copy
-    #[arg(long)]
-    yes: bool,
-}
-
-impl Delete {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
-        with_node(file, async |node| {
-            for key in &self.keys {
-                check(&config, &node, *key).await?;
-            }
-            Ok(())
-        })?;
-        let paths: Vec<_> = self
-            .keys
-            .iter()
-            .flat_map(|key| files(&config, *key))
-            .collect();
-        if !paths.is_empty() {
-            let question = format!(
-                "This may be the only copy of {}. Without another one, its funds are lost, and it can never be split \
-                 again.\nDo you have a copy that is on no node, and have you seen that it opens?",
-                and(&self.keys)
-            );
-            output::confirm(&question, self.yes)?;
+pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result<()> {
+    let config = keystore::become_node_user(file)?;
+    with_node(file, async |node| {
+        for key in keys {
+            check(&config, &node, *key).await?;
         }
-        for path in &paths {
-            let removed =
-                disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
-            removed.map_err(ExitError::io)?;
-        }
-        with_node(file, async |node| {
-            node.reload(false).await?;
-            let reports = node.keys().await?;
-            let left = and(self.keys.iter().filter(|key| has_whole(&reports, **key)));
-            left.is_empty().then_some(()).ok_or_else(|| {
-                ExitError::failed(format!(
-                    "no file here has {left}, but the node can still sign with it alone. If it is in an HSM, that may \
-                     have the only copy; only if you have another one, destroy it with the tools of the HSM. Then \
-                     restart the node"
-                ))
-            })
-        })?;
-        output::line(&format!(
-            "done: this node has no whole key of {}",
-            and(&self.keys)
-        ));
-        output::note(
-            "SSDs and backups keep deleted files, so treat it as a key that has been online",
-        );
         Ok(())
+    })?;
+    let paths: Vec<_> = keys.iter().flat_map(|key| files(&config, *key)).collect();
+    if !paths.is_empty() {
+        let question = format!(
+            "This may be the only copy of {}. Without another one, its funds are lost, and it can never be split \
+             again.\nDo you have a copy that is on no node, and have you seen that it opens?",
+            and(keys)
+        );
+        prompt.confirm(&question)?;
     }
+    for path in &paths {
+        let removed =
+            disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
+        removed.map_err(ExitError::io)?;
+    }
+    with_node(file, async |node| {
+        node.reload(false).await?;
+        let reports = node.keys().await?;
+        let left = and(keys.iter().filter(|key| has_whole(&reports, **key)));
+        left.is_empty().then_some(()).ok_or_else(|| {
+            ExitError::failed(format!(
+                "no file here has {left}, but the node can still sign with it alone. If it is in an HSM, that may \
+                 have the only copy; only if you have another one, destroy it with the tools of the HSM. Then \
+                 restart the node"
+            ))
+        })
+    })?;
+
+    Ok(())
 }
 
 /// Returns the files with a whole key, also those of an interrupted import.
-pub(super) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
+pub(crate) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
     whole_key_files(&config.keystores)
         .filter(|(other, _)| *other == key)
         .map(|(_, path)| path)
@@ -92,7 +72,7 @@ fn has_whole(reports: &KeyReports, key: PublicKeyHash) -> bool {
 }
 
 /// Checks that this node signs as well without a whole key.
-async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<(), ExitError> {
+async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<()> {
     let (me, reports) = (node.status().await?.me, node.keys().await?);
     let has_it = has_whole(&reports, key) || !files(config, key).is_empty();
     let what = match (has_it, me) {

@@ -1,7 +1,6 @@
-//! `quorate key enroll`: lets the cluster sign with a key.
+//! Enrolls keys, with first levels from the chain or from the previous signer.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use node::admin::{KeyPolicyReport, KeyReports};
 use node::config::Config;
@@ -13,125 +12,72 @@ use rules::state::{Chains, KeyRole};
 use tezos::printed::shell;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
-use super::super::args::{KeyRef, PolicyArgs};
 use super::apply::check_plan;
 use super::change::warn_of_losses;
-use super::check;
 use super::imported::{self, WatermarkSource};
 use super::shares::EXPERIMENTAL;
-use super::signer_files::now;
 use super::silence::{MARGIN, first_level};
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
 use crate::local::old_signer::OldSigner;
-use crate::local::{AdminClient, activated_key, output, with_node};
-use crate::migrate;
+use crate::local::signer_files::now;
+use crate::local::{AdminClient, activated_key};
+use crate::operations::parse::KeyRef;
+use crate::ui::{Prompt, output};
+use crate::{Result, migrate};
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Args {
-    /// Public key, or the hash of a key that this node knows. Several keys get the same first level and policy;
-    /// for a companion key, use `--companion`
-    #[arg(required = true, value_name = "KEY")]
-    keys: Vec<KeyRef>,
-    /// The companion key of a tz4 key. It gets the same first level, and the role companion
-    #[arg(long, value_name = "KEY")]
-    companion: Option<KeyRef>,
-    /// Take the first level from an octez-node: 30 levels above its head. Stop the old signer first
-    ///
-    /// The octez-node must be on Mainnet, or on the chain before the URL:
-    /// `--head NetX...=http://127.0.0.1:8732`
-    #[arg(
-        long,
-        value_name = "[CHAIN=]URL",
-        conflicts_with_all = ["chains", "any_chain_from"]
-    )]
-    head: Option<OctezNode>,
-    /// High watermarks of the previous signer: its files (`octez:DIR`, ...) or `CHAIN=LEVEL`. May be
-    /// repeated
-    ///
-    /// Files: `octez-baker:PATH`, which every baker has, `octez:PATH`, `signatory:PATH`, `tacoinfra:PATH` or
-    /// `dynamodb:PATH`, each a file or a directory, or `quorate:FILE`, a backup. By hand: `CHAIN=LEVEL` for a whole level, `CHAIN=LEVEL/ROUND`, or
-    /// `KIND:CHAIN=LEVEL`. The highest watermark counts. Without `--chain`, the key may sign on the
-    /// chains of these watermarks
-    #[arg(
-        long = "watermarks",
-        alias = "import",
-        value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]"
-    )]
-    watermarks: Vec<WatermarkSource>,
-    /// Address of the old signer, http://... or tcp://..., to check that it is off. The usual ports of this
-    /// machine are always checked
-    #[arg(long, value_name = "URL")]
-    old_signer: Vec<OldSigner>,
-    #[command(flatten)]
-    policy: PolicyArgs,
-    /// Fail if the key has changed since generation N; 0 for a new key
-    #[arg(long, value_name = "N")]
-    generation: Option<u64>,
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+/// The keys to enroll, their policy, and what is known about their previous signer.
+pub(crate) struct Enroll {
+    pub(crate) keys: Vec<KeyRef>,
+    pub(crate) companion: Option<KeyRef>,
+    pub(crate) head: Option<OctezNode>,
+    pub(crate) watermarks: Vec<WatermarkSource>,
+    pub(crate) old_signer: Vec<OldSigner>,
+    pub(crate) policy: Edit,
+    pub(crate) generation: Option<u64>,
+    pub(crate) prompt: Prompt,
 }
 
-impl Args {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
-        with_node(file, async |node| {
-            let reports = node.keys().await?;
-            let mut enrollments = self.enrollments(&reports).await?;
-            let keys: Vec<_> = enrollments
-                .iter()
-                .map(|one| one.public_key.hash())
-                .collect();
-            // Importing the same watermarks again is not an error (R42).
-            enrollments.retain(|wanted| {
-                let enrolled = reports.enrolled(wanted.public_key.hash());
-                !enrolled.is_some_and(|enrolled| is_unchanged(enrolled, wanted))
-            });
-            if self.head.is_some() && config.octez_node.is_none() {
-                output::note(
-                    "note: with `octez_node` in node.toml, the nodes would look for another signer in these levels",
-                );
-            }
-            let steps: Vec<_> = enrollments.iter().cloned().map(Step::enroll).collect();
-            if keys.iter().any(|key| reports.is_shared(*key)) {
-                output::note(EXPERIMENTAL);
-            }
-            let committed = self.commit(&config, &node, &reports, steps).await?;
-            match committed.as_slice() {
-                [] if self.json => return output::json(&serde_json::json!({ "unchanged": true })),
-                [one] if self.json && keys.len() == 1 => return output::json(one),
-                several if self.json => return output::json(&several),
-                [] => output::line("nothing to change: the key is already enrolled like this"),
-                [_] => output::line("done: the key is enrolled"),
-                several => output::line(&format!("done: {} keys are enrolled", several.len())),
-            }
-            for key in &enrollments {
-                if let Some(command) = status::voting_command(key.public_key.hash(), &key.policy) {
-                    output::note(&format!("to let this key vote and stake, run `{command}`"));
-                }
-            }
-            if check::print_missing(&node, &keys).await {
-                let keys = if keys.len() == 1 { "it" } else { "them" };
-                let has_voter = node
-                    .status()
-                    .await
-                    .is_ok_and(|it| it.nodes.iter().any(|node| node.votes_only));
-                output::line(&format!(
-                    "every node {}can sign with {keys}",
-                    if has_voter { "with a keystore " } else { "" }
-                ));
-            }
-            Ok(())
+pub(crate) struct Enrolled {
+    /// All requested keys, including those that needed no change.
+    pub(crate) keys: Vec<PublicKeyHash>,
+    pub(crate) enrollments: Vec<Enrollment>,
+    pub(crate) committed: Vec<Committed>,
+}
+
+impl Enroll {
+    pub(crate) async fn run(&self, config: &Config, node: &AdminClient) -> Result<Enrolled> {
+        let reports = node.keys().await?;
+        let mut enrollments = self.enrollments(&reports).await?;
+        let keys: Vec<_> = enrollments
+            .iter()
+            .map(|one| one.public_key.hash())
+            .collect();
+        // Importing the same watermarks again is not an error (R42).
+        enrollments.retain(|wanted| {
+            let enrolled = reports.enrolled(wanted.public_key.hash());
+            !enrolled.is_some_and(|enrolled| is_unchanged(enrolled, wanted))
+        });
+        if self.head.is_some() && config.octez_node.is_none() {
+            output::note(
+                "note: with `octez_node` in node.toml, the nodes would look for another signer in these levels",
+            );
+        }
+        let steps: Vec<_> = enrollments.iter().cloned().map(Step::enroll).collect();
+        if keys.iter().any(|key| reports.is_shared(*key)) {
+            output::note(EXPERIMENTAL);
+        }
+        let committed = self.commit(config, node, &reports, steps).await?;
+        Ok(Enrolled {
+            keys,
+            enrollments,
+            committed,
         })
     }
 
     /// Returns the keys of the arguments, the companion key last.
-    fn public_keys(&self, reports: &KeyReports) -> Result<Vec<PublicKey>, ExitError> {
+    fn public_keys(&self, reports: &KeyReports) -> Result<Vec<PublicKey>> {
         let keys = self.keys.iter().chain(&self.companion);
         let keys: Vec<_> = keys
             .map(|key| key.find(reports))
@@ -151,7 +97,7 @@ impl Args {
     }
 
     /// Returns an enrollment for each key. All have the same first levels and watermarks.
-    async fn enrollments(&self, reports: &KeyReports) -> Result<Vec<Enrollment>, ExitError> {
+    async fn enrollments(&self, reports: &KeyReports) -> Result<Vec<Enrollment>> {
         let public_keys = self.public_keys(reports)?;
         let keys: Vec<_> = public_keys.iter().map(PublicKey::hash).collect();
         let mut policy = self.policy.clone();
@@ -163,9 +109,9 @@ impl Args {
             output::note(&format!(
                 "{chain} is at level {head}; the key may sign from {MARGIN} levels above it"
             ));
-            policy.chains.push((chain, first));
+            policy.chains = Some(Chains::Listed([(chain, first)].into()));
         }
-        let mut policy = policy.edit();
+
         let gathered = imported::gather(&self.watermarks, &keys, policy.chains.as_ref(), now())
             .map_err(|errors| ExitError::failed(format!("{errors}\nnothing was changed")))?;
         let companion = keys.get(self.keys.len());
@@ -177,8 +123,8 @@ impl Args {
                 .iter()
                 .filter_map(WatermarkSource::authorized_keys)
             {
-                output::note(&format!(
-                    "WARNING: the old signer has authorized keys, but here everybody who reaches a node could ask for \
+                output::danger(&format!(
+                    "the old signer has authorized keys, but here everybody who reaches a node could ask for \
                      signatures; add `--authorized-keys-file {}`",
                     shell(file)
                 ));
@@ -214,7 +160,7 @@ impl Args {
         node: &AdminClient,
         now: &KeyReports,
         steps: Vec<Step>,
-    ) -> Result<Vec<Committed>, ExitError> {
+    ) -> Result<Vec<Committed>> {
         if steps.is_empty() {
             return Ok(Vec::new());
         }
@@ -226,7 +172,7 @@ impl Args {
             .iter()
             .filter_map(|step| activated_key(&step.command))
             .collect();
-        let clearance = Preflight::new(config, EntryPoint::KeyCommand, self.yes)?
+        let clearance = Preflight::new(config, EntryPoint::KeyCommand, self.prompt)?
             .with_octez_nodes(self.head.as_slice())
             .with_old_signers(&self.old_signer)
             .clear_with_prompt(&keys, async || self.confirm(now, &steps))
@@ -240,7 +186,7 @@ impl Args {
     }
 
     /// Shows the steps, and asks the operator to confirm them.
-    fn confirm(&self, now: &KeyReports, steps: &[Step]) -> Result<(), ExitError> {
+    fn confirm(&self, now: &KeyReports, steps: &[Step]) -> Result<()> {
         let question = match steps {
             [_] => "Enroll this key? No other signer may sign with it.",
             _ => "Enroll these keys? No other signer may sign with them.",
@@ -255,16 +201,13 @@ impl Args {
         }
         warnings::note_if_irreversible(now, steps.iter().map(|step| &step.command));
         let warnings = warnings::of(now, steps.iter().map(|step| &step.command));
-        output::confirm_despite(&warnings, question, self.yes)
+        self.prompt.confirm_despite(&warnings, question)
     }
 }
 
 /// Checks that the files have watermarks of every key. Those of another key say nothing about it, except that a
 /// companion key signs only after its consensus key.
-fn check_found(
-    not_found: &[PublicKeyHash],
-    companion: Option<&PublicKeyHash>,
-) -> Result<(), ExitError> {
+fn check_found(not_found: &[PublicKeyHash], companion: Option<&PublicKeyHash>) -> Result<()> {
     match not_found.iter().find(|key| Some(*key) != companion) {
         None => Ok(()),
         Some(key) => Err(ExitError::failed(format!(
@@ -275,7 +218,7 @@ fn check_found(
 }
 
 /// Returns the chains of the options, or those of the imports.
-fn chains(given: Option<Chains>, imports: &[ImportedWatermark]) -> Result<Chains, ExitError> {
+fn chains(given: Option<Chains>, imports: &[ImportedWatermark]) -> Result<Chains> {
     match given {
         Some(chains) => Ok(chains),
         None if imports.is_empty() => {

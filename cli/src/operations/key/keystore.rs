@@ -1,39 +1,51 @@
-//! Finds the keystore that a command writes to, and reports the key that it stored.
+//! Finds the keystore that a command writes to, and describes what was stored.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, TokenSource};
 use node::exit::{Exit, ExitError};
+use node::keys::credential;
+use node::run::harden;
 use serde::Serialize;
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
-use crate::local::{AdminClient, output, runtime};
+use crate::Result;
+use crate::local::{AdminClient, runtime, user};
+use crate::ui::output;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct KeystoreArg {
-    /// Which `[[keystore]]` of the configuration, counted from 1
-    #[arg(long, alias = "source", default_value_t = 1, value_name = "N")]
-    pub(super) keystore: usize,
+/// Permanently becomes the node's user, so that the node can read what this process stores. Returns
+/// the configuration as that user reads it.
+pub(crate) fn become_node_user(file: &Path) -> Result<Config> {
+    let config = Config::load(file)?;
+    // No core dump may contain a credential.
+    harden()?;
+    credential::load(&config.keystores);
+    user::become_owner(&config)?;
+    Config::load(file)
 }
 
-impl KeystoreArg {
+/// The position of a `[[keystore]]` in the configuration, counted from 1.
+#[derive(Clone, Copy)]
+pub(crate) struct KeystoreNumber(pub(crate) usize);
+
+impl KeystoreNumber {
     /// Returns the keystore.
-    pub(super) fn find<'a>(&self, config: &'a Config) -> Result<&'a KeystoreConfig, ExitError> {
-        let index = self.keystore.checked_sub(1);
+    pub(crate) fn find<'a>(&self, config: &'a Config) -> Result<&'a KeystoreConfig> {
+        let index = self.0.checked_sub(1);
         let keystore = index.and_then(|index| config.keystores.get(index));
         keystore.ok_or_else(|| {
             let what = format!(
                 "the configuration has no [[keystore]] number {}; add it, or choose another one with \
                  `--keystore`",
-                self.keystore
+                self.0
             );
             ExitError::new(Exit::Config, what)
         })
     }
 
     /// Returns the keystore, which must be an HSM.
-    pub(super) fn token<'a>(&self, config: &'a Config) -> Result<&'a TokenSource, ExitError> {
+    pub(crate) fn token<'a>(&self, config: &'a Config) -> Result<&'a TokenSource> {
         match self.find(config)? {
             KeystoreConfig::Pkcs11(token) => Ok(token),
             KeystoreConfig::File { .. }
@@ -43,19 +55,27 @@ impl KeystoreArg {
                 format!(
                     "[[keystore]] number {} is not an HSM (backend = \"pkcs11\"); choose another one \
                      with `--keystore`",
-                    self.keystore
+                    self.0
                 ),
             )),
         }
     }
 }
 
+/// The result of storing secrets. A running node uses them only after a [`reload`].
+#[derive(Default)]
+pub(crate) struct Stored {
+    /// Each key, with a note on where it is and what to do next.
+    pub(crate) keys: Vec<(StoredKey, String)>,
+    pub(crate) notes: Vec<&'static str>,
+}
+
 /// A key that a command has stored.
 #[derive(Debug, Serialize)]
-pub(super) struct StoredKey {
+pub(crate) struct StoredKey {
     curve: Curve,
-    public_key_hash: PublicKeyHash,
-    public_key: PublicKey,
+    pub(crate) public_key_hash: PublicKeyHash,
+    pub(crate) public_key: PublicKey,
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,7 +86,7 @@ pub(super) struct StoredKey {
 
 impl StoredKey {
     /// Describes a key in a file, or in an HSM under this name.
-    pub(super) fn new(public_key: &PublicKey, file: Option<PathBuf>, name: &KeyName) -> Self {
+    pub(crate) fn new(public_key: &PublicKey, file: Option<PathBuf>, name: &KeyName) -> Self {
         Self {
             curve: public_key.curve(),
             public_key_hash: public_key.hash(),
@@ -77,24 +97,16 @@ impl StoredKey {
         }
     }
 
-    /// Prints the key and what to do next, and makes a running node load the key.
-    pub(super) fn report(&self, config: &Config, next: &str, json: bool) -> Result<(), ExitError> {
-        self.print(next, json)?;
-        reload(config)
-    }
-
-    pub(super) fn print(&self, next: &str, json: bool) -> Result<(), ExitError> {
-        if json {
-            return output::json(self);
+    pub(crate) fn with_note(self, note: String) -> Stored {
+        Stored {
+            keys: vec![(self, note)],
+            notes: Vec::new(),
         }
-        output::line(&format!("{}  {}", self.public_key_hash, self.public_key));
-        output::note(next);
-        Ok(())
     }
 }
 
 /// Makes the node read its keystores again, if it runs.
-pub(super) fn reload(config: &Config) -> Result<(), ExitError> {
+pub(crate) fn reload(config: &Config) -> Result<()> {
     let socket = config.admin_socket();
     if !socket.exists() {
         return Ok(());

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use node::config::PasswordSource;
@@ -12,32 +11,28 @@ use node::peers::invitation::{Code, CodeError};
 use tezos::{Curve, DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
-use super::secret_text::SHARE;
-use super::whole_key::DEFAULT_NAME;
-use crate::local::{output, user};
+use super::shares::{SHARE, WHOLE_KEY_FILE};
+use crate::Result;
+use crate::local::user;
+use crate::ui::{output, prompt};
 
 /// How often to ask for a password.
 const TRIES: u32 = 3;
 
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::commands) struct Passwords {
-    /// File with the password of an `encrypted:` key, or with several in lines. Default: the password of the
-    /// keystore, or a prompt
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+#[derive(Default)]
+pub(crate) struct Passwords {
     password_file: Option<PathBuf>,
-    /// Ask for the password of an `encrypted:` key
-    #[arg(long, conflicts_with = "password_file")]
+    /// Whether to prompt instead of trying the keystore's password.
     ask_password: bool,
-    #[arg(skip)]
+    /// The password file, until it has been read. It can be a pipe.
     file: RefCell<Option<File>>,
     /// The passwords from the file or the terminal, kept because the next share may use the same one.
-    #[arg(skip)]
     known: RefCell<Vec<Password>>,
 }
 
 /// What is encrypted.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(super) enum Locked {
+pub(crate) enum Locked {
     Key,
     Share,
     WholeKey,
@@ -47,7 +42,7 @@ pub(super) enum Locked {
 
 impl Locked {
     /// Returns the password for the cipher. That of a whole key opens nothing in octez, or in `quorate key import`.
-    pub(super) fn with(self, password: &[u8]) -> Password {
+    pub(crate) fn with(self, password: &[u8]) -> Password {
         let start = if self == Self::WholeKey {
             "whole key:"
         } else {
@@ -58,21 +53,19 @@ impl Locked {
 }
 
 impl Passwords {
-    pub(super) fn of(password_file: Option<PathBuf>) -> Self {
-        Self {
+    /// Opens the password file. Call this before the process becomes another user.
+    pub(crate) fn open(password_file: Option<PathBuf>, ask_password: bool) -> Result<Self> {
+        let file = password_file.as_deref().map(user::open).transpose()?;
+        Ok(Self {
             password_file,
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn open(&self) -> Result<(), ExitError> {
-        self.file
-            .replace(self.password_file.as_deref().map(user::open).transpose()?);
-        Ok(())
+            ask_password,
+            file: RefCell::new(file),
+            known: RefCell::default(),
+        })
     }
 
     /// Returns the passwords in the file.
-    pub(super) fn read(&self) -> Result<Vec<Password>, ExitError> {
+    pub(crate) fn read(&self) -> Result<Vec<Password>> {
         let file = self.password_file.as_ref().zip(self.file.take());
         file.map_or_else(
             || Ok(Vec::new()),
@@ -81,7 +74,7 @@ impl Passwords {
     }
 
     /// Adds passwords to try before prompting for one.
-    pub(super) fn add_candidates<'a>(&self, candidates: impl Iterator<Item = &'a str>) {
+    pub(crate) fn add_candidates<'a>(&self, candidates: impl Iterator<Item = &'a str>) {
         if self.password_file.is_some() {
             return;
         }
@@ -91,12 +84,12 @@ impl Passwords {
     }
 
     /// Decrypts a secret. `own` is the password of the keystore, if it has one.
-    pub(super) fn decrypt(
+    pub(crate) fn decrypt(
         &self,
         encrypted: &EncryptedSecretKey,
         own: Option<&PasswordSource>,
         locked: Locked,
-    ) -> Result<SecretKey, ExitError> {
+    ) -> Result<SecretKey> {
         let name = if locked == Locked::Share {
             "this share"
         } else {
@@ -126,9 +119,9 @@ impl Passwords {
                     path.display()
                 )
             }
-            _ if self.ask_password || io::stdin().is_terminal() => {
+            _ if self.ask_password || prompt::has_terminal() => {
                 for _ in 0..TRIES {
-                    let typed = output::password(&format!("password of {name}: "))?;
+                    let typed = prompt::password(&format!("password of {name}: "))?;
                     if let Some(secret) = open(encrypted, &typed, locked)? {
                         known.push(typed);
                         return Ok(secret);
@@ -167,7 +160,7 @@ fn open(
     encrypted: &EncryptedSecretKey,
     typed: &Password,
     locked: Locked,
-) -> Result<Option<SecretKey>, ExitError> {
+) -> Result<Option<SecretKey>> {
     let generated =
         code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
     let opened = match generated
@@ -177,7 +170,7 @@ fn open(
         // A share's secret looks like any other key, so only its generated password gives it away.
         Some(_) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
             return Err(ExitError::failed(format!(
-                "{SHARE}. If it really is a full key, name its file {DEFAULT_NAME}"
+                "{SHARE}. If it really is a full key, name its file {WHOLE_KEY_FILE}"
             )));
         }
         Some(secret) => Ok(secret),

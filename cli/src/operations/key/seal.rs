@@ -1,4 +1,4 @@
-//! `quorate key seal`: stores a secret key on this node's disk, encrypted by the node's HSM.
+//! Stores a secret key on this node's disk, encrypted by the node's HSM.
 
 use std::path::Path;
 
@@ -10,33 +10,25 @@ use node::keys::sealed::{self, Sealed};
 use node::keys::share_file::{self, Locked};
 use tezos::SecretKey;
 
-use super::keystore::{KeystoreArg, StoredKey};
+use super::keystore::{KeystoreNumber, Stored, StoredKey};
 use super::secret::check_exists;
 use super::secret_input::{Input, SecretInput};
-use super::share_import::ShareArgs;
+use super::share_import::ShareImport;
 use super::token::with_token;
-use crate::local::output;
+use crate::Result;
+use crate::ui::output;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Seal {
-    #[command(flatten)]
-    pub(super) secret: SecretInput,
-    #[command(flatten)]
-    shares: ShareArgs,
-    /// Which `[[keystore]]` of the configuration, counted from 1. Default: the first with backend
-    /// "sealed"
-    #[arg(long, alias = "source", value_name = "N")]
-    keystore: Option<usize>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+/// Which secret to seal, and where. The default is the first sealed keystore.
+pub(crate) struct Seal {
+    pub(crate) secret: SecretInput,
+    pub(crate) shares: ShareImport,
+    pub(crate) keystore: Option<usize>,
 }
 
 impl Seal {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
+    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
         let keystore = match self.keystore {
-            Some(keystore) => Some(KeystoreArg { keystore }.find(&config)?),
+            Some(keystore) => Some(KeystoreNumber(keystore).find(config)?),
             None => {
                 let mut keystores = config.keystores.iter();
                 keystores.find(|keystore| matches!(keystore, KeystoreConfig::Sealed { .. }))
@@ -56,19 +48,17 @@ impl Seal {
         let secret = match self.secret.read(None)? {
             Input::Key(secret) => secret,
             Input::Shares(shares) => {
-                return self
-                    .shares
-                    .store(&config, dir, shares, (None, self.json), |share| {
-                        let secret = self.secret.decrypt_share(share, None)?;
-                        with_token(&config, source, async |token| {
-                            seal(dir, token, sealing_key, &secret).await
-                        })
-                        .map(Locked::Sealed)
-                    });
+                return self.shares.store(config, dir, shares, None, |share| {
+                    let secret = self.secret.decrypt_share(share, None)?;
+                    with_token(config, source, async |token| {
+                        seal(dir, token, sealing_key, &secret).await
+                    })
+                    .map(Locked::Sealed)
+                });
             }
         };
-        self.shares.check_whole(&config, &secret)?;
-        with_token(&config, source, async |token| {
+        self.shares.check_whole(config, &secret)?;
+        with_token(config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;
         let public_key = secret.public_key();
@@ -78,8 +68,7 @@ impl Seal {
              then run `quorate key enroll`",
             path.display()
         );
-        StoredKey::new(public_key, Some(path), &KeyName::default())
-            .report(&config, &next, self.json)
+        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(next))
     }
 }
 
@@ -90,7 +79,7 @@ async fn store(
     token: &mut Ceremony,
     sealing_key: &str,
     secret: &SecretKey,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let path = sealed::path(dir, &secret.public_key().hash());
     if path.exists() {
         let old = Sealed::read(&path)?;
@@ -123,7 +112,7 @@ async fn seal(
     token: &mut Ceremony,
     sealing_key: &str,
     secret: &SecretKey,
-) -> Result<Sealed, ExitError> {
+) -> Result<Sealed> {
     prepare_sealing_key(dir, token, sealing_key).await?;
     let sealed = Sealed::seal(token, sealing_key, secret).await?;
     let opened = sealed.unseal(token).await;
@@ -138,11 +127,7 @@ async fn seal(
 
 /// Creates the sealing key at its first use. If files exist that it has sealed, this is not the
 /// first use: the HSM is the wrong one, or was wiped.
-async fn prepare_sealing_key(
-    dir: &Path,
-    token: &mut Ceremony,
-    label: &str,
-) -> Result<(), ExitError> {
+async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> Result<()> {
     let name = token.token().label.clone();
     if token.sealing_mechanism(label).await?.is_some() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `quorate key generate` and `import`: secret keys in key files or in an HSM.
+//! Generates and imports secret keys, in key files or in an HSM.
 
 use std::path::Path;
 
@@ -9,102 +9,81 @@ use node::keys::file;
 use node::keys::share_file::Locked;
 use tezos::{Curve, SecretKey};
 
-use super::keystore::{KeystoreArg, StoredKey};
+use super::keystore::{KeystoreNumber, Stored, StoredKey};
 use super::secret_input::{Input, SecretInput};
-use super::secret_text::SHARE;
-use super::share_import::{self, ShareArgs};
-use super::token::{self, Name, with_token};
-use crate::local::output;
+use super::share_import::{self, ShareImport};
+use super::shares::SHARE;
+use super::token::{self, with_token};
+use crate::Result;
+use crate::ui::output;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Generate {
-    /// ed25519 (tz1), secp256k1 (tz2), p256 (tz3) or bls12-381 (tz4)
-    curve: Curve,
-    #[command(flatten)]
-    keystore: KeystoreArg,
-    #[command(flatten)]
-    name: Name,
-    /// Allow copies to the HSMs of other nodes, until `quorate key copy lock`
-    #[arg(long)]
-    copyable: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+/// Which key to generate, and where.
+pub(crate) struct Generate {
+    pub(crate) curve: Curve,
+    pub(crate) keystore: KeystoreNumber,
+    pub(crate) name: KeyName,
+    pub(crate) copyable: bool,
 }
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Import {
-    #[command(flatten)]
-    pub(super) secret: SecretInput,
-    #[command(flatten)]
-    shares: ShareArgs,
-    #[command(flatten)]
-    keystore: KeystoreArg,
-    #[command(flatten)]
-    name: Name,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+/// Which secret to import, and where.
+pub(crate) struct Import {
+    pub(crate) secret: SecretInput,
+    pub(crate) shares: ShareImport,
+    pub(crate) keystore: KeystoreNumber,
+    pub(crate) name: KeyName,
 }
 
 impl Generate {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
-        let keystore = self.keystore.find(&config)?;
+    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
+        let keystore = self.keystore.find(config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
-            let name = self.name.key_name();
-            let key = with_token(&config, source, async |token| {
-                Ok(token.generate(self.curve, &name, self.copyable).await?)
+            let key = with_token(config, source, async |token| {
+                Ok(token
+                    .generate(self.curve, &self.name, self.copyable)
+                    .await?)
             })?;
             let next = match self.copyable {
                 true => "copy it to the other nodes with `quorate key copy`",
                 false => "it cannot leave this HSM, so only this node can use it",
             };
-            return token::report(&config, source, &key, next, self.json);
+            return Ok(token::stored(source, &key, next));
         }
         let (dir, password) = key_files(keystore, &self.name, self.copyable)?;
         let secret = SecretKey::generate(self.curve).map_err(ExitError::io)?;
-        write(&config, (dir, password), &secret, true, self.json)
+        write(config, (dir, password), &secret, true)
     }
 }
 
 impl Import {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
-        let keystore = self.keystore.find(&config)?;
+    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
+        let keystore = self.keystore.find(config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
             let Input::Key(secret) = self.secret.read(None)? else {
                 return Err(ExitError::failed(SHARE));
             };
-            self.shares.check_whole(&config, &secret)?;
-            let name = self.name.key_name();
-            let key = with_token(&config, source, async |token| {
-                Ok(token.import(&secret, &name).await?)
+            self.shares.check_whole(config, &secret)?;
+            let key = with_token(config, source, async |token| {
+                Ok(token.import(&secret, &self.name).await?)
             })?;
             let next = "import it on the other nodes too, then destroy the file";
-            return token::report(&config, source, &key, next, self.json);
+            return Ok(token::stored(source, &key, next));
         }
         let (dir, password) = key_files(keystore, &self.name, false)?;
         match self.secret.read(Some(password))? {
             Input::Key(secret) => {
-                self.shares.check_whole(&config, &secret)?;
-                write(&config, (dir, password), &secret, false, self.json)
+                self.shares.check_whole(config, &secret)?;
+                write(config, (dir, password), &secret, false)
             }
             Input::Shares(shares) => {
                 check_exists(dir)?;
-                self.shares.store(
-                    &config,
-                    dir,
-                    shares,
-                    (self.secret.file(), self.json),
-                    |share| {
+                self.shares
+                    .store(config, dir, shares, self.secret.file(), |share| {
                         let secret = self.secret.decrypt_share(share, Some(password))?;
                         secret
                             .encrypt(password.read()?.as_bytes())
                             .map(Locked::Encrypted)
                             .map_err(ExitError::io)
-                    },
-                )
+                    })
             }
         }
     }
@@ -114,11 +93,11 @@ impl Import {
 /// options of an HSM.
 fn key_files<'a>(
     keystore: &'a KeystoreConfig,
-    name: &Name,
+    name: &KeyName,
     copyable: bool,
-) -> Result<(&'a Path, &'a PasswordSource), ExitError> {
+) -> Result<(&'a Path, &'a PasswordSource)> {
     let what = match keystore {
-        KeystoreConfig::File { dir, password } if name.key_name().is_empty() && !copyable => {
+        KeystoreConfig::File { dir, password } if name.is_empty() && !copyable => {
             return Ok((dir, password));
         }
         KeystoreConfig::Signer(_) => {
@@ -141,13 +120,12 @@ fn write(
     (dir, password): (&Path, &PasswordSource),
     secret: &SecretKey,
     generated: bool,
-    json: bool,
-) -> Result<(), ExitError> {
+) -> Result<Stored> {
     check_exists(dir)?;
     let password = password.read()?;
     if let Some(what) = password.unseen() {
-        output::note(&format!(
-            "warning: the password of this keystore has {what}; it opens the key only with that"
+        output::warning(&format!(
+            "the password of this keystore has {what}; it opens the key only with that"
         ));
     }
     let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
@@ -177,11 +155,11 @@ fn write(
              {key}`, or `quorate cluster recover` if it signed on a lost cluster"
         ),
     };
-    StoredKey::new(public_key, Some(path), &KeyName::default()).report(config, &next, json)
+    Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(next))
 }
 
 /// Checks that the directory of a keystore exists.
-pub(super) fn check_exists(dir: &Path) -> Result<(), ExitError> {
+pub(crate) fn check_exists(dir: &Path) -> Result<()> {
     match dir.is_dir() {
         true => Ok(()),
         false => Err(ExitError::new(

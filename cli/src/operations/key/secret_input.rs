@@ -1,70 +1,54 @@
 //! Reads a secret key in octez's format from standard input or a file, never from an argument.
 
 use std::fs::{self, File};
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use node::config::PasswordSource;
+use node::exit::{Exit, ExitError};
 use node::input;
 use node::keys::share_file::{self, ShareFile};
 use tezos::printed::line;
 use tezos::{PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
-use super::super::{Exit, ExitError};
 use super::passwords::{Locked, Passwords};
 use super::secret_text::{self, Secret};
-use super::whole_key;
-use crate::local::output;
-use crate::local::terminal::SECRET_BYTES_MAX;
+use super::shares::WHOLE_KEY_FILE;
+use crate::Result;
 use crate::local::user::open;
+use crate::ui::terminal::SECRET_BYTES_MAX;
+use crate::ui::{output, prompt};
 
-/// Where to read a secret key, and its password.
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::commands) struct SecretInput {
-    /// File with the secret key, such as octez's `secret_keys`, or the directory with the shares of this node. Default: standard input
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+/// Where to read a secret key and its password. The default is standard input.
+#[derive(Default)]
+pub(crate) struct SecretInput {
     file: Option<PathBuf>,
-    /// Which key of `secret_keys`, by its name in octez
-    #[arg(long = "name", value_name = "NAME")]
     octez_name: Option<String>,
-    #[command(flatten)]
-    pub(super) passwords: Passwords,
-    /// The files, opened by the user who typed the command. That of the node may not read them.
-    #[arg(skip)]
+    pub(crate) passwords: Passwords,
     opened: Vec<(PathBuf, File)>,
 }
 
 /// What a command has read.
-pub(super) enum Input {
+pub(crate) enum Input {
     Key(SecretKey),
     /// They are not decrypted yet.
     Shares(Vec<ShareFile>),
 }
 
 impl SecretInput {
-    /// Creates it for a command with other options.
-    pub(super) fn of(
-        file: Option<PathBuf>,
-        name: Option<String>,
-        password_file: Option<PathBuf>,
-    ) -> Self {
-        Self {
-            file,
-            octez_name: name,
-            passwords: Passwords::of(password_file),
-            opened: Vec::new(),
-        }
-    }
-
-    pub(super) fn file(&self) -> Option<&Path> {
+    pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref()
     }
 
     /// Opens the files. Call this before the process becomes another user.
-    pub(super) fn open(&mut self) -> Result<(), ExitError> {
-        let mut paths = Vec::from_iter(self.file.clone());
-        if let Some(dir) = self.file.as_ref().filter(|path| path.is_dir()) {
+    pub(crate) fn open(
+        file: Option<PathBuf>,
+        octez_name: Option<String>,
+        passwords: Passwords,
+    ) -> Result<Self> {
+        let mut paths = Vec::from_iter(file.clone());
+        if let Some(dir) = file.as_ref().filter(|path| path.is_dir()) {
             paths = fs::read_dir(dir)
                 .into_iter()
                 .flatten()
@@ -80,18 +64,23 @@ impl SecretInput {
                 paths.push(dir.join("secret_keys"));
             }
         }
-        self.opened = paths
+        let opened = paths
             .into_iter()
             .map(|path| open(&path).map(|file| (path, file)))
             .collect::<Result<_, _>>()?;
-        self.passwords.open()
+        Ok(Self {
+            file,
+            octez_name,
+            passwords,
+            opened,
+        })
     }
 
     /// Reads a secret key or shares. `own` is the password of the keystore, if it has one.
     ///
     /// # Errors
     /// Returns an error if it is neither, or the password is wrong. The error never contains the input.
-    pub(super) fn read(&self, own: Option<&PasswordSource>) -> Result<Input, ExitError> {
+    pub(crate) fn read(&self, own: Option<&PasswordSource>) -> Result<Input> {
         match self.texts()?.as_slice() {
             [text] if !ShareFile::is_in(text) => self.key_in(text, own).map(Input::Key),
             texts => texts
@@ -103,11 +92,11 @@ impl SecretInput {
     }
 
     /// Decrypts a share, and checks that it fits its key.
-    pub(super) fn decrypt_share(
+    pub(crate) fn decrypt_share(
         &self,
         share: &ShareFile,
         own: Option<&PasswordSource>,
-    ) -> Result<SecretKey, ExitError> {
+    ) -> Result<SecretKey> {
         let share_file::Locked::Encrypted(encrypted) = &share.secret else {
             let what =
                 "this share is sealed by an HSM; use the file that `quorate key split` has written";
@@ -118,18 +107,14 @@ impl SecretInput {
         Ok(secret)
     }
 
-    pub(super) fn key_in(
-        &self,
-        text: &str,
-        own: Option<&PasswordSource>,
-    ) -> Result<SecretKey, ExitError> {
+    pub(crate) fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey> {
         let (mut name, names) = (self.octez_name.clone(), secret_text::names(text));
-        if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
+        if name.is_none() && names.len() > 1 && prompt::has_terminal() {
             let answer = typed_ahead(text)
                 .find(|answer| self.file.is_none() && names.contains(&(*answer).into()));
             name = Some(match answer {
                 Some(answer) => answer.to_owned(),
-                None => output::ask(&format!("Which key ({})? ", line(&names.join(", "))))?,
+                None => prompt::read_line(&format!("Which key ({})? ", line(&names.join(", "))))?,
             });
         }
         let secret = secret_text::find(text, name.as_deref());
@@ -141,7 +126,7 @@ impl SecretInput {
                 let is_whole_key = self
                     .file
                     .as_ref()
-                    .is_some_and(|file| file.ends_with(whole_key::DEFAULT_NAME));
+                    .is_some_and(|file| file.ends_with(WHOLE_KEY_FILE));
                 self.passwords.decrypt(
                     &encrypted,
                     own,
@@ -156,39 +141,34 @@ impl SecretInput {
     }
 
     /// Returns the key with this name in a `secret_keys` file, if there is one.
-    pub(in crate::commands) fn named(
+    pub(crate) fn named(
         text: &str,
         name: &str,
         password_file: Option<&Path>,
-    ) -> Result<Option<SecretKey>, ExitError> {
+    ) -> Result<Option<SecretKey>> {
         if !secret_text::names(text).contains(&name.into()) {
             return Ok(None);
         }
         output::note(&format!("Reading the {name} key."));
-        let input = Self::of(
-            None,
-            Some(name.to_owned()),
-            password_file.map(Path::to_owned),
-        );
-        input.passwords.open()?;
+        let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
+        let input = Self::open(None, Some(name.to_owned()), passwords)?;
         input.key_in(text, None).map(Some)
     }
 
     /// Finds one key in a text that may have several. With its `name`, no password of another one is asked for.
     /// `next` ends the error for a wrong key.
-    pub(in crate::commands) fn find(
+    pub(crate) fn find(
         text: &str,
         name: Option<&str>,
         key: PublicKeyHash,
         password_file: Option<&Path>,
         next: &str,
-    ) -> Result<SecretKey, ExitError> {
+    ) -> Result<SecretKey> {
         let open = |secret: Result<Secret, String>| {
             let secret = match secret.map_err(ExitError::failed)? {
                 Secret::Plain(secret) => secret,
                 Secret::Encrypted(encrypted) => {
-                    let passwords = Passwords::of(password_file.map(Path::to_owned));
-                    passwords.open()?;
+                    let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
                     passwords.decrypt(&encrypted, None, Locked::Key)?
                 }
             };
@@ -229,15 +209,15 @@ impl SecretInput {
     }
 
     /// Returns the text of each file, or that of standard input.
-    pub(super) fn texts(&self) -> Result<Vec<Zeroizing<String>>, ExitError> {
+    pub(crate) fn texts(&self) -> Result<Vec<Zeroizing<String>>> {
         let read = |place: &dyn std::fmt::Display, from: &mut dyn io::Read| {
             let text = input::bytes(from, SECRET_BYTES_MAX).and_then(|bytes| input::text(&bytes));
             text.map_err(|error| ExitError::io(format!("{place} {error}")))
         };
         match self.opened.as_slice() {
-            [] if io::stdin().is_terminal() => {
+            [] if prompt::has_terminal() => {
                 let prompt = "paste the secret key (it stays hidden), then press Enter: ";
-                let text = output::pasted(prompt, secret_text::continues)?;
+                let text = prompt::pasted(prompt, secret_text::continues)?;
                 self.passwords.add_candidates(typed_ahead(&text));
                 Ok(vec![text])
             }

@@ -13,59 +13,28 @@ use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::delete::files;
-use super::keystore::{StoredKey, reload};
-use super::secret_text::SHARE;
-use super::shares::EXPERIMENTAL;
-use crate::commands::args::{copied, key_hash};
-use crate::local::{AdminClient, output, runtime};
+use super::keystore::{Stored, StoredKey};
+use super::shares::{EXPERIMENTAL, SHARE};
+use crate::Result;
+use crate::local::{AdminClient, runtime};
+use crate::ui::output;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct ShareArgs {
-    /// For shares: the public key that signs your baker's requests. Copy it from the baker's machine, not from a node.
-    /// Repeat it for each key, because these replace all earlier ones
-    #[arg(long, value_name = "PUBLIC_KEY", value_parser = copied::<PublicKey>)]
-    authorized_key: Vec<PublicKey>,
+/// The keys whose requests a share signs. If there are none, the earlier ones stay.
+#[derive(Default)]
+pub(crate) struct ShareImport {
+    pub(crate) authorized_key: Vec<PublicKey>,
 }
 
-#[derive(Debug, clap::Args)]
-#[command(mut_arg("authorized_key", |arg| arg.required(true)))]
-pub(in crate::commands) struct Trust {
-    /// The shared keys, tz4...
-    #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
-    keys: Vec<PublicKeyHash>,
-    #[command(flatten)]
-    args: ShareArgs,
-}
-
-impl Trust {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let config = Config::load(file)?;
-        let has_share = |key: &&PublicKeyHash| {
-            share_file::stored(&config.keystores).any(|(_, it)| it.key() == **key)
-        };
-        if let Some(key) = self.keys.iter().find(|key| !has_share(key)) {
-            return Err(ExitError::failed(format!(
-                "this node has no share of {key}; see `quorate key list`"
-            )));
-        }
-        self.args.trust(&config, &self.keys)?;
-        let bakers = status::words::and(self.args.authorized_key.iter().map(PublicKey::hash));
-        output::line(&format!("done: this node signs only for {bakers}"));
-        output::note("run the same on the other nodes, then `quorate key check`");
-        reload(&config)
-    }
-}
-
-impl ShareArgs {
-    /// Stores shares, each with the secret that `lock` returns, and makes a running node load them.
-    pub(super) fn store(
+impl ShareImport {
+    /// Stores shares, each with the secret that `lock` returns.
+    pub(crate) fn store(
         &self,
         config: &Config,
         dir: &Path,
         shares: Vec<ShareFile>,
-        (source, json): (Option<&Path>, bool),
-        lock: impl Fn(&ShareFile) -> Result<Locked, ExitError>,
-    ) -> Result<(), ExitError> {
+        source: Option<&Path>,
+        lock: impl Fn(&ShareFile) -> Result<Locked>,
+    ) -> Result<Stored> {
         let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();
         if shares.iter().any(|share| {
             shares
@@ -89,31 +58,31 @@ impl ShareArgs {
                 ..share
             })
         });
-        for share in locked.collect::<Result<Vec<_>, ExitError>>()? {
+
+        let mut stored = Stored::default();
+        for share in locked.collect::<Result<Vec<_>>>()? {
             let path = share.store(dir, source)?;
             let (holder, report) = (share.holder, ShareReport::new(&share.sharing, share.holder));
             let what = format!(
                 "the share of node {holder} is in {}; {report}",
                 path.display()
             );
-            StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default())
-                .print(&what, json)?;
+            let key = StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default());
+            stored.keys.push((key, what));
         }
         self.trust(config, &keys)?;
-        if !json {
-            output::note(match is_stored {
+        stored.notes.push(match is_stored {
                 true => "it now has the password of this keystore",
                 false => {
                     "when the other nodes have their shares, run `quorate key enroll`, or `quorate key check` if that is done"
                 }
             });
-            output::note(EXPERIMENTAL);
-        }
-        reload(config)
+        stored.notes.push(EXPERIMENTAL);
+        Ok(stored)
     }
 
     /// Checks a secret that is no share.
-    pub(super) fn check_whole(&self, config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
+    pub(crate) fn check_whole(&self, config: &Config, secret: &SecretKey) -> Result<()> {
         if !self.authorized_key.is_empty() {
             let what = "`--authorized-key` is for shares here; for a whole key, give it to `quorate key enroll`";
             return Err(ExitError::new(Exit::Config, what));
@@ -121,7 +90,20 @@ impl ShareArgs {
         check_not_shared(config, secret)
     }
 
-    fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
+    /// Changes the authorized keys of shares that are already stored.
+    pub(crate) fn trust_existing(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
+        let has_share = |key: &&PublicKeyHash| {
+            share_file::stored(&config.keystores).any(|(_, it)| it.key() == **key)
+        };
+        if let Some(key) = keys.iter().find(|key| !has_share(key)) {
+            return Err(ExitError::failed(format!(
+                "this node has no share of {key}; see `quorate key list`"
+            )));
+        }
+        self.trust(config, keys)
+    }
+
+    fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
         let trust = |records: &mut SharedKeys| {
             for key in keys.iter().filter(|_| !self.authorized_key.is_empty()) {
                 records
@@ -135,13 +117,7 @@ impl ShareArgs {
     }
 
     /// Checks that this node may have a share in `dir`.
-    fn check(
-        &self,
-        config: &Config,
-        dir: &Path,
-        share: &ShareFile,
-        is_stored: bool,
-    ) -> Result<(), ExitError> {
+    fn check(&self, config: &Config, dir: &Path, share: &ShareFile, is_stored: bool) -> Result<()> {
         let (holder, key, records) = (share.holder, share.key(), SharedKeys::load(config)?);
         if self.authorized_key.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty()
         {
@@ -215,14 +191,14 @@ impl ShareArgs {
     }
 }
 
-fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<(), ExitError> {
+fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<()> {
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     let reports = runtime()?.block_on(node.keys()).ok();
     let signs_more =
         |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
     if !files(config, key).is_empty() {
-        output::note(&format!(
-            "WARNING: from now on {key} is shared, and no node will accept its whole key again"
+        output::danger(&format!(
+            "from now on {key} is shared, and no node will accept its whole key again"
         ));
     }
     if reports.is_some_and(|reports| {
@@ -230,21 +206,21 @@ fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<(), ExitErr
             .enrolled(key)
             .is_some_and(|enrolled| signs_more(&enrolled.policy))
     }) {
-        output::note(&format!(
-            "WARNING: a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or sign a text"
+        output::danger(&format!(
+            "a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or sign a text"
         ));
     }
     Ok(())
 }
 
 /// Returns what the node knows, or nothing if it is off.
-pub(super) fn facts(config: &Config) -> Result<Facts, ExitError> {
+pub(crate) fn facts(config: &Config) -> Result<Facts> {
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)
 }
 
 /// Checks that a secret is neither the whole key of a shared one, nor a share.
-fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
+fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<()> {
     let (public_key, key) = (secret.public_key(), secret.public_key().hash());
     // A key that is here already only gets a new password.
     if key.curve() != Curve::Bls12_381 || !files(config, key).is_empty() {

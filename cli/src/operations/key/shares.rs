@@ -8,7 +8,12 @@ use node::keys::share::{Holding, ShareReport, split_again};
 use tezos::PublicKeyHash;
 
 /// What the commands say that create, store and enroll a shared key.
-pub(super) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
+pub(crate) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
+
+/// The name of the full key's file if `--whole-key` doesn't give one.
+pub(super) const WHOLE_KEY_FILE: &str = "whole.key";
+
+pub(super) const SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
 
 /// The shares of one key, on the nodes that have responded.
 pub(super) struct SharedKey<'a> {

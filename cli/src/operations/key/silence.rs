@@ -11,11 +11,12 @@ use node::octez_node::{OctezError, OctezNode};
 use rules::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
+use crate::Result;
 use crate::local::AdminClient;
 
 /// What is known for the silent levels.
 #[derive(Debug)]
-pub(super) struct Silence {
+pub(crate) struct Silence {
     /// The chain of the octez-node.
     chain: Option<ChainId>,
     /// The first level after the silent ones, or why it is unknown.
@@ -28,11 +29,11 @@ pub(super) struct Silence {
 
 impl Silence {
     /// Asks the octez-node of `--head`, or that of the configuration.
-    pub(super) async fn find(
+    pub(crate) async fn find(
         file: &Path,
         node: &AdminClient,
         head: Option<&OctezNode>,
-    ) -> Result<Self, ExitError> {
+    ) -> Result<Self> {
         let ask = async |octez_node| {
             let answer = first_level(octez_node).await;
             answer.map(|(_, first)| first).map_err(|it| it.what)
@@ -61,12 +62,12 @@ impl Silence {
     /// # Errors
     /// Returns an error if another signer has used the key, and it would sign immediately. Without a finding, a
     /// baker can sign again while the octez-node is down.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &self,
         key: PublicKeyHash,
         now: &KeyPolicyReport,
         chains: &mut Chains,
-    ) -> Result<String, ExitError> {
+    ) -> Result<String> {
         let silent = self.first.clone().and_then(|first| {
             let level = self
                 .level(now, chains)
@@ -105,7 +106,7 @@ impl Silence {
 
     /// Raises the first level of a new key to the head: an old file does not know what was signed since. Returns what
     /// to tell the operator.
-    pub(super) fn at_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
+    pub(crate) fn at_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
         let head = Level::new(self.first.as_ref().ok()?.get().checked_sub(MARGIN)?)?;
         let Chains::Listed(levels) = chains else {
             return None;
@@ -121,7 +122,7 @@ impl Silence {
 
     /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns
     /// what to tell the operator.
-    pub(super) fn keep(
+    pub(crate) fn keep(
         &self,
         key: PublicKeyHash,
         now: &KeyPolicyReport,
@@ -150,12 +151,10 @@ impl Silence {
 
 /// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
 /// levels on Mainnet. Twice that costs three minutes.
-pub(super) const MARGIN: u32 = 30;
+pub(crate) const MARGIN: u32 = 30;
 
 /// Returns a level that the old signer cannot have signed.
-pub(in crate::commands) async fn first_level(
-    node: &OctezNode,
-) -> Result<(ChainId, Level), OctezError> {
+pub(crate) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
     let (chain, head) = node.head().await?;
     Ok((
         chain,

@@ -1,4 +1,4 @@
-//! `quorate key split`: splits tz4 keys into one share for each node. It needs no node, and no network.
+//! Splits tz4 keys into one share for each node, and stores the full key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,53 +12,30 @@ use node::keys::share_file::{Locked, ShareFile};
 use node::peers::invitation::Code;
 use raft_store::disk;
 use serde::Serialize;
-use tezos::printed::shell;
 use tezos::{
     Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber,
 };
 
 use super::chosen_password;
+use super::passwords::Passwords;
 use super::secret_input::SecretInput;
-use super::shares::EXPERIMENTAL;
-use super::whole_key::{self, WholeKey};
-use crate::local::output;
+use super::shares::WHOLE_KEY_FILE;
+use super::whole_key::WholeKey;
+use crate::Result;
+use crate::ui::output;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Split {
-    /// Ids of the three or five nodes, as `quorate cluster status` shows them
-    #[arg(long, required = true, value_delimiter = ',', value_name = "ID,ID,ID", value_parser = node_id)]
-    nodes: Vec<u64>,
-    /// How many nodes must sign. Default: a majority
-    #[arg(long, value_name = "N")]
-    threshold: Option<usize>,
-    /// New or empty directory for the shares. Each node gets a directory in it
-    #[arg(long, default_value = "split", value_name = "DIR", value_parser = crate::path_argument::parser())]
-    out: PathBuf,
-    /// New file for the whole key, outside that directory. Its password is generated. Default for a new key:
-    /// `whole.key` next to the shares, with a password that you choose
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
-    whole_key: Option<PathBuf>,
-    /// Create a companion key too
-    #[arg(long, requires = "whole_key", conflicts_with_all = ["key", "role"])]
-    companion: bool,
-    /// File with the key to split: the whole key of an earlier split, or octez's `secret_keys`. Default: a new key
-    #[arg(long, alias = "file", value_name = "FILE", value_parser = crate::path_argument::parser())]
-    key: Option<PathBuf>,
-    /// Which key of `secret_keys`, by its name in octez
-    #[arg(long, value_name = "NAME", requires = "key")]
-    name: Option<String>,
-    /// File with the password of `--key`, or of a new key without `--whole-key`. Default: a prompt
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
-    password_file: Option<PathBuf>,
-    /// Number of this split, if a node asks for one. Default: the next one of the whole key
-    #[arg(long, value_name = "N")]
-    number: Option<u32>,
-    /// How your baker will use the key, for the commands that register it. Default for a new key: consensus
-    #[arg(long, value_parser = ["consensus", "companion"])]
-    role: Option<String>,
-    /// Print JSON, with the passwords
-    #[arg(long)]
-    json: bool,
+/// Which key to split, for which nodes, and where to write the files.
+pub(crate) struct Split {
+    pub(crate) nodes: Vec<u64>,
+    pub(crate) threshold: Option<usize>,
+    pub(crate) out: PathBuf,
+    pub(crate) whole_key: Option<PathBuf>,
+    pub(crate) companion: bool,
+    pub(crate) key: Option<PathBuf>,
+    pub(crate) name: Option<String>,
+    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) number: Option<u32>,
+    pub(crate) role: Option<String>,
 }
 
 /// Where the full key is stored, and what that implies for this split.
@@ -74,46 +51,44 @@ struct Storage {
 
 /// What the command has made.
 #[derive(Serialize)]
-struct Made {
+pub(crate) struct Made {
     #[serde(flatten)]
-    key: MadeKey,
-    companion: Option<MadeKey>,
-    threshold: usize,
+    pub(crate) key: MadeKey,
+    pub(crate) companion: Option<MadeKey>,
+    pub(crate) threshold: usize,
     /// Only if it is new.
-    whole_key_file: Option<PathBuf>,
-    whole_key_password: Option<String>,
-    experimental: bool,
+    pub(crate) whole_key_file: Option<PathBuf>,
+    pub(crate) whole_key_password: Option<String>,
+    pub(crate) experimental: bool,
+    #[serde(skip)]
+    pub(crate) is_flat: bool,
 }
 
 #[derive(Serialize)]
-struct MadeKey {
-    public_key_hash: PublicKeyHash,
-    public_key: PublicKey,
-    proof_of_possession: Signature,
-    shares: Vec<MadeShare>,
+pub(crate) struct MadeKey {
+    pub(crate) public_key_hash: PublicKeyHash,
+    pub(crate) public_key: PublicKey,
+    pub(crate) proof_of_possession: Signature,
+    pub(crate) shares: Vec<MadeShare>,
     #[serde(skip)]
-    signers: ShareReport,
+    pub(crate) signers: ShareReport,
 }
 
 /// Each node has a separate password, so one that sees the medium with all files still gets only its shares.
 #[derive(Serialize)]
-struct MadeShare {
-    node: u64,
-    file: PathBuf,
-    password: String,
+pub(crate) struct MadeShare {
+    pub(crate) node: u64,
+    pub(crate) file: PathBuf,
+    pub(crate) password: String,
 }
 
 impl Split {
-    pub(super) fn run(self) -> Result<(), ExitError> {
+    pub(crate) fn run(&self) -> Result<Made> {
         let (holders, threshold) = self.holders()?;
         check_empty(&self.out)?;
         self.check_place()?;
-        let mut input = SecretInput::of(
-            self.key.clone(),
-            self.name.clone(),
-            self.password_file.clone(),
-        );
-        input.open()?;
+        let passwords = Passwords::open(self.password_file.clone(), false)?;
+        let input = SecretInput::open(self.key.clone(), self.name.clone(), passwords)?;
         let (keys, source) = self.keys(&input)?;
 
         // Store the full key first: without it the shares could never be replaced, and no number may be used twice.
@@ -127,7 +102,7 @@ impl Split {
         let passwords = holders
             .iter()
             .map(|node| Ok((*node, password()?)))
-            .collect::<Result<_, ExitError>>()?;
+            .collect::<Result<_>>()?;
         let made = keys
             .iter()
             .map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
@@ -147,26 +122,9 @@ impl Split {
             whole_key_file: new_file,
             whole_key_password,
             experimental: true,
+            is_flat,
         };
-        let commands = self.commands(&made);
-        match self.json {
-            true => output::json(&made)?,
-            false => self.print(&made, is_flat, &commands),
-        }
-        if is_flat {
-            output::note(&format!(
-                "WARNING: keep the whole key apart from the shares, and never delete it. For a separate file with a generated \
-                 password, split it again with `--key {} --whole-key NEW_FILE`",
-                made.whole_key_file
-                    .iter()
-                    .chain(&self.key)
-                    .map(shell)
-                    .next()
-                    .unwrap_or_default()
-            ));
-        }
-        output::note(EXPERIMENTAL);
-        Ok(())
+        Ok(made)
     }
 
     /// Creates `--out`, then writes the full key to a new file or counts this split in `source`.
@@ -175,7 +133,7 @@ impl Split {
         keys: &[SecretKey],
         source: Option<WholeKey>,
         input: &SecretInput,
-    ) -> Result<Storage, ExitError> {
+    ) -> Result<Storage> {
         if self.key.is_none() && self.whole_key.is_none() {
             return self.store_next_to_shares(keys, &chosen_password::read(&input.passwords)?);
         }
@@ -209,8 +167,8 @@ impl Split {
         let number = self.number.map(|_| number);
         if let Some(number) = number {
             let next = number.saturating_add(1);
-            output::note(&format!(
-                "warning: this key file cannot count its splits; next time, add `--number {next}`"
+            output::warning(&format!(
+                "this key file cannot count its splits; next time, add `--number {next}`"
             ));
         }
         Ok(Storage {
@@ -223,13 +181,9 @@ impl Split {
 
     /// Writes `whole.key` into `--out`, where scripts for version 0.6.0 expect it. That version used Octez's format, but
     /// without a split counter the nodes couldn't tell retired shares from current ones.
-    fn store_next_to_shares(
-        &self,
-        keys: &[SecretKey],
-        password: &Password,
-    ) -> Result<Storage, ExitError> {
+    fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage> {
         disk::create_dir(&self.out).map_err(ExitError::io)?;
-        let path = self.out.join(whole_key::DEFAULT_NAME);
+        let path = self.out.join(WHOLE_KEY_FILE);
 
         let number = self.number_after(0);
         WholeKey::new(keys, password.as_bytes(), true, number)?.write(&path)?;
@@ -247,7 +201,7 @@ impl Split {
             .max(self.number.unwrap_or_default().into())
     }
 
-    fn holders(&self) -> Result<(BTreeSet<u64>, usize), ExitError> {
+    fn holders(&self) -> Result<(BTreeSet<u64>, usize)> {
         let holders = BTreeSet::from_iter(self.nodes.iter().copied());
         let threshold = self.threshold.unwrap_or_else(|| holders.len().div_ceil(2));
         let what = match (holders.len(), threshold) {
@@ -265,7 +219,7 @@ impl Split {
     }
 
     /// Checks that the whole key gets a separate place, and replaces no other one.
-    fn check_place(&self) -> Result<(), ExitError> {
+    fn check_place(&self) -> Result<()> {
         let real = |path: &Path| {
             let whole = path::absolute(path).unwrap_or_default();
             let known = whole
@@ -289,7 +243,7 @@ impl Split {
     }
 
     /// Returns the keys to split, and their file if it is ours.
-    fn keys(&self, input: &SecretInput) -> Result<(Vec<SecretKey>, Option<WholeKey>), ExitError> {
+    fn keys(&self, input: &SecretInput) -> Result<(Vec<SecretKey>, Option<WholeKey>)> {
         if self.key.is_none() {
             let new = (0..=u8::from(self.companion)).map(|_| SecretKey::generate(Curve::Bls12_381));
             return Ok((new.collect::<Result<_, _>>().map_err(ExitError::io)?, None));
@@ -311,7 +265,7 @@ impl Split {
         (threshold, number): (usize, Option<u64>),
         passwords: &BTreeMap<u64, String>,
         is_flat: bool,
-    ) -> Result<MadeKey, ExitError> {
+    ) -> Result<MadeKey> {
         let (sharing, secrets) =
             Sharing::split(key, threshold, &passwords.keys().copied().collect())
                 .map_err(invalid)?;
@@ -363,7 +317,7 @@ impl Split {
 
     /// Returns the commands that put new keys to use, and writes them beside the whole key. On the medium of the
     /// shares, a hacked node could put its own key into them.
-    fn commands(&self, made: &Made) -> String {
+    pub(crate) fn commands(&self, made: &Made) -> String {
         let Some(role) = self
             .role
             .as_deref()
@@ -409,53 +363,6 @@ impl Split {
             .unwrap_or_default();
         format!("Then these commands{also}:\n\n{commands}")
     }
-
-    fn print(&self, made: &Made, is_flat: bool, commands: &str) {
-        for key in [&made.key].into_iter().chain(&made.companion) {
-            let MadeKey {
-                public_key_hash: hash,
-                public_key,
-                proof_of_possession: proof,
-                signers,
-                ..
-            } = key;
-            output::line(&format!(
-                "{hash}  {public_key}\n{signers}\nproof of possession: {proof}"
-            ));
-        }
-        let shares = made.key.shares.iter().map(|it| {
-            (
-                it.file.parent().filter(|_| !is_flat).unwrap_or(&it.file),
-                &it.password,
-            )
-        });
-        for (path, password) in shares.chain(
-            made.whole_key_file
-                .as_deref()
-                .zip(made.whole_key_password.as_ref()),
-        ) {
-            output::line(&format!("{}  password: {password}", path.display()));
-        }
-        output::note(&format!(
-            "\nWrite down these passwords. Keep the whole key offline, with a second copy: you need it to replace a node.\n\
-             Give each node only its own shares and password. There, run:\n\n    \
-             quorate key import --file node-ID{}{}\n\n{commands}",
-            if is_flat { ".share" } else { "" },
-            if self.key.is_none() {
-                " --authorized-key PUBLIC_KEY"
-            } else {
-                "    # on a new node, add --authorized-key PUBLIC_KEY"
-            },
-        ));
-        if self.key.is_none() && self.role.is_none() && !self.companion {
-            output::note("A tz4 baker also needs a companion key. `--companion` creates both.\n");
-        }
-    }
-}
-
-fn node_id(text: &str) -> Result<u64, &'static str> {
-    let id = text.trim().parse();
-    id.map_err(|_other| "use the numbers of the nodes, as in `--nodes 1,2,3`; see `quorate cluster status`")
 }
 
 fn invalid(error: SharingError) -> ExitError {
@@ -469,7 +376,7 @@ fn invalid(error: SharingError) -> ExitError {
 }
 
 /// Checks that nothing would be replaced: the directory of an earlier split may have the only whole key.
-fn check_empty(dir: &Path) -> Result<(), ExitError> {
+fn check_empty(dir: &Path) -> Result<()> {
     match std::fs::read_dir(dir).map(|mut names| names.next()) {
         Ok(None) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -484,6 +391,6 @@ fn check_empty(dir: &Path) -> Result<(), ExitError> {
     }
 }
 
-fn password() -> Result<String, ExitError> {
+fn password() -> Result<String> {
     Ok(Code::random().map_err(ExitError::io)?.to_string())
 }

@@ -13,37 +13,10 @@ use node::keys::token;
 use raft_store::data_dir::DataDir;
 use tezos::{PublicKey, PublicKeyHash};
 
-use super::keystore::StoredKey;
-use crate::local::{output, runtime};
-
-/// The name of a key in an HSM.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(super) struct Name {
-    /// HSM only: label of the key (CKA_LABEL)
-    #[arg(long)]
-    label: Option<String>,
-    /// HSM only: id of the key (CKA_ID) in hexadecimal; 16 random bytes by default
-    // Clap takes a vector for several values.
-    #[arg(long, value_name = "HEX", value_parser = hexadecimal)]
-    id: Option<Box<[u8]>>,
-}
-
-fn hexadecimal(text: &str) -> Result<Box<[u8]>, String> {
-    match hex::decode(text) {
-        Ok(bytes) if !bytes.is_empty() => Ok(bytes.into()),
-        Ok(_empty) => Err("an id has at least one byte".to_owned()),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-impl Name {
-    pub(super) fn key_name(&self) -> KeyName {
-        KeyName {
-            id: self.id.clone().map(Vec::from),
-            label: self.label.clone(),
-        }
-    }
-}
+use super::keystore::{Stored, StoredKey};
+use crate::Result;
+use crate::local::runtime;
+use crate::ui::output;
 
 /// The lock file in the data directory. Two commands that both find a name free would both use it.
 const LOCK: &str = "token.lock";
@@ -52,7 +25,7 @@ const LOCK: &str = "token.lock";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps other commands of this node from using an HSM until the lock is dropped.
-fn lock_tokens(config: &Config) -> Result<LoginLock, ExitError> {
+fn lock_tokens(config: &Config) -> Result<LoginLock> {
     if DataDir::owner(&config.data_dir).is_none() {
         let what = format!(
             "{}: no node here; run `quorate init` first",
@@ -72,11 +45,11 @@ fn lock_tokens(config: &Config) -> Result<LoginLock, ExitError> {
 }
 
 /// Opens an HSM and runs `work` with it. It does not try a PIN that was rejected before.
-pub(super) fn with_token<T>(
+pub(crate) fn with_token<T>(
     config: &Config,
     source: &TokenSource,
-    work: impl AsyncFnOnce(&mut Ceremony) -> Result<T, ExitError>,
-) -> Result<T, ExitError> {
+    work: impl AsyncFnOnce(&mut Ceremony) -> Result<T>,
+) -> Result<T> {
     let _lock = lock_tokens(config)?;
     let place = token::token_config(source, &config.keystores, config.times.sign_timeout);
     let pin = PinSource::new(source.pin.clone(), &config.data_dir);
@@ -86,24 +59,18 @@ pub(super) fn with_token<T>(
     })
 }
 
-/// Prints a key in an HSM and what to do next, and makes a running node load the key.
-pub(super) fn report(
-    config: &Config,
-    source: &TokenSource,
-    key: &NewKey,
-    next: &str,
-    json: bool,
-) -> Result<(), ExitError> {
+/// Describes a key in an HSM, and what to do next.
+pub(crate) fn stored(source: &TokenSource, key: &NewKey, next: &str) -> Stored {
     let listed = source.keys.iter().any(|wanted| wanted.name == key.name);
     if !source.keys.is_empty() && !listed {
         output::note("add this key to the list `key` of its [[keystore]], then restart the node");
     }
     let next = format!("the HSM has it as the {}; {next}", key.name);
-    StoredKey::new(&key.public_key, None, &key.name).report(config, &next, json)
+    StoredKey::new(&key.public_key, None, &key.name).with_note(next)
 }
 
 /// Finds the name of a key in an HSM.
-pub(super) async fn find(token: &Ceremony, key: &PublicKeyHash) -> Result<KeyName, ExitError> {
+pub(crate) async fn find(token: &Ceremony, key: &PublicKeyHash) -> Result<KeyName> {
     let mut keys = token.keys().await?.into_iter();
     let found = keys.find(|found| {
         let public_key = found.key.as_ref().map(PublicKey::hash);

@@ -10,22 +10,21 @@ use serde::{Deserialize, Serialize};
 use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
 
 use super::passwords::{Locked, Passwords};
-use crate::local::output;
-
-/// The name of the file if `--whole-key` doesn't give one.
-pub(super) const DEFAULT_NAME: &str = "whole.key";
+use super::shares::WHOLE_KEY_FILE;
+use crate::Result;
+use crate::ui::output;
 
 const FORMAT: u32 = 1;
 /// It has less than 1,000 bytes.
 const BYTES_MAX: usize = 16_384;
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct WholeKey {
+pub(crate) struct WholeKey {
     whole_key_format: u32,
     /// The number of the last split.
-    pub(super) splits: u64,
+    pub(crate) splits: u64,
     /// Whether it was created without `--whole-key`. Scripts that do so expect all shares in one directory.
-    pub(super) chosen_password: bool,
+    pub(crate) chosen_password: bool,
     /// The consensus key first.
     keys: Vec<Key>,
 }
@@ -37,12 +36,12 @@ struct Key {
 }
 
 impl WholeKey {
-    pub(super) fn new(
+    pub(crate) fn new(
         keys: &[SecretKey],
         password: &[u8],
         chosen_password: bool,
         splits: u64,
-    ) -> Result<Self, ExitError> {
+    ) -> Result<Self> {
         let password = Locked::WholeKey.with(password);
         let keys = keys.iter().map(|key| {
             Ok(Key {
@@ -54,16 +53,16 @@ impl WholeKey {
             whole_key_format: FORMAT,
             splits,
             chosen_password,
-            keys: keys.collect::<Result<_, ExitError>>()?,
+            keys: keys.collect::<Result<_>>()?,
         })
     }
 
     /// Returns whether a text is such a file, or a piece of one.
-    pub(super) fn is_in(text: &str) -> bool {
+    pub(crate) fn is_in(text: &str) -> bool {
         text.contains("whole_key_format") || text.contains("\"locked\":")
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, ExitError> {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
         let file = input::json(text)
             .ok()
             .and_then(|json| serde_json::from_str::<Self>(json).ok());
@@ -73,20 +72,20 @@ impl WholeKey {
             .ok_or_else(|| ExitError::failed(what))
     }
 
-    pub(super) fn open(&self, passwords: &Passwords) -> Result<Vec<SecretKey>, ExitError> {
+    pub(crate) fn open(&self, passwords: &Passwords) -> Result<Vec<SecretKey>> {
         self.keys
             .iter()
             .map(|key| passwords.decrypt(&key.locked, None, Locked::WholeKey))
             .collect()
     }
 
-    pub(super) fn write(&self, path: &Path) -> Result<(), ExitError> {
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_vec_pretty(self).map_err(ExitError::io)?;
         disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
     }
 
     /// Stores the number of the last split. A pipe or a read-only medium cannot take it.
-    pub(super) fn write_again(&self, path: &Path) {
+    pub(crate) fn write_again(&self, path: &Path) {
         if path
             .canonicalize()
             .ok()
@@ -94,15 +93,15 @@ impl WholeKey {
             .is_none_or(|path| self.write(&path).is_err())
         {
             let (path, next) = (path.display(), self.splits.saturating_add(1));
-            output::note(&format!(
-                "warning: {path} cannot count this split; next time, add `--number {next}`"
+            output::warning(&format!(
+                "{path} cannot count this split; next time, add `--number {next}`"
             ));
         }
     }
 }
 
 /// Warns of a whole key that has come to this machine.
-pub(super) fn warn_if_near(imported: &Path) {
+pub(crate) fn warn_if_near(imported: &Path) {
     let imported = std::path::absolute(imported).unwrap_or_default();
     let near = imported
         .ancestors()
@@ -114,11 +113,11 @@ pub(super) fn warn_if_near(imported: &Path) {
         .filter(|file| file.file_type().is_ok_and(|it| it.is_file()))
         .map(|file| file.path());
     for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key")) {
-        if path.ends_with(DEFAULT_NAME)
+        if path.ends_with(WHOLE_KEY_FILE)
             || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text))
         {
-            output::note(&format!(
-                "WARNING: {} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
+            output::danger(&format!(
+                "{} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
                  the only copy",
                 path.display()
             ));

@@ -6,22 +6,23 @@ use rules::state::KeyRole;
 use status::BakerKey;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
-use crate::commands::args::key_hash;
+use crate::Result;
 use crate::local::octez::Program;
-use crate::local::output::note;
-use crate::local::prompt::{self, remark};
 use crate::local::wallets::Wallet;
+use crate::operations::parse::key_hash;
+use crate::ui::output::note;
+use crate::ui::prompt::{self, remark};
 
 /// A baker, and the keys that the chain names for it.
-pub(super) struct Baker {
-    pub(super) address: PublicKeyHash,
-    pub(super) keys: Vec<BakerKey>,
+pub(crate) struct Baker {
+    pub(crate) address: PublicKeyHash,
+    pub(crate) keys: Vec<BakerKey>,
     /// The keys that must sign its requests, once they are known.
-    pub(super) authorized: Vec<PublicKey>,
+    pub(crate) authorized: Vec<PublicKey>,
 }
 
 /// Returns the octez-node of the option, or one that octez uses on this machine.
-pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>, ExitError> {
+pub(crate) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>> {
     if let Some(given) = given {
         let found = OctezNode::find(given).await;
         return found
@@ -46,7 +47,7 @@ pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>,
 }
 
 /// Shows the chain of an octez-node, and asks for one if none is known.
-pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitError> {
+pub(crate) async fn chain(known: Option<OctezNode>) -> Result<OctezNode> {
     let show = async |node: OctezNode| {
         remark(&match node.head().await? {
             (ChainId::MAINNET, level) => format!("Mainnet, level {level}"),
@@ -69,7 +70,7 @@ pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitErr
 }
 
 /// Asks for an octez-node on the same chain as one that is unavailable.
-pub(super) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode, ExitError> {
+pub(crate) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode> {
     let check = async |text: &str| {
         let replacement = OctezNode::find(text).await?;
         let (chain, _head) = replacement.head().await?;
@@ -92,11 +93,11 @@ pub(super) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode
 
 impl Baker {
     /// Shows the keys of a baker, and asks for one if none is known.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         chain: &OctezNode,
         known: Option<PublicKeyHash>,
         default: Option<PublicKeyHash>,
-    ) -> Result<Self, ExitError> {
+    ) -> Result<Self> {
         let check = async |text: &str| {
             let unknown =
                 || ExitError::failed("There is no baker with this address. Copy it again.");
@@ -133,7 +134,7 @@ impl Baker {
         .await
     }
 
-    pub(super) fn hashes(&self) -> Vec<PublicKeyHash> {
+    pub(crate) fn hashes(&self) -> Vec<PublicKeyHash> {
         self.keys.iter().map(|key| key.hash).collect()
     }
 }

@@ -1,7 +1,6 @@
 //! Finds the signer of a device on this machine, and connects the node to it. A machine without one only votes.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,23 +13,26 @@ use node::keys::device::listeners::Listener;
 use node::keys::secret_files;
 use tezos::PublicKeyHash;
 use tokio::time::timeout;
-use toml::Value;
+use toml_edit::{Array, Table};
 
-use super::{changes, keys, settings};
-use crate::commands::check::devices::check_new;
+use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::network::address_towards;
 use crate::local::octez::Program;
 use crate::local::process::Process;
-use crate::local::prompt::{self, remark};
-use crate::local::{runtime, user};
+use crate::local::{node_toml, runtime, user};
+use crate::operations::check::devices::check_new;
+use crate::operations::key::enrolled;
+use crate::operations::settings;
+use crate::ui::Prompt;
+use crate::ui::prompt::{self, remark};
 
 /// How long a signer may take for a public key. In the wrong protocol, it may never answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The value of `--signer`.
 #[derive(Clone, Debug)]
-pub(super) enum Choice {
+pub(crate) enum Choice {
     At(SignerAddress),
     VotesOnly,
 }
@@ -49,26 +51,26 @@ impl FromStr for Choice {
 
 impl Choice {
     /// Applies it to a node whose cluster has these keys in devices.
-    pub(super) async fn apply(
+    pub(crate) async fn apply(
         &self,
         machine: &Machine,
         keys: &[PublicKeyHash],
-        yes: bool,
-    ) -> Result<(), ExitError> {
+        prompt: Prompt,
+    ) -> Result<()> {
         match self {
-            Self::At(address) => connect(machine, address, keys, yes).await,
-            Self::VotesOnly => vote_only(machine, yes).await,
+            Self::At(address) => connect(machine, address, keys, prompt).await,
+            Self::VotesOnly => vote_only(machine, prompt).await,
         }
     }
 
     /// Applies it to a node with enrolled keys.
-    pub(super) async fn apply_later(&self, machine: &Machine, yes: bool) -> Result<(), ExitError> {
-        let (status, (mut keys, _)) = (machine.status().await?, keys::enabled(machine).await?);
+    pub(crate) async fn apply_later(&self, machine: &Machine, prompt: Prompt) -> Result<()> {
+        let (status, (mut keys, _)) = (machine.status().await?, enrolled::enabled(machine).await?);
         // The nodes with devices may be lost.
         if keys.iter().any(|key| status.is_in_device(key)) {
             keys.retain(|key| status.is_in_device(key));
         }
-        self.apply(machine, &keys, yes).await
+        self.apply(machine, &keys, prompt).await
     }
 }
 
@@ -102,7 +104,7 @@ fn having(
     machine: &Machine,
     signers: &BTreeSet<SignerAddress>,
     key: PublicKeyHash,
-) -> Result<Vec<SignerAddress>, ExitError> {
+) -> Result<Vec<SignerAddress>> {
     user::on_own_thread(|| {
         user::become_owner(&machine.config()?)?;
         let has = async |signer: &SignerAddress| {
@@ -121,25 +123,18 @@ fn having(
 }
 
 /// Returns a signer of this machine that knows a key, if possible one that is not at a usual port.
-pub(super) fn find(
-    machine: &Machine,
-    key: PublicKeyHash,
-) -> Result<Option<SignerAddress>, ExitError> {
+pub(crate) fn find(machine: &Machine, key: PublicKeyHash) -> Result<Option<SignerAddress>> {
     Ok(having(machine, &candidates(machine), key)?
         .into_iter()
         .min_by_key(|it| it.check_port().is_err()))
 }
 
 /// Asks whether the first key is in a device, and connects to its signer. Returns whether it has.
-pub(super) async fn ask(
-    machine: &Machine,
-    question: &str,
-    keys: &[PublicKeyHash],
-) -> Result<bool, ExitError> {
+pub(crate) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash]) -> Result<bool> {
     let Some(key) = keys.first() else {
         return Ok(false);
     };
-    if !prompt::agrees(question, false).await? {
+    if !Prompt::in_person().agrees(question)? {
         return Ok(false);
     }
     // Only after the yes, because such a device shows a dialog for a key that it lacks.
@@ -168,7 +163,9 @@ pub(super) async fn ask(
             .to_string(),
     );
     let check = async |text: &str| match text.parse().map_err(ExitError::failed)? {
-        Choice::At(address) => connect(machine, &address, keys, false).await.map(|()| true),
+        Choice::At(address) => connect(machine, &address, keys, Prompt::in_person())
+            .await
+            .map(|()| true),
         Choice::VotesOnly => Ok(false),
     };
     prompt::ask(
@@ -181,12 +178,12 @@ pub(super) async fn ask(
 }
 
 /// Adds a signer to `node.toml`, if it passes its checks. It gets those of the keys that it knows, and must know one.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     machine: &Machine,
     address: &SignerAddress,
     keys: &[PublicKeyHash],
-    yes: bool,
-) -> Result<(), ExitError> {
+    prompt: Prompt,
+) -> Result<()> {
     check_new(machine, address)?;
     let (config, mut new) = (machine.config()?, Vec::new());
     for key in keys {
@@ -218,35 +215,29 @@ pub(super) async fn connect(
             "It does not answer with {key}, so this node will not ask it for that key."
         ))
     });
-    changes::check_spare(&machine.status().await?, yes).await?;
-    let (address, known) = (
-        Value::from(address.to_string()),
-        Value::from(Vec::from_iter(known.iter().map(ToString::to_string))),
-    );
-    settings::try_keystore(
-        machine,
-        &format!("\n[[keystore]]\nbackend = \"signer\"\naddress = {address}\nkeys = {known}\n"),
-    )
-    .await?;
+    settings::check_spare(&machine.status().await?, prompt)?;
+
+    let mut keystore = Table::from_iter([("backend", "signer"), ("address", &address.to_string())]);
+    let keys = Array::from_iter(known.iter().map(ToString::to_string));
+    keystore.insert("keys", keys.into());
+    settings::try_keystore(machine, keystore).await?;
     remark("It passes its check. Let nothing else ask it: devices.md has a firewall rule.");
     Ok(())
 }
 
 /// Removes the empty keystore that `setup` or `join` has written.
-async fn vote_only(machine: &Machine, yes: bool) -> Result<(), ExitError> {
+async fn vote_only(machine: &Machine, prompt: Prompt) -> Result<()> {
     let config = machine.config()?;
     if !config.keystores.is_empty() {
-        let (table, file) = (settings::key_files(machine), &machine.file);
-        let is_ours = config.keystores.len() == 1
-            && fs::read_to_string(file).is_ok_and(|text| text.contains(&table));
+        let is_ours = settings::has_only_default_keystore(machine)?;
         if !is_ours || secret_files(&config.keystores).next().is_some() {
             return Err(ExitError::failed(format!(
                 "this node may have keys. If it should only vote, remove each [[keystore]]\nfrom {}, and restart it.",
-                file.display()
+                machine.file.display()
             )));
         }
-        changes::check_spare(&machine.status().await?, yes).await?;
-        settings::edit(machine, |text| text.replace(&table, ""))?;
+        settings::check_spare(&machine.status().await?, prompt)?;
+        settings::edit(machine, node_toml::remove_keystores)?;
         machine.restart().await?;
     }
     remark("This machine only votes.");

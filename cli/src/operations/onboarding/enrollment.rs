@@ -5,7 +5,6 @@ use std::slice;
 use std::time::Duration;
 
 use node::admin::KeyReports;
-use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
@@ -14,89 +13,86 @@ use tezos::{OperationName, PublicKey};
 use tokio::time::sleep;
 
 use super::baker::Baker;
-use super::keys::{self, Add};
 use super::requests;
+use super::secrets::Secrets;
 use crate::activation::{EntryPoint, Preflight};
-use crate::commands::args::KeyRef;
-use crate::commands::key::silence::first_level;
-use crate::keys_file;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
-use crate::local::output::note;
 use crate::local::stopping::stop_instruction;
-use crate::local::{prompt, terminal};
+use crate::operations::key::silence::first_level;
+use crate::operations::next_steps;
+use crate::operations::parse::KeyRef;
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt, terminal};
+use crate::{Result, keys_file};
 
 const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keys that are stored on this node but not enrolled yet. The old signer can keep baking in the meantime.
-pub(super) struct PendingEnrollment<'a> {
+pub(crate) struct PendingEnrollment<'a> {
     machine: &'a Machine,
     octez_node: OctezNode,
     baker: Baker,
     /// The policies that the new keys inherit from.
     predecessors: Vec<Policy>,
     preflight: Preflight,
-    yes: bool,
+    prompt: Prompt,
 }
 
 impl<'a> PendingEnrollment<'a> {
     /// Stores those of the baker's keys that aren't enrolled yet. Returns `None` if there are none.
-    pub(super) async fn prepare(
+    pub(crate) async fn prepare(
         machine: &'a Machine,
-        options: &Add,
+        secrets: &Secrets,
+        authorized: &[Option<PublicKey>],
+        prompt: Prompt,
         octez_node: OctezNode,
         mut baker: Baker,
-    ) -> Result<Option<Self>, ExitError> {
-        let yes = options.yes;
+    ) -> Result<Option<Self>> {
         let reports = machine.node()?.keys().await?;
         let predecessors = predecessors(&baker, &reports);
         baker
             .keys
             .retain(|key| reports.enrolled(key.hash).is_none());
 
-        let mut preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?
+        let mut preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
             .with_octez_nodes(slice::from_ref(&octez_node));
         preflight.check_other_clusters(&baker.hashes()).await?;
 
-        options.secrets.store(machine, &mut baker, &[], yes).await?;
+        secrets.store(machine, &mut baker, &[], prompt).await?;
         if baker.keys.is_empty() {
             return Ok(None);
         }
 
         // Ask now, because any later question would add to the baker's downtime.
-        baker.authorized = requests::authorized(
-            machine,
-            &baker,
-            &predecessors,
-            (&options.authorized_key, yes),
-        )
-        .await?;
+        baker.authorized =
+            requests::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
         Ok(Some(Self {
             machine,
             octez_node,
             baker,
             predecessors,
             preflight,
-            yes,
+            prompt,
         }))
     }
 
     /// Prepares keys that the chain doesn't list for the baker yet. The caller must store them before it enrolls them.
-    pub(super) async fn of_new_keys(
+    pub(crate) async fn of_new_keys(
         machine: &'a Machine,
         octez_node: OctezNode,
         mut baker: Baker,
         keys: Vec<BakerKey>,
         authorized: &[Option<PublicKey>],
-        yes: bool,
-    ) -> Result<Self, ExitError> {
+        prompt: Prompt,
+    ) -> Result<Self> {
         let predecessors = predecessors(&baker, &machine.node()?.keys().await?);
         baker.keys = keys;
         baker.authorized =
-            requests::authorized(machine, &baker, &predecessors, (authorized, yes)).await?;
+            requests::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
 
-        let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?
+        let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
             .with_octez_nodes(slice::from_ref(&octez_node));
         Ok(Self {
             machine,
@@ -104,22 +100,22 @@ impl<'a> PendingEnrollment<'a> {
             baker,
             predecessors,
             preflight,
-            yes,
+            prompt,
         })
     }
 
-    pub(super) fn keys(&self) -> &[BakerKey] {
+    pub(crate) fn keys(&self) -> &[BakerKey] {
         &self.baker.keys
     }
 
     /// Returns whether both the chain and the operator say that the old signer has stopped.
-    pub(super) async fn ask_if_old_signer_is_off(&mut self) -> Result<bool, ExitError> {
+    pub(crate) async fn ask_if_old_signer_is_off(&mut self) -> Result<bool> {
         let Some(signature) = self
             .preflight
             .signature_to_wait_for(&self.baker.hashes())
             .await?
         else {
-            return prompt::agrees(self.question(), self.yes).await;
+            return self.prompt.agrees(self.question());
         };
 
         prompt::remark(&format!(
@@ -130,10 +126,7 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     /// Tells the operator to stop the old signer, and waits until its signatures stop appearing on the chain.
-    pub(super) async fn wait_for_old_signer(
-        &mut self,
-        introduction: &str,
-    ) -> Result<(), ExitError> {
+    pub(crate) async fn wait_for_old_signer(&mut self, introduction: &str) -> Result<()> {
         note(&format!(
             "\n{introduction}Now stop your baker, then the old signer for good.{}\n\
              Waiting until the chain shows no signature for a minute...",
@@ -149,16 +142,16 @@ impl<'a> PendingEnrollment<'a> {
         }
 
         // Whatever was typed during the wait is not an answer to the next question.
-        if prompt::is_attended(self.yes) {
+        if self.prompt.is_attended() {
             terminal::discard_input();
         }
         let declined =
             "the key is not enrolled. When the old signer is off, run the same command again.";
-        prompt::require(self.question(), self.yes, declined).await
+        self.prompt.require(self.question(), declined)
     }
 
     /// Enrolls all keys with the same first level.
-    pub(super) async fn enroll(mut self) -> Result<(), ExitError> {
+    pub(crate) async fn enroll(mut self) -> Result<()> {
         let hashes = self.baker.hashes();
         let clearance = self.preflight.clear(&hashes).await?;
         let chains = Chains::Listed([first_level(&self.octez_node).await?].into());
@@ -184,7 +177,7 @@ impl<'a> PendingEnrollment<'a> {
             clearance.propose(&node, command).await?;
         }
 
-        keys::show_first_level(self.machine, &self.octez_node, &hashes).await
+        next_steps::show_first_level(self.machine, &self.octez_node, &hashes).await
     }
 
     fn policy(&self, key: &BakerKey, reports: &KeyReports) -> Edit {
@@ -235,7 +228,7 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     /// Lists the commands that stop the local programs that use these keys, bakers first.
-    async fn stop_instructions(&self) -> Result<String, ExitError> {
+    async fn stop_instructions(&self) -> Result<String> {
         let keys = self.baker.hashes();
         let programs = Program::all();
         let node = LocalNode::running(&self.machine.config()?, &self.machine.node()?.keys().await?);

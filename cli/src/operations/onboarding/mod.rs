@@ -1,25 +1,12 @@
-//! The commands that ask questions: `setup`, `recover`, `invite`, `join`, `erase`, `key add`, `key rotate` and `key send`.
+//! The dialogs that bring a baker's keys into the cluster, for `setup`, `key add` and `key rotate`.
 //!
-//! They are safe to interrupt and run again, because each run inspects the machine and continues with what is missing.
+//! They are safe to interrupt, because each run inspects the machine and continues with what is missing.
 
-mod alerts;
-mod baker;
-mod changes;
-mod device;
-mod enrollment;
-pub(super) mod erase;
-pub(super) mod invite;
-pub(super) mod join;
-pub(super) mod keys;
-mod next_steps;
-mod old_node;
-mod place;
-mod quorum;
-mod recover;
-pub(super) mod recover_command;
-mod recovery_files;
-mod requests;
-pub(super) mod rotate;
-mod secrets;
-mod settings;
-pub(super) mod setup;
+pub(crate) mod add;
+pub(crate) mod baker;
+pub(crate) mod device;
+pub(crate) mod enrollment;
+pub(crate) mod requests;
+pub(crate) mod rotate;
+pub(crate) mod secrets;
+pub(crate) mod send;

@@ -2,15 +2,16 @@
 
 use node::exit::ExitError;
 use rules::state::Policy;
+use status::words::and;
 use tezos::PublicKey;
 
 use super::baker::Baker;
-use crate::commands::args::{authorized_keys, item};
+use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::output::note;
-use crate::local::prompt;
 use crate::local::wallets::Wallet;
-use status::words::and;
+use crate::operations::parse::{authorized_keys, item};
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
 
 const EVERYBODY: &str = "Everybody who reaches a node may ask for signatures.";
 
@@ -21,13 +22,14 @@ fn of_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
 /// Returns the keys that must sign requests. A new key is as closed as it was, or as the other keys here are: octez
 /// gets one list for the whole cluster. For the first key of a cluster, this asks a person. Scripts for earlier
 /// versions name none, so they only get a warning.
-pub(super) async fn authorized(
+pub(crate) async fn authorized(
     machine: &Machine,
     baker: &Baker,
     predecessors: &[Policy],
-    (given, yes): (&[Option<PublicKey>], bool),
-) -> Result<Vec<PublicKey>, ExitError> {
-    let may_ask = prompt::is_attended(yes);
+    given: &[Option<PublicKey>],
+    prompt: Prompt,
+) -> Result<Vec<PublicKey>> {
+    let may_ask = prompt.is_attended();
     let reports = machine.node()?.keys().await?;
     let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
     if let Some(shared) = baker
@@ -83,7 +85,7 @@ pub(super) async fn authorized(
 }
 
 /// The secret key is made on the baker's machine, so that no node ever has it.
-async fn ask(baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
+async fn ask(baker: &Baker) -> Result<Option<PublicKey>> {
     note(
         "\nYour baker signs its requests, so that nobody else gets signatures.\n\
          On its machine, install Quorate, and create a key for that:\n\n    quorate connect --request-key\n",
@@ -103,7 +105,7 @@ async fn ask(baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
     .await
 }
 
-fn check(key: &PublicKey, baker: &Baker) -> Result<(), ExitError> {
+fn check(key: &PublicKey, baker: &Baker) -> Result<()> {
     match baker.address == key.hash() || baker.hashes().contains(&key.hash()) {
         true => Err(ExitError::failed(format!(
             "{} is a key of your baker. Create another one to sign its requests.",

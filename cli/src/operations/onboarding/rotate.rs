@@ -1,4 +1,4 @@
-//! `quorate key rotate`: enrolls a baker's next consensus and companion keys, before they are registered on the chain.
+//! Enrolls a baker's next consensus and companion keys, before they are registered on the chain.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,13 +16,14 @@ use tezos::{Curve, OperationName, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
-use super::next_steps::show_baker;
-use super::{keys, secrets};
-use crate::commands::args::{item, key_hash};
-use crate::commands::key::secret_input::SecretInput;
+use super::{add, secrets, send};
+use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::output::{self, note};
-use crate::local::{prompt, user};
+use crate::local::user;
+use crate::operations::key::secret_input::SecretInput;
+use crate::operations::next_steps::show_baker;
+use crate::ui::output::{self, note};
+use crate::ui::{Prompt, prompt};
 
 /// The new keys, in the order in which they are registered.
 const ROLES: [(&str, KeyRole); 2] = [
@@ -30,29 +31,15 @@ const ROLES: [(&str, KeyRole); 2] = [
     ("consensus", KeyRole::Consensus),
 ];
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Rotate {
-    /// Octez wallet, or its `secret_keys` file, with new keys named `consensus`, `companion` or both
-    #[arg(value_name = "DIR", value_parser = crate::path_argument::parser())]
-    wallet: PathBuf,
-    /// Generate both keys, and save an encrypted copy in DIR, which must not contain keys yet
-    #[arg(long)]
-    generate: bool,
-    /// Address of your baker. Default: the one in node.toml
-    #[arg(long, value_name = "tz...", value_parser = key_hash)]
-    baker: Option<PublicKeyHash>,
-    /// RPC address of your octez-node. Default: the one in node.toml
-    #[arg(long, value_name = "ADDRESS")]
-    octez_node: Option<String>,
-    /// File with the passwords of the new keys, one per line. Default: a prompt
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
-    password_file: Option<PathBuf>,
-    /// Public key with which a baker authenticates, or `none`. May be repeated. Default: those of the current key
-    #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
-    authorized_key: Vec<Option<PublicKey>>,
-    /// Confirm that no other signer has the new keys, and send them to the other nodes without asking
-    #[arg(long)]
-    yes: bool,
+/// Where the new keys are, and whose keys they replace.
+pub(crate) struct Rotate {
+    pub(crate) wallet: PathBuf,
+    pub(crate) generate: bool,
+    pub(crate) baker: Option<PublicKeyHash>,
+    pub(crate) octez_node: Option<String>,
+    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) authorized_key: Vec<Option<PublicKey>>,
+    pub(crate) prompt: Prompt,
 }
 
 struct NewKey {
@@ -74,9 +61,9 @@ impl NewKey {
 }
 
 impl Rotate {
-    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        keys::require_cluster(machine).await?;
-        let chain = keys::octez_node(machine, self.octez_node.as_deref()).await?;
+    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+        add::require_cluster(machine).await?;
+        let chain = add::octez_node(machine, self.octez_node.as_deref()).await?;
         let baker = Baker::ask(&chain, self.baker.or(machine.config()?.baker), None).await?;
         let manager = baker.address;
 
@@ -105,7 +92,7 @@ impl Rotate {
                 baker,
                 keys,
                 &self.authorized_key,
-                self.yes,
+                self.prompt,
             )
             .await?;
 
@@ -115,7 +102,7 @@ impl Rotate {
             let question = format!(
                 "\nThis enrolls {names}.\nCan you confirm that no other signer or baker has a copy?"
             );
-            prompt::require(&question, self.yes, "nothing was changed.").await?;
+            self.prompt.require(&question, "nothing was changed.")?;
 
             if self.generate {
                 self.save_keys(&new)?;
@@ -128,7 +115,7 @@ impl Rotate {
         }
 
         // The operator must not register a key that has no failover, so the next steps come only after this.
-        keys::send_and_report(machine, self.yes)
+        send::send_and_report(machine, self.prompt)
             .await
             .map_err(|error| {
                 ExitError::new(
@@ -140,7 +127,7 @@ impl Rotate {
     }
 
     /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
-    fn save_keys(&self, keys: &[NewKey]) -> Result<(), ExitError> {
+    fn save_keys(&self, keys: &[NewKey]) -> Result<()> {
         let path = self.wallet.join("secret_keys");
         user::check_links(&path)?;
         if disk::exists(&path).map_err(ExitError::io)? {
@@ -168,18 +155,18 @@ impl Rotate {
         Ok(())
     }
 
-    fn new_password(&self) -> Result<Password, ExitError> {
+    fn new_password(&self) -> Result<Password> {
         if let Some(path) = &self.password_file {
             let first = read_passwords(path, &user::open(path)?)?.into_iter().next();
             return first
                 .ok_or_else(|| ExitError::new(Exit::Password, "the password file is empty"));
         }
-        if prompt::is_script() {
+        if !prompt::has_terminal() {
             return Err(prompt::missing("--password-file FILE"));
         }
 
-        let password = output::password("Choose a password for the new keys: ")?;
-        if output::password("Repeat it: ")?.as_bytes() != password.as_bytes() {
+        let password = prompt::password("Choose a password for the new keys: ")?;
+        if prompt::password("Repeat it: ")?.as_bytes() != password.as_bytes() {
             return Err(ExitError::new(
                 Exit::Password,
                 "the passwords differ; nothing was changed",
@@ -188,7 +175,7 @@ impl Rotate {
         Password::first_line(password.as_bytes(), "the password")
     }
 
-    fn read_keys(&self) -> Result<Vec<NewKey>, ExitError> {
+    fn read_keys(&self) -> Result<Vec<NewKey>> {
         let path = if self.wallet.is_dir() {
             self.wallet.join("secret_keys")
         } else {
@@ -213,7 +200,7 @@ impl Rotate {
     }
 }
 
-fn generate_keys() -> Result<Vec<NewKey>, ExitError> {
+fn generate_keys() -> Result<Vec<NewKey>> {
     let generate = |(name, role)| {
         let secret = SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?;
         Ok(NewKey::new(name, role, secret))
@@ -271,7 +258,7 @@ async fn show_next_steps(
     manager: PublicKeyHash,
     new: &[NewKey],
     reports: &KeyReports,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let options = Vec::from_iter(new.iter().map(|new| format!(" --key {}", new.key.hash))).concat();
     show_baker(machine, "Now", &options)?;
     note("\nIf you run two bakers, do that on both hosts.");

@@ -1,7 +1,7 @@
 //! Gets the secret keys of a baker into this node: from files, from the terminal, or by a connection to an HSM or a
 //! device.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use node::exit::ExitError;
 use node::input::{self, WRITTEN_BYTES_MAX};
@@ -9,45 +9,40 @@ use node::keys::delivery::tokens;
 use raft_store::disk;
 use status::BakerKey;
 use tezos::{PublicKeyHash, SecretKey};
-use toml::Value;
+use toml_edit::Table;
 use zeroize::Zeroizing;
 
 use super::baker::Baker;
 use super::device::{self, Choice};
-use super::settings;
-use crate::commands::key::secret_input::SecretInput;
-use crate::commands::key::secret_text::continues;
-use crate::local::machine::{Machine, run_with};
-use crate::local::output;
-use crate::local::prompt::{self, remark};
+use crate::Result;
+use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
+use crate::local::worker::Task;
+use crate::operations::key::secret_input::SecretInput;
+use crate::operations::key::secret_text::continues;
+use crate::operations::settings;
+use crate::ui::prompt::{self, remark};
+use crate::ui::{Prompt, output};
 
 const IN_DEVICE: &str = "Is the key in a device, such as TezSign or a Ledger, or behind Signatory?";
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Secrets {
-    /// File with a secret key, such as octez's `secret_keys`. May be repeated
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
-    pub(super) secret_key_file: Vec<PathBuf>,
-    /// File with the password of an `encrypted:` key, or with several in lines
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
-    password_file: Option<PathBuf>,
-    /// If the key is in a device: the address of its signer on this machine, such as `http://127.0.0.1:20190`. With `none`,
-    /// `setup` lets a node of a cluster only vote
-    #[arg(long, value_name = "ADDRESS")]
-    pub(super) signer: Option<Choice>,
+/// Where to look for secret keys before asking for them.
+pub(crate) struct Secrets {
+    pub(crate) secret_key_file: Vec<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) signer: Option<Choice>,
 }
 
 impl Secrets {
     /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`. So
     /// may the other keys of a `backup`.
-    pub(super) async fn store(
+    pub(crate) async fn store(
         &self,
         machine: &Machine,
         baker: &mut Baker,
         backup: &[PublicKeyHash],
-        yes: bool,
-    ) -> Result<(), ExitError> {
+        prompt: Prompt,
+    ) -> Result<()> {
         let texts = self.secret_key_file.iter().map(|path| {
             let path = if path.is_dir() {
                 &path.join("secret_keys")
@@ -83,7 +78,7 @@ impl Secrets {
         }));
         let all = Vec::from_iter(own.iter().chain(&others).map(|(hash, _)| *hash));
         match &self.signer {
-            Some(Choice::At(address)) => device::connect(machine, address, &all, yes).await?,
+            Some(Choice::At(address)) => device::connect(machine, address, &all, prompt).await?,
             Some(Choice::VotesOnly) if !all.is_empty() => {
                 return Err(ExitError::failed(
                     "a node that only votes cannot add a key. Run this on a machine with a device.",
@@ -103,7 +98,7 @@ impl Secrets {
             match found {
                 Some(Ok(secret)) => import(machine, &secret)?,
                 _ if let Some((question, without)) = &optional
-                    && (prompt::is_script() || !prompt::agrees(question, false).await?) =>
+                    && (!prompt::has_terminal() || !Prompt::in_person().agrees(question)?) =>
                 {
                     remark(without);
                     baker.keys.retain(|other| other.hash != hash);
@@ -114,12 +109,12 @@ impl Secrets {
                         format!("--secret-key-file: {error}"),
                     ));
                 }
-                None if prompt::is_script() && self.signer.is_some() => {
+                None if !prompt::has_terminal() && self.signer.is_some() => {
                     return Err(ExitError::failed(format!(
                         "that signer does not have {hash}. Unlock it there, and try again."
                     )));
                 }
-                None if prompt::is_script() => {
+                None if !prompt::has_terminal() => {
                     return Err(prompt::missing("--secret-key-file FILE"));
                 }
                 _ if is_only => self.ask(machine, hash, rest, "Its secret key").await?,
@@ -132,12 +127,7 @@ impl Secrets {
         Ok(())
     }
 
-    fn find(
-        &self,
-        text: &str,
-        name: Option<&str>,
-        key: PublicKeyHash,
-    ) -> Result<SecretKey, ExitError> {
+    fn find(&self, text: &str, name: Option<&str>, key: PublicKeyHash) -> Result<SecretKey> {
         SecretInput::find(text, name, key, self.password_file.as_deref(), "")
     }
 
@@ -148,14 +138,11 @@ impl Secrets {
         key: PublicKeyHash,
         left: &[PublicKeyHash],
         what: &str,
-    ) -> Result<(), ExitError> {
+    ) -> Result<()> {
         for wallet in Wallet::here() {
             if let (Some(name), Some(text)) = (wallet.secret_of(key), wallet.text("secret_keys"))
-                && prompt::agrees(
-                    &format!("{what} is in {}. Use it?", wallet.0.display()),
-                    false,
-                )
-                .await?
+                && Prompt::in_person()
+                    .agrees(&format!("{what} is in {}. Use it?", wallet.0.display()))?
             {
                 match self.find(&text, Some(&name), key) {
                     Ok(secret) => return import(machine, &secret),
@@ -173,7 +160,7 @@ impl Secrets {
         }
         output::note("Is the key in a device or an HSM? Then only press Enter.");
         loop {
-            let text = output::pasted(&format!("{what} (paste it; nothing is shown): "), |text| {
+            let text = prompt::pasted(&format!("{what} (paste it; nothing is shown): "), |text| {
                 !text.trim().is_empty() && continues(text)
             })?;
             if text.trim().is_empty() {
@@ -201,7 +188,7 @@ impl Secrets {
     }
 }
 
-async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool, ExitError> {
+async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
     let loaded = machine.node()?.reload(false).await?;
     let is_loaded = loaded.keys.iter().any(|loaded| loaded.hash() == key);
     // Nobody should paste the secret key because its device is unplugged.
@@ -216,22 +203,22 @@ async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool, ExitEr
     }
 }
 
-fn import(machine: &Machine, secret: &SecretKey) -> Result<(), ExitError> {
+fn import(machine: &Machine, secret: &SecretKey) -> Result<()> {
     remark("This is the right one.");
     store_key(machine, secret)
 }
 
-pub(super) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<(), ExitError> {
+pub(crate) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<()> {
     // A secret key has no plain text here. The empty password is always tried.
     let text = Zeroizing::new(secret.encrypt(b"").map_err(ExitError::io)?.to_string());
-    run_with(&mut machine.quorate("key import"), text.as_bytes()).map(drop)
+    Task::ImportKey.run_with_input(&machine.file, text.as_bytes())
 }
 
 /// Asks for the HSM of this machine, and adds it to `node.toml` if the node can log in. Returns whether it has one now.
-pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
+pub(crate) async fn connect_hsm(machine: &Machine) -> Result<bool> {
     let config = machine.config()?;
     while tokens(&machine.config()?).next().is_none() {
-        let module = output::ask("PKCS#11 library of your HSM (or Enter for none): ")?;
+        let module = prompt::read_line("PKCS#11 library of your HSM (or Enter for none): ")?;
         if module.is_empty() {
             return Ok(false);
         }
@@ -248,20 +235,19 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
             remark("There is no such file. Type its whole path.");
             continue;
         };
-        let token = output::ask("Label of its token: ")?;
-        let pin = output::password("Its PIN (nothing is shown; Enter for none): ")?;
-        let quoted = |path: &Path| Value::String(path.display().to_string());
-        let mut table = format!(
-            "\n[[keystore]]\nbackend = \"pkcs11\"\nmodule = {}\ntoken = {}\n",
-            quoted(&module),
-            Value::String(token)
-        );
+        let token = prompt::read_line("Label of its token: ")?;
+        let pin = prompt::password("Its PIN (nothing is shown; Enter for none): ")?;
+        let mut keystore = Table::from_iter([
+            ("backend", "pkcs11"),
+            ("module", &module.to_string_lossy()),
+            ("token", &token),
+        ]);
         let pin_file = disk::free_path(&machine.beside("pin-"));
         if !pin.as_bytes().is_empty() {
             settings::write_secret(&pin_file, pin.as_bytes(), &config.data_dir)?;
-            table = format!("{table}pin_file = {}\n", quoted(&pin_file));
+            keystore.insert("pin_file", pin_file.display().to_string().into());
         }
-        if let Err(error) = settings::try_keystore(machine, &table).await {
+        if let Err(error) = settings::try_keystore(machine, keystore).await {
             disk::remove(&pin_file).map_err(ExitError::io)?;
             remark(&format!(
                 "{error}\nAn HSM locks after a few wrong PINs. For that, and if its library needs a device, a directory or a variable, see hsm.md."

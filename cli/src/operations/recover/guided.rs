@@ -11,21 +11,25 @@ use status::Status;
 use status::words::and;
 use tezos::PublicKeyHash;
 
-use super::baker::{self, Baker};
-use super::keys::{self, Add};
-use super::{changes, next_steps, recovery_files, settings};
+use super::restore::{describe_age, restore};
+use crate::Result;
 use crate::activation::{Clearance, EntryPoint, Preflight};
-use crate::commands::cluster::recover::{describe_age, read, read_each, restore};
-use crate::local::machine::{Machine, run};
-use crate::local::output::note;
-use crate::local::prompt;
+use crate::local::machine::Machine;
+use crate::operations::backups::{read, read_each};
+use crate::operations::cluster::forget::forget;
+use crate::operations::key::enrolled;
+use crate::operations::onboarding::add::Add;
+use crate::operations::onboarding::baker::{self, Baker};
+use crate::operations::{next_steps, recovery_files, settings};
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
 
 const UNCHANGED: &str = "the recovery was not started.";
 
 /// What the operator has asked for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Goal {
+pub(crate) enum Goal {
     /// Whatever this machine needs next.
     Setup,
     /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
@@ -33,12 +37,12 @@ pub(super) enum Goal {
 }
 
 /// Recovers from the disk of the last surviving node, once the operator has confirmed that the others are lost.
-pub(super) async fn from_survivor(
+pub(crate) async fn from_survivor(
     machine: &Machine,
     options: &Add,
     status: &Status,
     backups: &[PathBuf],
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let unreachable = status.nodes.iter().filter(|node| !node.answers());
     note(&format!(
         "{} do not answer, so this machine signs nothing.\n\
@@ -46,7 +50,7 @@ pub(super) async fn from_survivor(
          If they can come back, start them. Nothing is lost, and this machine continues.",
         and(unreachable.map(|node| node.describe()))
     ));
-    if !prompt::is_attended(options.yes) {
+    if !options.prompt.is_attended() {
         return Err(ExitError::failed(
             "only a person can say that they are lost. If they are, run `quorate recover` in a terminal, without --yes.",
         ));
@@ -66,16 +70,14 @@ pub(super) async fn from_survivor(
     let keys = old.enabled();
 
     // Everything that can refuse the recovery runs before this node leaves its cluster, which can't be undone.
-    let mut preflight = prepare(machine, &old, &octez_node, options.yes).await?;
+    let mut preflight = prepare(machine, &old, &octez_node, options.prompt).await?;
     check_peers_unreachable(machine).await?;
     let confirm = async || {
-        prompt::require(
+        Prompt::in_person().require(
             "\nAre the others lost for good? This machine can then sign alone.",
-            false,
             UNCHANGED,
-        )
-        .await?;
-        confirm_old_nodes_off("them", false).await?;
+        )?;
+        confirm_old_nodes_off("them", Prompt::in_person())?;
         check_peers_unreachable(machine).await
     };
     preflight.clear_with_prompt(&keys, confirm).await?;
@@ -91,24 +93,24 @@ pub(super) async fn from_survivor(
     let old = read(&recovery_files::pending(machine))?;
     old.check_quorum_lost()?;
     let clearance = preflight.recovering(&old).clear(&old.enabled()).await?;
-    finish(machine, &old, &octez_node, &clearance, options.yes).await
+    finish(machine, &old, &octez_node, &clearance, options.prompt).await
 }
 
 /// Recovers from backups, or resumes an interrupted recovery. Asks for the secret keys that this node lacks.
-pub(super) async fn from_backups(
+pub(crate) async fn from_backups(
     machine: &Machine,
     options: &Add,
     old: &OldCluster,
     octez_node: &OctezNode,
     mut baker: Baker,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let reports = machine.node()?.keys().await?;
     let keys = old.keys_to_activate(&reports);
     for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
-        confirm_enabling_again(key, options.yes).await?;
+        confirm_enabling_again(key, options.prompt)?;
     }
 
-    let mut preflight = prepare(machine, old, octez_node, options.yes).await?;
+    let mut preflight = prepare(machine, old, octez_node, options.prompt).await?;
 
     // If the backup predates a key rotation, a cluster that is still running has only the baker's current key.
     baker
@@ -119,7 +121,7 @@ pub(super) async fn from_backups(
         .await?;
     options
         .secrets
-        .store(machine, &mut baker, &old.enabled(), options.yes)
+        .store(machine, &mut baker, &old.enabled(), options.prompt)
         .await?;
 
     note(&format!(
@@ -127,9 +129,9 @@ pub(super) async fn from_backups(
         and(old.enabled()),
         describe_age(old)
     ));
-    let confirm = async || confirm_old_nodes_off("the old nodes", options.yes).await;
+    let confirm = async || confirm_old_nodes_off("the old nodes", options.prompt);
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
-    finish(machine, old, octez_node, &clearance, options.yes).await?;
+    finish(machine, old, octez_node, &clearance, options.prompt).await?;
 
     for key in baker.hashes().iter().filter(|key| !keys.contains(key)) {
         note(&format!(
@@ -140,7 +142,7 @@ pub(super) async fn from_backups(
 }
 
 /// Reads the backups that the operator has supplied, and checks that a guided recovery can use them.
-pub(super) fn check_backups(backups: &[PathBuf]) -> Result<(), ExitError> {
+pub(crate) fn check_backups(backups: &[PathBuf]) -> Result<()> {
     let old = read(backups)?;
     if old.keys.is_empty() {
         return Err(ExitError::failed(
@@ -151,7 +153,7 @@ pub(super) fn check_backups(backups: &[PathBuf]) -> Result<(), ExitError> {
 }
 
 /// Returns the error for a recovery that has nothing to start from.
-pub(super) fn needs_backup() -> ExitError {
+pub(crate) fn needs_backup() -> ExitError {
     ExitError::new(
         Exit::Config,
         "this machine has no watermarks to recover from. If a node has survived, run this command there.\n\
@@ -162,15 +164,12 @@ pub(super) fn needs_backup() -> ExitError {
 
 /// Returns an octez-node that responds. The configured one may have been lost in the same disaster as the nodes, in
 /// which case this asks for another.
-pub(super) async fn working_octez_node(
-    machine: &Machine,
-    options: &Add,
-) -> Result<OctezNode, ExitError> {
+pub(crate) async fn working_octez_node(machine: &Machine, options: &Add) -> Result<OctezNode> {
     let configured = options.chain(machine).await?;
     let Err(error) = configured.head().await else {
         return Ok(configured);
     };
-    if !prompt::is_attended(options.yes) {
+    if !options.prompt.is_attended() {
         return Err(ExitError::failed(format!(
             "{error}.\nTo use another octez-node, add --octez-node ADDRESS."
         )));
@@ -184,8 +183,13 @@ pub(super) async fn working_octez_node(
 
     // The chain monitor needs it too, and the nodes that join copy the setting from this one.
     if replacement != configured {
-        changes::check_spare(&machine.status().await?, false).await?;
-        settings::set(machine, "octez_node", &replacement.setting(), true).await?;
+        settings::check_spare(&machine.status().await?, Prompt::in_person())?;
+        settings::set(
+            machine,
+            "octez_node",
+            &replacement.setting(),
+            Prompt::AssumeYes,
+        )?;
         prompt::remark(&format!(
             "Saved as `octez_node` in {}. Restarting this node...",
             machine.file.display()
@@ -201,8 +205,8 @@ async fn prepare(
     machine: &Machine,
     old: &OldCluster,
     octez_node: &OctezNode,
-    yes: bool,
-) -> Result<Preflight, ExitError> {
+    prompt: Prompt,
+) -> Result<Preflight> {
     check_no_threshold_key(old)?;
     old.check_quorum_lost()?;
     if let Err(error) = old.enrollments(first_levels(octez_node).await?) {
@@ -211,7 +215,7 @@ async fn prepare(
         )));
     }
 
-    let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?;
+    let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?;
     Ok(preflight
         .with_octez_nodes(slice::from_ref(octez_node))
         .recovering(old))
@@ -223,8 +227,8 @@ async fn finish(
     old: &OldCluster,
     octez_node: &OctezNode,
     clearance: &Clearance,
-    yes: bool,
-) -> Result<(), ExitError> {
+    prompt: Prompt,
+) -> Result<()> {
     let config = machine.config()?;
     let node = machine.node()?;
     machine.found_cluster().await?;
@@ -243,23 +247,21 @@ async fn finish(
         .iter()
         .any(|old_node| old_node.address == config.peers_address);
     if is_listed && recovery_files::has_disk_export(machine) {
-        run(machine
-            .quorate("cluster forget --yes")
-            .arg(&*config.peers_address))?;
+        forget(&node, Some(&config.peers_address), Prompt::AssumeYes).await?;
     }
     recovery_files::archive(machine)?;
 
     note("");
-    keys::show_first_level(machine, octez_node, &keys::enabled(machine).await?.0).await?;
+    next_steps::show_first_level(machine, octez_node, &enrolled::enabled(machine).await?.0).await?;
 
     // In a terminal, the command now waits for two more machines, and the operator may never see it end.
-    if prompt::is_attended(yes) {
+    if prompt.is_attended() {
         next_steps::show_urgent_problems(machine).await?;
     }
     Ok(())
 }
 
-async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels, ExitError> {
+async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels> {
     Ok(FirstLevels {
         heads: [octez_node.head().await?].into(),
         given: Vec::new(),
@@ -268,7 +270,7 @@ async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels, ExitError> 
 }
 
 /// A single machine could only sign with the full key, and would then send it to the machines that join.
-fn check_no_threshold_key(old: &OldCluster) -> Result<(), ExitError> {
+fn check_no_threshold_key(old: &OldCluster) -> Result<()> {
     let Some(key) = old.shared().next() else {
         return Ok(());
     };
@@ -280,7 +282,7 @@ fn check_no_threshold_key(old: &OldCluster) -> Result<(), ExitError> {
 }
 
 /// Checks that this node is really the last one. A peer that is running may only need its connection repaired.
-async fn check_peers_unreachable(machine: &Machine) -> Result<(), ExitError> {
+async fn check_peers_unreachable(machine: &Machine) -> Result<()> {
     let status = machine.node()?.status().await?;
     for peer in status
         .nodes
@@ -298,12 +300,12 @@ async fn check_peers_unreachable(machine: &Machine) -> Result<(), ExitError> {
 }
 
 /// A key can be disabled because another signer is using it, so only a person may override that with a backup.
-async fn confirm_enabling_again(key: &PublicKeyHash, yes: bool) -> Result<(), ExitError> {
+fn confirm_enabling_again(key: &PublicKeyHash, prompt: Prompt) -> Result<()> {
     let declined = format!(
         "this cluster has disabled {key}, so {UNCHANGED}\n\
          Run `quorate check` first. To enable the key with the backup's policy, run this in a terminal without --yes."
     );
-    if !prompt::is_attended(yes) {
+    if !prompt.is_attended() {
         return Err(ExitError::failed(declined));
     }
 
@@ -311,13 +313,13 @@ async fn confirm_enabling_again(key: &PublicKeyHash, yes: bool) -> Result<(), Ex
         "This cluster has disabled {key}, possibly because another signer is using it.\n\
          Enable it again, with the policy from the backup?"
     );
-    prompt::require(&question, false, &declined).await
+    Prompt::in_person().require(&question, &declined)
 }
 
-async fn confirm_old_nodes_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
+fn confirm_old_nodes_off(nodes: &str, prompt: Prompt) -> Result<()> {
     let question = format!(
         "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\n\
          Are they off, and will you delete their disks?"
     );
-    prompt::require(&question, yes, UNCHANGED).await
+    prompt.require(&question, UNCHANGED)
 }

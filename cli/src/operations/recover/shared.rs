@@ -6,15 +6,13 @@ use node::keys::share::split_again;
 use node::keys::share_file;
 use node::keys::shared_keys::SharedKeys;
 
-use crate::local::{AdminClient, output, user};
+use crate::Result;
+use crate::local::{AdminClient, user};
 use crate::recovery::OldCluster;
+use crate::ui::output;
 
 /// Checks that no node has the whole key of a shared one, and that this node has no retired share.
-pub(super) async fn check(
-    config: &Config,
-    node: &AdminClient,
-    old: &OldCluster,
-) -> Result<(), ExitError> {
+pub(crate) async fn check(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<()> {
     for key in old.shared() {
         let (hash, shares) = (key.public_key_hash, node.shares(false).await?);
         let split = format!(
@@ -52,8 +50,8 @@ pub(super) async fn check(
                  of the whole key, add `--number {next}`"
             )));
         } else if own.split.is_some() && own.split == splits.newest {
-            output::note(&format!(
-                "WARNING: the shares of {hash} fit those on the lost disks. Soon, {split}"
+            output::danger(&format!(
+                "the shares of {hash} fit those on the lost disks. Soon, {split}"
             ));
         }
     }
@@ -61,11 +59,7 @@ pub(super) async fn check(
 }
 
 /// Gives this node what the backups know of shared keys. It tells the others.
-pub(super) async fn remember(
-    config: &Config,
-    node: &AdminClient,
-    old: &OldCluster,
-) -> Result<(), ExitError> {
+pub(crate) async fn remember(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<()> {
     let shared = || old.keys.values().filter(|key| key.shared);
     if shared().next().is_none() {
         return Ok(());

@@ -4,14 +4,15 @@ use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
 use node::ops::heartbeat_url;
 
-use crate::local::output::note;
-use crate::local::prompt;
+use crate::Result;
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
 
 /// Returns the URL of the option, or asks a person for one. Either way, it has taken a heartbeat.
-pub(super) async fn url(given: Option<&str>, yes: bool) -> Result<Option<HeartbeatUrl>, ExitError> {
+pub(super) async fn url(given: Option<&str>, prompt: Prompt) -> Result<Option<HeartbeatUrl>> {
     match given {
         Some(text) => tried(text).await,
-        None if !prompt::is_attended(yes) => Ok(None),
+        None if !prompt.is_attended() => Ok(None),
         None => {
             note(
                 "\nFor alerts on your phone, create a check at healthchecks.io, with a period of\n\
@@ -30,7 +31,7 @@ pub(super) async fn url(given: Option<&str>, yes: bool) -> Result<Option<Heartbe
 
 const LATER: &str = "later";
 
-async fn tried(text: &str) -> Result<Option<HeartbeatUrl>, ExitError> {
+async fn tried(text: &str) -> Result<Option<HeartbeatUrl>> {
     if text == LATER {
         return Ok(None);
     }

@@ -5,16 +5,18 @@ use node::octez_node::OctezNode;
 use status::Status;
 use tezos::PublicKeyHash;
 
-use super::baker::Baker;
+use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::prompt;
+use crate::operations::onboarding::baker::Baker;
+use crate::operations::settings::check_spare;
+use crate::ui::Prompt;
 
 /// Checks that another baker exists, and that the enrolled keys are not all those of a different one.
 pub(super) async fn check_baker(
     machine: &Machine,
     chain: Option<&OctezNode>,
     address: PublicKeyHash,
-) -> Result<(), ExitError> {
+) -> Result<()> {
     let Some(chain) = chain else { return Ok(()) };
     let keys = Baker::ask(chain, Some(address), None).await?.hashes();
     if !machine.has_node() {
@@ -34,12 +36,7 @@ pub(super) async fn check_baker(
 }
 
 /// Checks a new setting of a running node, which must restart for it.
-pub(super) async fn check_restart(
-    status: &Status,
-    field: &str,
-    new: &str,
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) fn check_restart(status: &Status, field: &str, new: &str, prompt: Prompt) -> Result<()> {
     let mut others = status
         .nodes
         .iter()
@@ -48,12 +45,5 @@ pub(super) async fn check_restart(
         let what = format!("another node is called {new}. Choose a different --name.");
         return Err(ExitError::failed(what));
     }
-    check_spare(status, yes).await
-}
-
-/// Asks before a node restarts that the others need.
-pub(super) async fn check_spare(status: &Status, yes: bool) -> Result<(), ExitError> {
-    let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
-    let question = "No node may fail now, so signing may stop while this one restarts. Continue?";
-    prompt::require(question, yes || !is_needed, "nothing was changed.").await
+    check_spare(status, prompt)
 }

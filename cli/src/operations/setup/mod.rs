@@ -1,52 +1,54 @@
-//! `quorate setup`: from a new machine to a cluster of three, and on from wherever that was interrupted.
+//! Takes a new machine to a cluster of three.
+//!
+//! This is safe to interrupt, because each run inspects the machine and continues with what is missing.
 
+mod alerts;
+mod changes;
+mod quorum;
+
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::state::KeyRole;
-use std::collections::BTreeMap;
-
-use super::baker::{self, Baker};
-use super::device::Choice;
-use super::enrollment::PendingEnrollment;
-use super::invite::{self, Invite};
-use super::keys::{self, Add};
-use super::next_steps::{self, no_quorum, show_baker, show_health, show_ready};
-use super::place::{self, Place};
-use super::quorum::{lacks_quorum, rule_out_other_causes};
-use super::recover::{self, Goal};
-use super::{alerts, changes, recovery_files, settings};
-use crate::activation::{EntryPoint, Preflight};
-use crate::commands::cluster::recover::{check_new, read as read_backups};
-use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
-use crate::local::output::note;
-use crate::local::prompt;
 use status::words::and;
 
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Setup {
-    #[command(flatten)]
-    pub(super) add: Add,
-    #[command(flatten)]
-    pub(super) place: Place,
-    /// Call this URL once a minute while all is well, for alerts on your phone. `join` passes it on
-    #[arg(long, value_name = "URL")]
-    pub(super) heartbeat_url: Option<String>,
-    /// Create only the cluster: for new keys, or to move a key with its watermarks later
-    #[arg(long, conflicts_with_all = ["secret_key_file", "signer", "backup", "authorized_key"])]
-    pub(super) no_key: bool,
-    /// Continue from backups of the watermarks, or a directory of them, after all nodes are lost
-    #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
-    pub(super) backup: Vec<PathBuf>,
+use self::quorum::{lacks_quorum, rule_out_other_causes};
+use super::backups::read as read_backups;
+use super::invite::{self, Invite};
+use super::next_steps::{self, no_quorum, show_baker, show_health, show_ready};
+use super::onboarding::add::Add;
+use super::onboarding::baker::{self, Baker};
+use super::onboarding::device::Choice;
+use super::onboarding::enrollment::PendingEnrollment;
+use super::onboarding::send;
+use super::place::{self, Place};
+use super::recover::guided::{self, Goal};
+use super::recover::restore::check_new;
+use super::recovery_files;
+use super::settings::{self, NewSettings};
+use crate::Result;
+use crate::activation::{EntryPoint, Preflight};
+use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
+
+/// The answers that the operator has given up front.
+pub(crate) struct Setup {
+    pub(crate) add: Add,
+    pub(crate) place: Place,
+    pub(crate) heartbeat_url: Option<String>,
+    pub(crate) no_key: bool,
+    pub(crate) backup: Vec<PathBuf>,
 }
 
 /// The answers about the baker.
 type Answers = (OctezNode, Baker);
 
 impl Setup {
-    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         let goal = if self.backup.is_empty() {
             Goal::Setup
         } else {
@@ -55,9 +57,19 @@ impl Setup {
         self.run_for(goal, machine).await
     }
 
-    pub(super) async fn run_for(&self, goal: Goal, machine: &Machine) -> Result<(), ExitError> {
+    /// Runs the same steps, but only for a disaster recovery.
+    pub(crate) async fn recover(&self, machine: &Machine) -> Result<()> {
+        // Fail before a new machine is asked any questions or given a configuration.
+        if !machine.file.exists() && !self.has_watermarks(machine) {
+            return Err(guided::needs_backup());
+        }
+
+        self.run_for(Goal::Recovery, machine).await
+    }
+
+    async fn run_for(&self, goal: Goal, machine: &Machine) -> Result<()> {
         if !self.backup.is_empty() {
-            recover::check_backups(&self.backup)?;
+            guided::check_backups(&self.backup)?;
         }
 
         let was_ours = settings::is_ours(machine);
@@ -76,7 +88,7 @@ impl Setup {
         }
         let lacked_quorum = lacks_quorum(&status);
         if lacked_quorum {
-            status = rule_out_other_causes(machine, goal, has_moved, self.add.yes).await?;
+            status = rule_out_other_causes(machine, goal, has_moved, self.add.prompt).await?;
         }
 
         let has_new_addresses = has_moved || lacked_quorum && status.address_changed;
@@ -92,7 +104,7 @@ impl Setup {
         // The backups that still have to be applied, apart from those stored with an unfinished recovery.
         let mut backups: &[PathBuf] = &[];
         if lacks_quorum(&status) {
-            recover::from_survivor(machine, &self.add, &status, &self.backup).await?;
+            guided::from_survivor(machine, &self.add, &status, &self.backup).await?;
         } else if status.keys.is_empty() {
             recovery_files::store_backups(machine, &self.backup)?;
             if status.me.is_none() {
@@ -113,11 +125,11 @@ impl Setup {
             Some(choice @ Choice::VotesOnly)
                 if status.nodes.len() > 1 && status.may_fail.is_some() =>
             {
-                choice.apply(machine, &[], self.add.yes).await?;
+                choice.apply(machine, &[], self.add.prompt).await?;
                 return show_health(machine).await;
             }
             Some(choice) if !status.keys.is_empty() => {
-                choice.apply_later(machine, self.add.yes).await?
+                choice.apply_later(machine, self.add.prompt).await?
             }
             Some(_) | None => {}
         }
@@ -128,12 +140,12 @@ impl Setup {
     }
 
     /// Returns whether there are backups to recover from, either given now or left by an unfinished recovery.
-    pub(super) fn has_watermarks(&self, machine: &Machine) -> bool {
+    fn has_watermarks(&self, machine: &Machine) -> bool {
         !self.backup.is_empty() || !recovery_files::pending(machine).is_empty()
     }
 
     /// Asks the first questions, and writes `node.toml`.
-    async fn configure(&self, machine: &Machine) -> Result<Option<Answers>, ExitError> {
+    async fn configure(&self, machine: &Machine) -> Result<Option<Answers>> {
         let Self {
             add, place, no_key, ..
         } = self;
@@ -146,14 +158,14 @@ impl Setup {
                 *no_key || !add.secrets.secret_key_file.is_empty() || add.secrets.signer.is_some(),
                 "--secret-key-file FILE",
             ),
-            (add.yes, "--yes"),
+            (add.prompt.assumes_yes(), "--yes"),
         ];
         let missing: Vec<_> = options
             .iter()
             .filter(|(given, _)| !given)
             .map(|(_, option)| *option)
             .collect();
-        if prompt::is_script() && !missing.is_empty() {
+        if !prompt::has_terminal() && !missing.is_empty() {
             return Err(prompt::missing(&missing.join(" ")));
         }
         note(
@@ -172,20 +184,23 @@ impl Setup {
             true => None,
             false => Some(Baker::ask(&chain, add.baker, None).await?),
         };
-        let url = alerts::url(self.heartbeat_url.as_deref(), add.yes).await?;
+        let url = alerts::url(self.heartbeat_url.as_deref(), add.prompt).await?;
         settings::write(
             machine,
-            &name,
-            address,
-            (Some(&chain), url.as_ref()),
-            baker.as_ref().map(|baker| baker.address),
-            &BTreeMap::new(),
+            &NewSettings {
+                name: &name,
+                address,
+                octez_node: Some(&chain),
+                heartbeat_url: url.as_ref(),
+                baker: baker.as_ref().map(|baker| baker.address),
+                times: &BTreeMap::new(),
+            },
         )?;
         Ok(baker.map(|baker| (chain, baker)))
     }
 
     /// Writes the options that differ from `node.toml` into it. Returns whether the address has changed.
-    async fn reconfigure(&self, machine: &Machine) -> Result<bool, ExitError> {
+    async fn reconfigure(&self, machine: &Machine) -> Result<bool> {
         let (config, add) = (machine.config()?, &self.add);
         let chain = match add.octez_node.as_deref() {
             None => None,
@@ -196,7 +211,7 @@ impl Setup {
             let chain = chain.as_ref().or(config.octez_node.as_ref());
             changes::check_baker(machine, chain, baker).await?;
         }
-        let url = alerts::url(self.heartbeat_url.as_deref(), true).await?;
+        let url = alerts::url(self.heartbeat_url.as_deref(), Prompt::AssumeYes).await?;
         let secret = |url: Option<HeartbeatUrl>| url.map(|url| url.secret().to_string());
         let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
         let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
@@ -212,21 +227,21 @@ impl Setup {
         ] {
             if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
                 if let Some(status) = &status {
-                    changes::check_restart(status, field, &new, add.yes).await?;
+                    changes::check_restart(status, field, &new, add.prompt)?;
                 }
-                settings::set(machine, field, &new, add.yes).await?;
+                settings::set(machine, field, &new, add.prompt)?;
                 if machine.node()?.status().await.is_ok() {
                     machine.stop().await?;
                     machine.start().await.ok(); // its address may be gone; the next steps tell
                 }
             }
         }
-        settings::follow_address(machine, &self.place, add.yes).await
+        settings::follow_address(machine, &self.place, add.prompt).await
     }
 
     /// Starts the node, or creates one. A new cluster beside the old one would sign twice, so `--yes` is not enough for
     /// a machine that has been in one.
-    async fn start(&self, machine: &Machine, goal: Goal, was_used: bool) -> Result<(), ExitError> {
+    async fn start(&self, machine: &Machine, goal: Goal, was_used: bool) -> Result<()> {
         if was_used {
             let Some(why_not) = self.start_old(machine, goal).await? else {
                 return Ok(());
@@ -234,11 +249,11 @@ impl Setup {
             note(&why_not);
             let next = "nothing was changed. To add this machine to your cluster, run `quorate invite`\n\
                         on a node that works. If all are lost, run in a terminal: quorate recover --backup FILE";
-            if prompt::is_script() || goal == Goal::Recovery && !self.has_watermarks(machine) {
+            if !prompt::has_terminal() || goal == Goal::Recovery && !self.has_watermarks(machine) {
                 return Err(ExitError::failed(next));
             }
             let question = "Is that cluster gone for good? This machine then begins a new one.";
-            prompt::require(question, false, next).await?;
+            Prompt::in_person().require(question, next)?;
         }
         if let Some(old) = machine.create(&[]).await? {
             next_steps::show_put_aside(&old);
@@ -247,7 +262,7 @@ impl Setup {
     }
 
     /// Starts the node that this machine has had. Returns why it cannot be used, if so.
-    async fn start_old(&self, machine: &Machine, goal: Goal) -> Result<Option<String>, ExitError> {
+    async fn start_old(&self, machine: &Machine, goal: Goal) -> Result<Option<String>> {
         let why_not = |text: &str| Ok(Some(text.to_owned()));
         if !machine.has_node() {
             return why_not("This machine was set up for a cluster, but its data is missing.");
@@ -261,7 +276,7 @@ impl Setup {
             }
             if machine.is_service() && systemctl("is-enabled quorate").is_err() {
                 let question = "This node is switched off. If its cluster was recovered on other machines,\nboth sign, and you get slashed. Start it?";
-                prompt::require(question, self.add.yes, "the node stays off.").await?;
+                self.add.prompt.require(question, "the node stays off.")?;
             }
 
             let entry_point = if goal == Goal::Recovery {
@@ -269,7 +284,7 @@ impl Setup {
             } else {
                 EntryPoint::Restart
             };
-            Preflight::new(&machine.config()?, entry_point, self.add.yes)?
+            Preflight::new(&machine.config()?, entry_point, self.add.prompt)?
                 .check_before_start()
                 .await?;
             if goal == Goal::Recovery {
@@ -303,7 +318,7 @@ impl Setup {
         goal: Goal,
         answers: Option<Answers>,
         backups: &[PathBuf],
-    ) -> Result<Option<PendingEnrollment<'a>>, ExitError> {
+    ) -> Result<Option<PendingEnrollment<'a>>> {
         let add = &self.add;
         let reports = machine.node()?.keys().await?;
         let files = [&recovery_files::pending(machine), backups].concat();
@@ -331,24 +346,32 @@ impl Setup {
         let status = machine.node()?.status().await?;
         match &old {
             Some(old) if status.me.is_some() => check_new(&status, old)?,
-            None if goal == Goal::Recovery => return Err(recover::needs_backup()),
+            None if goal == Goal::Recovery => return Err(guided::needs_backup()),
             Some(_) | None => {}
         }
 
         let (chain, baker) = match answers {
             Some(answers) => answers,
             None => {
-                let chain = recover::working_octez_node(machine, add).await?;
+                let chain = guided::working_octez_node(machine, add).await?;
                 let baker = Baker::ask(&chain, machine.config()?.baker, None).await?;
                 (chain, baker)
             }
         };
         if let Some(old) = old {
-            recover::from_backups(machine, add, &old, &chain, baker).await?;
+            guided::from_backups(machine, add, &old, &chain, baker).await?;
             return Ok(None);
         }
 
-        let Some(mut enrollment) = PendingEnrollment::prepare(machine, add, chain, baker).await?
+        let Some(mut enrollment) = PendingEnrollment::prepare(
+            machine,
+            &add.secrets,
+            &add.authorized_key,
+            add.prompt,
+            chain,
+            baker,
+        )
+        .await?
         else {
             return Ok(None);
         };
@@ -360,12 +383,8 @@ impl Setup {
     }
 
     /// Adds two machines to a single one, and gives them the keys.
-    async fn grow(
-        &self,
-        machine: &Machine,
-        waiting: Option<PendingEnrollment<'_>>,
-    ) -> Result<(), ExitError> {
-        let yes = self.add.yes;
+    async fn grow(&self, machine: &Machine, waiting: Option<PendingEnrollment<'_>>) -> Result<()> {
+        let prompt = self.add.prompt;
         let mut used = None;
         if machine.status().await?.nodes.len() == 1 {
             // What the operator must type to continue.
@@ -376,8 +395,8 @@ impl Setup {
                 None => "--authorized-key none".to_owned(),
             }));
             let invite = Invite {
-                yes,
-                ..Invite::default()
+                nodes: Vec::new(),
+                prompt,
             };
             used = invite.invite(machine, &command.join(" ")).await?;
             if used.is_none() {
@@ -415,7 +434,7 @@ impl Setup {
             enrollment.enroll().await?;
         }
         let sent = match failures.is_empty() {
-            true => keys::send(machine, &confirmed, yes).await,
+            true => send::send(machine, &confirmed, prompt).await,
             false => Err(ExitError::failed(failures.join("\n"))),
         };
         if sent.is_ok() {

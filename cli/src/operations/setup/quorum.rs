@@ -11,12 +11,13 @@ use node::peers::tls_transport::key_at;
 use rules::names::Address;
 use status::{NodeReport, Status};
 
-use super::next_steps::no_quorum;
-use super::recover::Goal;
+use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::Machine;
-use crate::local::output::note;
-use crate::local::prompt;
+use crate::operations::next_steps::no_quorum;
+use crate::operations::recover::guided::Goal;
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
 
 /// How long two running nodes may take to trust each other, including the attempts at their outdated addresses.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,8 +33,8 @@ pub(super) async fn rule_out_other_causes(
     machine: &Machine,
     goal: Goal,
     has_moved: bool,
-    yes: bool,
-) -> Result<Status, ExitError> {
+    prompt: Prompt,
+) -> Result<Status> {
     let status = machine.node()?.status().await?;
     if status.removal.is_some() && goal == Goal::Setup {
         return Err(no_quorum(&status));
@@ -43,11 +44,11 @@ pub(super) async fn rule_out_other_causes(
     if !status.address_changed && !has_moved {
         return Ok(status);
     }
-    if !prompt::is_attended(yes) {
+    if !prompt.is_attended() {
         return Err(no_quorum(&status));
     }
 
-    Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?
+    Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
         .check_before_reconnect()
         .await?;
     let answers = ask_for_addresses(machine, &status).await;
@@ -72,7 +73,7 @@ pub(super) async fn rule_out_other_causes(
 }
 
 /// Asks where each unreachable peer is now. Returns whether the operator gave a new address.
-async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, ExitError> {
+async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
     note(
         "\nThis node has changed its address and cannot reach a quorum. If the other nodes have moved too,\n\
          enter their new addresses (`hostname -I` shows them there). Press Enter to keep an address.",
@@ -120,11 +121,7 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, E
 }
 
 /// Parses a typed address, and returns it along with whether the peer is responding there.
-async fn probe(
-    typed: &str,
-    peer: &NodeReport,
-    status: &Status,
-) -> Result<(Address, bool), ExitError> {
+async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Address, bool)> {
     let address = Address::typed(typed, peer.address.port()).map_err(ExitError::failed)?;
     if !address.is_specific() {
         return Err(ExitError::failed("This is not the address of a machine."));

@@ -5,23 +5,22 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::SystemTime;
 
-use clap::ValueEnum;
 use node::input;
 use rules::command::ImportedWatermark;
 use rules::state::Chains;
 use status::words::duration;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
-use super::signer_files::{self, SignerFile};
-use crate::local::output;
+use crate::local::signer_files::{self, SignerFile};
 use crate::migrate::{self, Content, ForeignWatermark, Gathered};
+use crate::ui::output;
 
 /// The age from which on the file of a baker is probably the wrong one.
 const STALE_S: u64 = 3600;
 
 /// The value of one `--watermarks`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum WatermarkSource {
+pub(crate) enum WatermarkSource {
     /// `[KIND:]CHAIN=LEVEL[/ROUND]`.
     ByHand(ImportedWatermark),
     /// `SIGNER:PATH`.
@@ -29,14 +28,13 @@ pub(super) enum WatermarkSource {
 }
 
 /// The format of the files of another signer.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(super) enum Layout {
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Layout {
     Octez,
     /// octez-baker's own files.
     OctezBaker,
     Signatory,
     /// An exported table, or the `keys.json` that names the table.
-    #[value(name = "dynamodb", alias = "tacoinfra")]
     DynamoDb,
     /// A backup.
     Quorate,
@@ -47,7 +45,7 @@ impl FromStr for WatermarkSource {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((name, path)) = text.split_once(':')
-            && let Ok(layout) = <Layout as ValueEnum>::from_str(name, false)
+            && let Some(layout) = Layout::named(name)
         {
             return input::argument(path).map(|path| Self::Files(layout, path));
         }
@@ -57,7 +55,7 @@ impl FromStr for WatermarkSource {
 
 impl WatermarkSource {
     /// Returns the file with the authorized keys of the same signer, if it has one.
-    pub(super) fn authorized_keys(&self) -> Option<PathBuf> {
+    pub(crate) fn authorized_keys(&self) -> Option<PathBuf> {
         let Self::Files(Layout::Octez, dir) = self else {
             return None;
         };
@@ -96,7 +94,7 @@ fn typed(text: &str) -> Result<ImportedWatermark, String> {
 /// # Errors
 /// Returns an error for each file that is invalid, or that changed in the last minute before `now`, because
 /// its signer still runs. Then one for each watermark that cannot be used.
-pub(super) fn gather(
+pub(crate) fn gather(
     sources: &[WatermarkSource],
     keys: &[PublicKeyHash],
     chains: Option<&Chains>,
@@ -181,6 +179,17 @@ fn missing_rows(
 }
 
 impl Layout {
+    fn named(name: &str) -> Option<Self> {
+        match name {
+            "octez" => Some(Self::Octez),
+            "octez-baker" => Some(Self::OctezBaker),
+            "signatory" => Some(Self::Signatory),
+            "dynamodb" | "tacoinfra" => Some(Self::DynamoDb),
+            "quorate" => Some(Self::Quorate),
+            _ => None,
+        }
+    }
+
     fn read(
         self,
         path: &Path,
@@ -243,8 +252,8 @@ fn warn_if_stale(path: &Path, files: &[(ChainId, SignerFile)], now: SystemTime) 
         *age_s = file.age_s(now).min(*age_s);
     }
     for (chain, age_s) in newest.into_iter().filter(|(_, age_s)| *age_s > STALE_S) {
-        output::note(&format!(
-            "WARNING: {}: this baker has signed nothing for {} on {chain}. If the key has signed there since then, \
+        output::danger(&format!(
+            "{}: this baker has signed nothing for {} on {chain}. If the key has signed there since then, \
              this is an old copy or another wallet; use the right one, or `--head`",
             path.display(),
             duration(age_s)

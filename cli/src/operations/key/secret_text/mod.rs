@@ -11,6 +11,7 @@ use serde::Deserialize;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
 
+use super::shares::SHARE;
 use super::whole_key::WholeKey;
 
 /// A secret key, as octez has it.
@@ -30,8 +31,6 @@ struct Entry<'a> {
 }
 
 const DAMAGED: &str = "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
-
-pub(super) const SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
 
 const WHOLE: &str = "this is the file with the whole key, which only `quorate key split` reads; nothing was stored. No online machine should have it, so move it to your offline computer";
 
@@ -83,7 +82,7 @@ pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
 }
 
 /// Returns whether these may be only the first lines of a text with a secret key.
-pub(in crate::commands) fn continues(text: &str) -> bool {
+pub(crate) fn continues(text: &str) -> bool {
     let is_open = |start, end| text.matches(start).count() > text.matches(end).count();
     is_open('[', ']') || is_open('{', '}') || !text.contains('}') && keys_in(text).0.is_empty()
 }

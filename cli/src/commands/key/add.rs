@@ -1,0 +1,19 @@
+//! `quorate key add` and `quorate key send`: give a baker's keys to all nodes.
+
+use std::path::Path;
+
+use crate::Result;
+use crate::commands::shared::onboarding::AddArgs;
+use crate::local::machine::Machine;
+use crate::operations::onboarding::add::Add;
+use crate::operations::onboarding::send::send_and_report;
+use crate::ui::Prompt;
+
+pub(super) fn run(file: &Path, args: AddArgs) -> Result<()> {
+    let add = Add::from(args);
+    Machine::with(file, async |machine| add.run(machine).await)
+}
+
+pub(super) fn send(file: &Path, prompt: Prompt) -> Result<()> {
+    Machine::with(file, async |machine| send_and_report(machine, prompt).await)
+}

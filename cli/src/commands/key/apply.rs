@@ -1,0 +1,36 @@
+//! `quorate key apply`: changes the enrolled keys to match a file.
+
+use std::path::{Path, PathBuf};
+
+use node::exit::{Exit, ExitError};
+use node::input::{self, WRITTEN_BYTES_MAX};
+
+use crate::commands::shared::path;
+use crate::local::with_node;
+use crate::operations::key::apply::apply;
+use crate::ui::Prompt;
+use crate::{Result, keys_file};
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct ApplyArgs {
+    /// File with a `[[key]]` for each key: public_key, enabled, role, chains or any_chain_from,
+    /// kinds, operations, ballots, authorized_keys, signatures
+    #[arg(value_parser = path::parser())]
+    file: PathBuf,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+}
+
+impl ApplyArgs {
+    pub(in crate::commands) fn run(self, config: &Path) -> Result<()> {
+        let file = self.file.display();
+        let invalid = |what: String| ExitError::new(Exit::Config, what);
+        let text = input::file(&self.file, WRITTEN_BYTES_MAX).map_err(invalid)?;
+        let wanted =
+            keys_file::parse(&text).map_err(|errors| invalid(format!("{file}: {errors}")))?;
+        with_node(config, |node| {
+            apply(config, node, wanted, Prompt::new(self.yes))
+        })
+    }
+}

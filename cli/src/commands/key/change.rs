@@ -1,0 +1,54 @@
+//! `quorate key edit`, `disable` and `enable`.
+
+use std::path::Path;
+
+use node::octez_node::OctezNode;
+
+use crate::Result;
+use crate::commands::shared::args::PolicyArgs;
+use crate::commands::shared::key_change::KeyArgs;
+use crate::local::with_node;
+use crate::operations::key::check;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct EditArgs {
+    #[command(flatten)]
+    args: KeyArgs,
+    #[command(flatten)]
+    policy: PolicyArgs,
+}
+
+impl EditArgs {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let changed = self.args.change().edit(file, self.policy.edit())?;
+        self.args.print(&changed)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct EnableArgs {
+    #[command(flatten)]
+    args: KeyArgs,
+    /// RPC address of an octez-node, for the current level. Default: `octez_node` of the configuration
+    #[arg(long, value_name = "[CHAIN=]URL")]
+    head: Option<OctezNode>,
+}
+
+impl EnableArgs {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let change = self.args.change();
+        self.args.print(&change.enable(file, self.head)?)?;
+        if self.args.json {
+            return Ok(());
+        }
+
+        with_node(file, async |node| {
+            check::print_missing(&node, &[change.key]).await;
+            Ok(())
+        })
+    }
+}
+
+pub(super) fn disable(file: &Path, args: &KeyArgs) -> Result<()> {
+    args.print(&args.change().disable(file)?)
+}

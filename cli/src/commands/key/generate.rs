@@ -1,0 +1,39 @@
+//! `quorate key generate`: creates a secret key on this node.
+
+use std::path::Path;
+
+use tezos::Curve;
+
+use crate::Result;
+use crate::commands::shared::keystore::{KeystoreArg, NameArgs, report_stored};
+use crate::operations::key::keystore;
+use crate::operations::key::secret::Generate;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct GenerateArgs {
+    /// ed25519 (tz1), secp256k1 (tz2), p256 (tz3) or bls12-381 (tz4)
+    curve: Curve,
+    #[command(flatten)]
+    keystore: KeystoreArg,
+    #[command(flatten)]
+    name: NameArgs,
+    /// Allow copies to the HSMs of other nodes, until `quorate key copy lock`
+    #[arg(long)]
+    copyable: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl GenerateArgs {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let config = keystore::become_node_user(file)?;
+        let generate = Generate {
+            curve: self.curve,
+            keystore: self.keystore.number(),
+            name: self.name.key_name(),
+            copyable: self.copyable,
+        };
+        report_stored(&config, &generate.run(&config)?, self.json)
+    }
+}

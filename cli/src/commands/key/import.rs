@@ -1,0 +1,37 @@
+//! `quorate key import`: stores a secret key or shares on this node.
+
+use std::path::Path;
+
+use crate::Result;
+use crate::commands::shared::keystore::{
+    KeystoreArg, NameArgs, SecretKeyArgs, ShareArgs, report_stored,
+};
+use crate::operations::key::secret::Import;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct ImportArgs {
+    #[command(flatten)]
+    secret: SecretKeyArgs,
+    #[command(flatten)]
+    shares: ShareArgs,
+    #[command(flatten)]
+    keystore: KeystoreArg,
+    #[command(flatten)]
+    name: NameArgs,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl ImportArgs {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let (secret, config) = self.secret.open_and_become_node_user(file)?;
+        let import = Import {
+            secret,
+            shares: self.shares.into(),
+            keystore: self.keystore.number(),
+            name: self.name.key_name(),
+        };
+        report_stored(&config, &import.run(&config)?, self.json)
+    }
+}

@@ -1,0 +1,34 @@
+//! `quorate key seal`: stores a secret on disk, encrypted by this node's HSM.
+
+use std::path::Path;
+
+use crate::Result;
+use crate::commands::shared::keystore::{SecretKeyArgs, ShareArgs, report_stored};
+use crate::operations::key::seal::Seal;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct SealArgs {
+    #[command(flatten)]
+    secret: SecretKeyArgs,
+    #[command(flatten)]
+    shares: ShareArgs,
+    /// Which `[[keystore]]` of the configuration, counted from 1. Default: the first with backend
+    /// "sealed"
+    #[arg(long, alias = "source", value_name = "N")]
+    keystore: Option<usize>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl SealArgs {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let (secret, config) = self.secret.open_and_become_node_user(file)?;
+        let seal = Seal {
+            secret,
+            shares: self.shares.into(),
+            keystore: self.keystore,
+        };
+        report_stored(&config, &seal.run(&config)?, self.json)
+    }
+}

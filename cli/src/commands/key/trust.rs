@@ -1,0 +1,35 @@
+//! `quorate key trust`: sets whose requests the shares on this node sign.
+
+use std::path::Path;
+
+use tezos::{PublicKey, PublicKeyHash};
+
+use crate::Result;
+use crate::commands::shared::keystore::ShareArgs;
+use crate::operations::key::keystore::{self, reload};
+use crate::operations::key::share_import::ShareImport;
+use crate::operations::parse::key_hash;
+use crate::ui::output;
+
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("authorized_key", |arg| arg.required(true)))]
+pub(in crate::commands) struct TrustArgs {
+    /// The shared keys, tz4...
+    #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
+    keys: Vec<PublicKeyHash>,
+    #[command(flatten)]
+    args: ShareArgs,
+}
+
+impl TrustArgs {
+    pub(super) fn run(self, file: &Path) -> Result<()> {
+        let config = keystore::become_node_user(file)?;
+        let shares = ShareImport::from(self.args);
+        shares.trust_existing(&config, &self.keys)?;
+
+        let bakers = status::words::and(shares.authorized_key.iter().map(PublicKey::hash));
+        output::line(&format!("done: this node signs only for {bakers}"));
+        output::note("run the same on the other nodes, then `quorate key check`");
+        reload(&config)
+    }
+}

@@ -1,0 +1,47 @@
+//! `quorate worker`: runs a task as the node's user, for the command that started this process.
+
+use std::path::Path;
+
+use hsm::KeyName;
+use node::config::Config;
+
+use crate::Result;
+use crate::local::worker::{Task, reply};
+use crate::operations::config::check_config;
+use crate::operations::init::{self, Init};
+use crate::operations::key::keystore::{self, KeystoreNumber};
+use crate::operations::key::secret::Import;
+use crate::operations::key::secret_input::SecretInput;
+use crate::operations::key::share_import::ShareImport;
+use crate::operations::watermarks::export_disk;
+use crate::ui::Prompt;
+
+pub(super) fn run(file: &Path) -> Result<()> {
+    match Task::receive()? {
+        Task::CheckConfig => reply(check_config(file)),
+        Task::CreateNode(join) => {
+            let options = Init {
+                join,
+                again: true,
+                prompt: Prompt::AssumeYes,
+            };
+            reply(init::run(file, options).map(drop))
+        }
+        Task::ExportDisk => {
+            reply(Config::load(file).and_then(|config| export_disk(&config.data_dir)))
+        }
+        Task::ImportKey => reply(import_key(file)),
+    }
+}
+
+fn import_key(file: &Path) -> Result<()> {
+    let config = keystore::become_node_user(file)?;
+    let import = Import {
+        secret: SecretInput::default(),
+        shares: ShareImport::default(),
+        keystore: KeystoreNumber(1),
+        name: KeyName::default(),
+    };
+    import.run(&config)?;
+    keystore::reload(&config)
+}

@@ -1,0 +1,119 @@
+//! Runs a task in a child process that becomes the node's user.
+//!
+//! A command such as `setup` must remain root, but root shouldn't parse the node's database or load
+//! its PKCS#11 module. The child reads the task as one line of JSON on standard input, and writes
+//! its result as JSON to standard output.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use node::exit::{Exit, ExitError};
+use node::input::without_secrets;
+use rules::member::Member;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::ui::output;
+
+/// The hidden subcommand that runs a task.
+pub(crate) const COMMAND: &str = "worker";
+
+#[derive(Deserialize, Serialize)]
+pub(crate) enum Task {
+    CheckConfig,
+    /// Puts any earlier node aside, and creates one that waits for these members.
+    CreateNode(Vec<Member>),
+    /// Returns the `WatermarkExport` of the stopped node.
+    ExportDisk,
+    /// Stores the secret key in the task's input in the first keystore.
+    ImportKey,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Failure {
+    exit_code: u8,
+    message: String,
+}
+
+impl Task {
+    /// Runs the task for the node with this configuration file.
+    pub(crate) fn run<T: DeserializeOwned>(&self, file: &Path) -> Result<T> {
+        self.run_with_input(file, b"")
+    }
+
+    pub(crate) fn run_with_input<T: DeserializeOwned>(
+        &self,
+        file: &Path,
+        input: &[u8],
+    ) -> Result<T> {
+        let request = serde_json::to_string(self).map_err(ExitError::failed)?;
+        let cannot_run = |error| ExitError::io(format!("cannot run quorate: {error}"));
+        let mut child = quorate(file, COMMAND)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(cannot_run)?;
+
+        if let Some(mut pipe) = child.stdin.take() {
+            // If the child has already exited, its result says more than a broken pipe.
+            writeln!(pipe, "{request}")
+                .and_then(|()| pipe.write_all(input))
+                .ok();
+        }
+        let output = child.wait_with_output().map_err(cannot_run)?;
+
+        let Ok(result) = serde_json::from_slice::<Result<T, Failure>>(&output.stdout) else {
+            let log = String::from_utf8_lossy(&output.stderr);
+            let message = format!(
+                "a child process ended without a result ({})\n{log}",
+                output.status
+            );
+            return Err(ExitError::new(
+                exit(output.status.code()),
+                message.trim_end(),
+            ));
+        };
+        result.map_err(|failure| {
+            ExitError::new(exit(Some(failure.exit_code.into())), failure.message)
+        })
+    }
+
+    /// Reads the task in the child, and leaves its input on standard input.
+    pub(crate) fn receive() -> Result<Self> {
+        let mut request = String::new();
+        io::stdin().read_line(&mut request).map_err(ExitError::io)?;
+        serde_json::from_str(&request).map_err(ExitError::failed)
+    }
+}
+
+/// Sends the result of a task to the parent.
+pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
+    output::json(&result.map_err(|error| Failure {
+        exit_code: error.exit.code(),
+        // `quorate check` repeats the message on standard output, which isn't redacted.
+        message: without_secrets(error.what.trim()),
+    }))
+}
+
+pub(super) fn quorate(file: &Path, subcommand: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
+    command.arg("--config").arg(file).arg(subcommand);
+    command
+}
+
+/// Interprets the exit code of a child process.
+pub(super) fn exit(code: Option<i32>) -> Exit {
+    [
+        Exit::Config,
+        Exit::Damaged,
+        Exit::Identity,
+        Exit::Io,
+        Exit::Password,
+    ]
+    .into_iter()
+    .find(|exit| code == Some(exit.code().into()))
+    .unwrap_or(Exit::Failed)
+}

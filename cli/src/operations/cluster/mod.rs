@@ -1,0 +1,4 @@
+//! Changes the cluster's members.
+
+pub(crate) mod change;
+pub(crate) mod forget;

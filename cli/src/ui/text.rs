@@ -1,0 +1,191 @@
+//! Text with semantic styles, and how it is escaped and wrapped.
+
+use anstyle::AnsiColor;
+use node::input::without_secrets;
+use textwrap::{Options, WordSeparator, WordSplitter};
+use tezos::printed::visible;
+
+/// Stands in for a space at which a line must not break. Escaped text never contains it.
+const GLUE: &str = "\u{a0}";
+
+/// Outside backticks, each of these starts a command that extends to the end of its line.
+const COMMAND_STARTS: [&str; 6] = [
+    "run: ",
+    "Run: ",
+    "quorate ",
+    "sudo ",
+    "systemctl ",
+    "octez-client ",
+];
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Style {
+    Plain,
+    Success,
+    Warning,
+    Error,
+    Heading,
+    Dim,
+    /// A command to copy. It is never wrapped.
+    Command,
+    /// A key, a path or anything that a script reads. It is neither colored nor wrapped.
+    Verbatim,
+}
+
+impl Style {
+    fn ansi(self) -> anstyle::Style {
+        match self {
+            Self::Plain | Self::Verbatim => anstyle::Style::new(),
+            Self::Success => AnsiColor::Green.on_default(),
+            Self::Warning => AnsiColor::Yellow.on_default().bold(),
+            Self::Error => AnsiColor::Red.on_default().bold(),
+            Self::Heading => anstyle::Style::new().bold(),
+            Self::Dim => anstyle::Style::new().dimmed(),
+            Self::Command => AnsiColor::Cyan.on_default(),
+        }
+    }
+}
+
+/// A sequence of styled strings.
+///
+/// On a terminal, prose wraps between words. It doesn't wrap inside backticks or on a line that is
+/// indented by four spaces, so a plain string can contain commands too.
+#[derive(Clone, Debug, Default)]
+pub struct Text {
+    spans: Vec<(Style, String)>,
+}
+
+impl Text {
+    pub fn new(style: Style, text: impl Into<String>) -> Self {
+        Self::default().then(style, text)
+    }
+
+    pub fn plain(text: impl Into<String>) -> Self {
+        Self::new(Style::Plain, text)
+    }
+
+    /// Appends a string, without a separator.
+    #[must_use]
+    pub fn then(mut self, style: Style, text: impl Into<String>) -> Self {
+        self.spans.push((style, text.into()));
+        self
+    }
+
+    /// Hides secret keys and the passwords in URLs.
+    pub(super) fn redacted(&self) -> Self {
+        let spans = self
+            .spans
+            .iter()
+            .map(|(style, text)| (*style, without_secrets(text)));
+        Self {
+            spans: spans.collect(),
+        }
+    }
+
+    /// Escapes and styles the text, and wraps it if there is a `width`.
+    pub(super) fn render(&self, width: Option<usize>) -> String {
+        let mut rendered = String::new();
+        for (style, text) in &self.spans {
+            let escaped = visible(text);
+            let lines: Vec<_> = escaped
+                .split('\n')
+                .map(|line| paint(*style, line))
+                .collect();
+            rendered.push_str(&lines.join("\n"));
+        }
+
+        if let Some(width) = width {
+            let lines: Vec<_> = rendered.split('\n').map(|line| wrap(line, width)).collect();
+            rendered = lines.join("\n");
+        }
+        rendered.replace(GLUE, " ")
+    }
+}
+
+fn paint(style: Style, line: &str) -> String {
+    if line.is_empty() {
+        return String::new();
+    }
+
+    let glued = if matches!(style, Style::Command | Style::Verbatim) || line.starts_with("    ") {
+        line.replace(' ', GLUE)
+    } else {
+        glue_commands(line)
+    };
+    let ansi = style.ansi();
+    let indent = indentation(&glued);
+    format!("{indent}{ansi}{}{ansi:#}", glued.trim_start())
+}
+
+fn glue_commands(line: &str) -> String {
+    let mut glued = String::new();
+    let mut in_backticks = false;
+    let mut in_command = false;
+    for word in line.split_inclusive(' ') {
+        in_command |= !in_backticks && COMMAND_STARTS.contains(&word);
+        in_backticks ^= word.matches('`').count() % 2 == 1;
+        if in_backticks || in_command {
+            glued.push_str(&word.replace(' ', GLUE));
+        } else {
+            glued.push_str(word);
+        }
+    }
+    glued
+}
+
+fn wrap(line: &str, width: usize) -> String {
+    let indent = indentation(line);
+    let options = Options::new(width)
+        .initial_indent(indent)
+        .subsequent_indent(indent)
+        .break_words(false)
+        .word_separator(WordSeparator::AsciiSpace)
+        .word_splitter(WordSplitter::NoHyphenation);
+    textwrap::fill(line.trim_start(), options)
+}
+
+fn indentation(line: &str) -> &str {
+    line.strip_suffix(line.trim_start()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use anstream::adapter::strip_str;
+
+    use super::*;
+
+    #[test]
+    fn only_styles_emit_terminal_codes() {
+        let text = Text::new(Style::Success, "a\x1b[2J\r\u{9b}\u{a0}b");
+        assert_eq!(
+            text.render(Some(80)),
+            "\x1b[32ma\\u{1b}[2J\\u{d}\\u{9b}\\u{a0}b\x1b[0m"
+        );
+    }
+
+    #[test]
+    fn prose_wraps_only_on_a_terminal_and_keeps_its_indentation() {
+        let prose = "\n  one two three four\n";
+        assert_eq!(Text::plain(prose).render(None), prose);
+        assert_eq!(
+            Text::plain(prose).render(Some(12)),
+            "\n  one two\n  three four\n"
+        );
+    }
+
+    #[test]
+    fn commands_and_keys_are_never_broken() {
+        for (style, whole) in [
+            (Style::Command, "ufw allow from 10.0.0.1"),
+            (Style::Verbatim, "  /a path/with spaces "),
+            (Style::Plain, "`ufw allow from 10.0.0.1`,"),
+            (Style::Plain, "    ufw allow from 10.0.0.1"),
+            (Style::Plain, "run: timedatectl set-ntp true"),
+            (Style::Plain, "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"),
+            (Style::Plain, "--secret-key-file"),
+        ] {
+            let rendered = Text::new(style, whole).render(Some(8));
+            assert_eq!(strip_str(&rendered).to_string(), whole);
+        }
+    }
+}
