@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
@@ -14,7 +14,7 @@ use status::{Baker, BakerKey};
 use tezos::{ChainId, PublicKeyHash};
 
 use super::connection::Connection;
-use super::survey::{real_path, uses};
+use crate::Result;
 use crate::local::http::get;
 use crate::local::line::{Line, account};
 use crate::local::octez::{Container, Program, is_held_by, owner};
@@ -41,7 +41,7 @@ pub(crate) struct Client<'a> {
 
 impl<'a> Client<'a> {
     /// Opens the wallet that `--base-dir` names.
-    pub(crate) fn named(programs: &'a [Program], dir: &Path) -> Result<Self, ExitError> {
+    pub(crate) fn named(programs: &'a [Program], dir: &Path) -> Result<Self> {
         let wallet = dir
             .canonicalize()
             .ok()
@@ -109,7 +109,7 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the wallet of the only baker here, or the only wallet. Bakers on the host take precedence over containers.
-    pub(crate) fn only_baker(all: &[Self]) -> Result<&Self, ExitError> {
+    pub(crate) fn only_baker(all: &[Self]) -> Result<&Self> {
         let rank = |client: &Self| (client.has_baker(), client.container().is_none());
         let best = all.iter().map(rank).max();
 
@@ -237,23 +237,23 @@ impl<'a> Client<'a> {
 
     /// Returns whether its octez-node is on a chain for which the cluster has none of its keys.
     pub(crate) async fn has_other_chain(&self, roster: &Roster) -> bool {
-        let Some(chain) = self.chain().await else {
-            return false;
-        };
-        let is_elsewhere = |key: &RosterKey| {
-            key.chains
-                .as_ref()
-                .is_some_and(|chains| !chains.contains(&chain))
-        };
-        !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
+        self.chain()
+            .await
+            .is_some_and(|chain| is_other_chain(chain, roster))
     }
 
-    pub(super) async fn find_needed_keys(&mut self, roster: &Roster) {
+    /// `in_use` are the keys in the wallets of this host's bakers.
+    pub(super) async fn find_needed_keys(
+        &mut self,
+        roster: &Roster,
+        in_use: &BTreeSet<PublicKeyHash>,
+    ) {
+        let chain = self.chain().await;
         let own_keys = Vec::from_iter(roster.keys.iter().filter(|key| self.signs(key.key)));
         let mut delegates = merge(roster.keys.iter().filter_map(|key| key.delegate.as_ref()));
 
         // The cluster can take minutes to notice a registration, so prefer the baker's own octez-node.
-        if self.chain().await.is_some()
+        if chain.is_some()
             && let Ok(octez_node) = self.endpoint.parse::<OctezNode>()
         {
             let addresses = own_keys
@@ -270,6 +270,8 @@ impl<'a> Client<'a> {
             }
         }
 
+        let bakes_on_chain =
+            self.is_in_use() && chain.is_some_and(|chain| !is_other_chain(chain, roster));
         delegates.retain(|address, keys| {
             let is_former_key = |key: &&RosterKey| {
                 key.key != *address
@@ -278,10 +280,11 @@ impl<'a> Client<'a> {
                         .as_ref()
                         .is_some_and(|delegate| delegate.address == *address)
             };
-            // A wallet with only the manager key and no baker is just used for voting.
+            // The manager key alone says little, because it may be there for voting or for another network.
+            let has_other_baker = keys.iter().any(|key| in_use.contains(&key.hash));
             keys.iter().any(|key| self.signs(key.hash))
                 || own_keys.iter().any(is_former_key)
-                || self.signs(*address) && self.is_in_use()
+                || self.signs(*address) && bakes_on_chain && !has_other_baker
         });
         self.needed = delegates.into_values().flatten().collect();
         self.needed
@@ -365,6 +368,15 @@ impl<'a> Client<'a> {
     }
 }
 
+fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {
+    let is_elsewhere = |key: &RosterKey| {
+        key.chains
+            .as_ref()
+            .is_some_and(|chains| !chains.contains(&chain))
+    };
+    !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
+}
+
 /// Returns the keys of each delegate. The cluster refreshes each key's report separately, so some can be outdated.
 fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash, Vec<BakerKey>> {
     let mut delegates: BTreeMap<_, Vec<BakerKey>> = BTreeMap::new();
@@ -380,6 +392,18 @@ fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash
 fn is_in_path(program: &str) -> bool {
     env::split_paths(&env::var_os("PATH").unwrap_or_default())
         .any(|dir| dir.join(program).is_file())
+}
+
+pub(super) fn uses(program: &Program, wallet: &Path) -> bool {
+    program
+        .wallet
+        .as_deref()
+        .is_some_and(|dir| dir == wallet || real_path(dir) == wallet)
+}
+
+/// Returns the form in which records store a wallet's path.
+pub(crate) fn real_path(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
 #[cfg(test)]

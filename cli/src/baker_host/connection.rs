@@ -1,11 +1,10 @@
 //! One cluster's files on a baker host: its record and its load balancer's configuration.
 
-use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
 
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
@@ -16,14 +15,9 @@ use super::frontend::Frontend;
 use super::haproxy_config::HaproxyConfig;
 use super::record::{Node, Record};
 use super::services;
+use super::slot::{Slot, directory, write};
+use crate::Result;
 use crate::local::machine::Machine;
-
-/// Names the files and the unit of one connection. The first slot has the names that version 0.7.0 used.
-#[derive(Clone, Eq, PartialEq)]
-pub(crate) struct Slot {
-    dir: PathBuf,
-    number: u32,
-}
 
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct Connection {
@@ -38,66 +32,8 @@ pub(crate) struct WriteLock {
     _file: File,
 }
 
-impl Slot {
-    /// Returns the slots that contain a file.
-    pub(crate) fn used(machine: &Machine) -> Vec<Self> {
-        let dir = directory(machine);
-        let number = |name: &str| {
-            let between = |start: &str, end: &str| name.strip_prefix(start)?.strip_suffix(end);
-            match between("haproxy", ".cfg").or_else(|| between("connection", ".json"))? {
-                "" => Some(1),
-                suffix => suffix.strip_prefix('-')?.parse::<u32>().ok(),
-            }
-        };
-
-        let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
-        let numbers =
-            BTreeSet::from_iter(entries.filter_map(|entry| number(entry.file_name().to_str()?)));
-        numbers
-            .into_iter()
-            .map(|number| Self {
-                dir: dir.clone(),
-                number,
-            })
-            .collect()
-    }
-
-    pub(crate) fn free(machine: &Machine) -> Self {
-        let used = Self::used(machine);
-        let mut slot = Self {
-            dir: directory(machine),
-            number: 1,
-        };
-        while used.contains(&slot) {
-            slot.number = slot.number.saturating_add(1);
-        }
-        slot
-    }
-
-    pub(crate) fn record_file(&self) -> PathBuf {
-        self.dir.join(format!("connection{}.json", self.suffix()))
-    }
-
-    pub(crate) fn haproxy_file(&self, extension: &str) -> PathBuf {
-        self.dir
-            .join(format!("haproxy{}.{extension}", self.suffix()))
-    }
-
-    pub(crate) fn unit_name(&self) -> String {
-        format!("quorate-haproxy{}.service", self.suffix())
-    }
-
-    fn suffix(&self) -> String {
-        if self.number == 1 {
-            String::new()
-        } else {
-            format!("-{}", self.number)
-        }
-    }
-}
-
 impl Connection {
-    pub(crate) fn all(machine: &Machine) -> Vec<Result<Self, ExitError>> {
+    pub(crate) fn all(machine: &Machine) -> Vec<Result<Self>> {
         Slot::used(machine)
             .iter()
             .filter_map(|slot| Self::load(slot).transpose())
@@ -105,7 +41,7 @@ impl Connection {
     }
 
     /// Reads a slot. A configuration without a record, as version 0.7.0 left it, is adopted.
-    pub(crate) fn load(slot: &Slot) -> Result<Option<Self>, ExitError> {
+    pub(crate) fn load(slot: &Slot) -> Result<Option<Self>> {
         let record = read_record(&slot.record_file())?;
         let path = slot.haproxy_file("cfg");
         let Some(text) = read(&path)? else {
@@ -198,7 +134,7 @@ impl Connection {
     }
 
     /// Writes the files that have changed, unless HAProxy rejects the configuration.
-    pub(crate) fn save(&self, _lock: &WriteLock) -> Result<(), ExitError> {
+    pub(crate) fn save(&self, _lock: &WriteLock) -> Result<()> {
         let path = self.slot.haproxy_file("cfg");
         let draft = self.slot.haproxy_file("cfg.draft");
         let old = read(&path)?;
@@ -228,14 +164,19 @@ impl Connection {
 }
 
 impl WriteLock {
-    pub(crate) fn acquire(machine: &Machine) -> Result<Self, ExitError> {
+    pub(crate) fn acquire(machine: &Machine) -> Result<Self> {
         let path = machine.beside("connect.lock");
         let locked = || -> std::io::Result<File> {
             DirBuilder::new()
                 .recursive(true)
                 .mode(0o755)
                 .create(directory(machine))?;
-            let file = File::options().append(true).create(true).open(&path)?;
+            // Anyone who can open the file can hold the lock.
+            let file = File::options()
+                .append(true)
+                .create(true)
+                .mode(0o600)
+                .open(&path)?;
             file.lock()?;
             Ok(file)
         };
@@ -245,32 +186,17 @@ impl WriteLock {
     }
 }
 
-fn directory(machine: &Machine) -> PathBuf {
-    std::path::absolute(&machine.file)
-        .unwrap_or_default()
-        .with_file_name("")
-}
-
-fn read_record(path: &Path) -> Result<Option<Record>, ExitError> {
+fn read_record(path: &Path) -> Result<Option<Record>> {
     read(path)?.as_deref().map(Record::decode).transpose().map_err(|what| {
         let advice = "The load balancer keeps its current nodes. To start over, move this file away and run `quorate connect ADDRESS`";
         ExitError::new(Exit::Damaged, format!("{} {what}.\n{advice}", path.display()))
     })
 }
 
-fn read(path: &Path) -> Result<Option<String>, ExitError> {
+fn read(path: &Path) -> Result<Option<String>> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(ExitError::io(disk::at(path, error))),
     }
-}
-
-/// Writes a world-readable file, unless it already has this content.
-pub(super) fn write(path: &Path, text: &str) -> Result<(), ExitError> {
-    if fs::read_to_string(path).is_ok_and(|old| old == text) {
-        return Ok(());
-    }
-    disk::write_atomically(path, &[text.as_bytes()]).map_err(ExitError::io)?;
-    fs::set_permissions(path, Permissions::from_mode(0o644)).map_err(ExitError::io)
 }

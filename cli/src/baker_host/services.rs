@@ -1,12 +1,15 @@
 //! Runs HAProxy and the follower, as systemd units where possible.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use node::exit::ExitError;
 use rustix::process::{Pid, Signal, kill_process};
+use tezos::printed::shell;
 
-use super::connection::{Slot, write};
+use super::slot::{Slot, write};
+use crate::Result;
 use crate::local::machine::{Machine, run, systemctl};
 use crate::local::process::Process;
 use crate::local::systemd::has_systemd;
@@ -19,7 +22,7 @@ pub(crate) fn uses_systemd(machine: &Machine) -> bool {
     machine.is_installed() && has_systemd()
 }
 
-pub(super) fn validate(config: &Path) -> Result<(), ExitError> {
+pub(super) fn validate(config: &Path) -> Result<()> {
     run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config))
         .map(drop)
         .map_err(|error| {
@@ -31,7 +34,7 @@ pub(super) fn validate(config: &Path) -> Result<(), ExitError> {
 }
 
 /// Starts a load balancer, or reloads it if it is running.
-pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitError> {
+pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
     validate(&config)?;
     if !uses_systemd(machine) {
@@ -50,14 +53,20 @@ pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitEr
 }
 
 /// Applies a new configuration. A unit that the operator has stopped stays stopped.
-pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitError> {
+pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<()> {
     if uses_systemd(machine) {
         return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
     }
     start_daemon(slot)
 }
 
-fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
+/// Finds a load balancer that was started without systemd.
+pub(crate) fn haproxy_daemon(slot: &Slot) -> Option<Process> {
+    let pid_file = slot.haproxy_file("pid");
+    Process::from_pid_file(&pid_file, &pid_file.to_string_lossy())
+}
+
+fn start_daemon(slot: &Slot) -> Result<()> {
     let config = slot.haproxy_file("cfg");
     let pid_file = slot.haproxy_file("pid");
 
@@ -69,7 +78,7 @@ fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
         .arg("-p")
         .arg(&pid_file);
 
-    if let Some(running) = Process::from_pid_file(&pid_file, &pid_file.to_string_lossy()) {
+    if let Some(running) = haproxy_daemon(slot) {
         // A master process hands its listening sockets to the new worker, so that no connection is lost.
         if running.words().iter().any(|word| word == "-W")
             && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
@@ -95,13 +104,21 @@ fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
 }
 
 /// Installs and restarts the follower's unit, unless the operator has masked it.
-pub(crate) fn start_follower() -> Result<(), ExitError> {
+pub(crate) fn start_follower() -> Result<()> {
     let path = unit_file(FOLLOWER_UNIT);
     if path.is_symlink() {
         return Ok(());
     }
 
     let program = std::env::current_exe().map_err(ExitError::io)?;
+    if !program.ancestors().all(is_protected) {
+        return Err(ExitError::failed(format!(
+            "{FOLLOWER_UNIT} was not installed, because it would run {} as root, and other users can write to that path.\n\
+             Install the package, or copy the program to /usr/local/bin, and run `quorate connect` again.",
+            program.display()
+        )));
+    }
+
     let template = include_str!("../../../deploy/quorate-follow.service");
     write(
         &path,
@@ -110,8 +127,14 @@ pub(crate) fn start_follower() -> Result<(), ExitError> {
     enable(FOLLOWER_UNIT, "restart")
 }
 
+/// Rejecting world-writable directories also rules out those that a reboot empties, such as `/tmp`.
+fn is_protected(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o002 == 0)
+}
+
 /// Lets other commands find this process with [`is_follower_running`].
-pub(crate) fn register_follower(machine: &Machine) -> Result<(), ExitError> {
+pub(crate) fn register_follower(machine: &Machine) -> Result<()> {
     write(
         &machine.beside(FOLLOWER_PID_FILE),
         &format!("{}\n", std::process::id()),
@@ -122,7 +145,7 @@ pub(crate) fn is_follower_running(machine: &Machine) -> bool {
     Process::from_pid_file(&machine.beside(FOLLOWER_PID_FILE), "--follow").is_some()
 }
 
-fn enable(unit: &str, start_verb: &str) -> Result<(), ExitError> {
+fn enable(unit: &str, start_verb: &str) -> Result<()> {
     // This also makes systemd reload its unit files.
     systemctl(&format!("enable {unit}"))?;
     systemctl(&format!("{start_verb} {unit}")).map(drop)
@@ -130,4 +153,19 @@ fn enable(unit: &str, start_verb: &str) -> Result<(), ExitError> {
 
 fn unit_file(unit: &str) -> PathBuf {
     Path::new("/etc/systemd/system").join(unit)
+}
+
+/// Explains how to make this host forget the slot's cluster.
+pub(crate) fn how_to_disconnect(slot: &Slot, machine: &Machine) -> String {
+    let mut command = format!(
+        "rm -f {} {}",
+        shell(slot.haproxy_file("cfg")),
+        shell(slot.record_file())
+    );
+    if uses_systemd(machine) {
+        command = format!("{command} && systemctl disable --now {}", slot.unit_name());
+    } else if let Some(daemon) = haproxy_daemon(slot) {
+        command = format!("{command} && kill {}", daemon.0);
+    }
+    format!("If you have retired that cluster, disconnect it with `{command}`.")
 }

@@ -1,0 +1,174 @@
+//! `quorate connect --follow`: keeps the load balancers of this host up to date with their clusters.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::{join, join_all};
+use futures_util::stream::FuturesUnordered;
+use node::exit::{Exit, ExitError};
+use raft_store::disk;
+use status::words::and;
+use tokio::time::{sleep, timeout};
+
+use crate::Result;
+use crate::baker_host::connection::{Connection, WriteLock};
+use crate::baker_host::record::{Node, Record};
+use crate::baker_host::slot::Slot;
+use crate::baker_host::{nodes, services, trust};
+use crate::local::machine::Machine;
+use crate::ui::output::note;
+
+/// The longest pause between rounds. Each list vouches for the next one, so we must see every membership change, and the
+/// nodes end the pause early for those.
+const INTERVAL: Duration = Duration::from_secs(9);
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
+
+pub(crate) async fn run(machine: &Machine) -> Result<()> {
+    if Connection::all(machine).is_empty() {
+        return Err(ExitError::new(
+            Exit::Config,
+            "there is no cluster to follow. First run: quorate connect ADDRESS",
+        ));
+    }
+    services::register_follower(machine)?;
+
+    // Each cluster has its own loop, so that an unreachable one doesn't delay the others.
+    let mut slots = Vec::new();
+    let mut followers = FuturesUnordered::new();
+    loop {
+        for slot in Slot::used(machine) {
+            if !slots.contains(&slot) {
+                slots.push(slot.clone());
+                followers.push(Follower { machine, slot }.run());
+            }
+        }
+        // The loops never finish, so this drives them until it's time to look for new slots.
+        join(timeout(INTERVAL, followers.next()), sleep(INTERVAL))
+            .await
+            .0
+            .ok();
+    }
+}
+
+struct Follower<'a> {
+    machine: &'a Machine,
+    slot: Slot,
+}
+
+impl Follower<'_> {
+    async fn run(self) {
+        let mut last_outcome = String::new();
+        loop {
+            let outcome = self.refresh().await.unwrap_or_else(|error| error.what);
+            if outcome != last_outcome {
+                note(&format!(
+                    "{}: {outcome}",
+                    self.slot.haproxy_file("cfg").display()
+                ));
+                last_outcome = outcome;
+            }
+            sleep(INTERVAL_MIN).await;
+            match Connection::load(&self.slot) {
+                Ok(Some(connection)) => nodes::wait_for_change(&connection.record, INTERVAL).await,
+                Ok(None) | Err(_) => sleep(INTERVAL).await,
+            }
+        }
+    }
+
+    /// Runs one round, and describes its outcome.
+    async fn refresh(&self) -> Result<String> {
+        let before = Connection::load(&self.slot)?;
+        let Some(Connection {
+            mut record,
+            config: Some(config),
+            slot,
+        }) = before.clone()
+        else {
+            return Ok("not in use".to_owned());
+        };
+
+        if !services::uses_systemd(self.machine) && services::haproxy_daemon(&slot).is_none() {
+            let _lock = WriteLock::acquire(self.machine)?;
+            services::start_haproxy(self.machine, &slot)?;
+        }
+
+        let (servers, outcome) = match trust::decide(&record, &nodes::signed_lists(&record).await?)
+        {
+            Ok(list) => {
+                record.cluster_id = Some(list.cluster_id);
+                record.nodes = list.nodes;
+                let servers = servers_for(&record, config.servers()).await;
+                let names = and(servers
+                    .iter()
+                    .map(|server| format!("{} ({})", server.name, server.signer)));
+                (servers, format!("following {names}"))
+            }
+            Err(refusal) => (
+                resolve_again(&record, config.servers()).await,
+                format!("keeping the current nodes: {refusal}"),
+            ),
+        };
+
+        // This file outlives us if we are stopped between saving and reloading.
+        let reload_marker = slot.haproxy_file("reload");
+        let needs_reload = servers != config.servers() || reload_marker.exists();
+        let after = Connection {
+            slot,
+            record,
+            config: Some(config.with_servers(&servers)),
+        };
+        if !needs_reload && before.as_ref() == Some(&after) && self.slot.record_file().exists() {
+            return Ok(outcome);
+        }
+
+        let lock = WriteLock::acquire(self.machine)?;
+        if Connection::load(&self.slot)? != before {
+            return Ok("changed by someone else; reading it again".to_owned());
+        }
+        if needs_reload {
+            disk::write_atomically(&reload_marker, &[]).map_err(ExitError::io)?;
+        }
+        after.save(&lock)?;
+        if needs_reload {
+            services::reload_haproxy(self.machine, &self.slot)?;
+            disk::remove(&reload_marker).map_err(ExitError::io)?;
+        }
+        Ok(outcome)
+    }
+}
+
+/// Returns the `server` entries for the recorded nodes. Their order changes only when the nodes do.
+async fn servers_for(record: &Record, current: Vec<Node>) -> Vec<Node> {
+    let mut servers = join_all(
+        record
+            .nodes
+            .iter()
+            .map(|node| nodes::server_for(node, &current)),
+    )
+    .await;
+    if BTreeSet::from_iter(&servers) == BTreeSet::from_iter(&current) {
+        return current;
+    }
+
+    servers.sort_by_key(|server| {
+        current
+            .iter()
+            .position(|old| old.name == server.name)
+            .unwrap_or(usize::MAX)
+    });
+    nodes::nearest_first(servers).await
+}
+
+/// Follows DNS changes, but otherwise leaves the entries alone, because the operator may have repaired them manually.
+async fn resolve_again(record: &Record, current: Vec<Node>) -> Vec<Node> {
+    let resolve = async |server: &Node| match record
+        .nodes
+        .iter()
+        .find(|node| node.name == server.name && node.signer.ip().is_none())
+    {
+        Some(node) => nodes::server_for(node, &current).await,
+        None => server.clone(),
+    };
+    join_all(current.iter().map(resolve)).await
+}

@@ -1,0 +1,325 @@
+//! The guided disaster recovery: continues with a new cluster after the old one has lost its quorum for good.
+
+use std::path::PathBuf;
+use std::slice;
+
+use node::admin::WatermarkExport;
+use node::exit::{Exit, ExitError};
+use node::octez_node::OctezNode;
+use node::peers::tls_transport::key_at;
+use status::Status;
+use status::words::and;
+use tezos::PublicKeyHash;
+
+use super::restore::{describe_age, restore};
+use crate::Result;
+use crate::activation::{Clearance, EntryPoint, Preflight};
+use crate::local::machine::Machine;
+use crate::operations::backups::{read, read_each};
+use crate::operations::cluster::forget::forget;
+use crate::operations::key::enrolled;
+use crate::operations::onboarding::add::Add;
+use crate::operations::onboarding::baker::{self, Baker};
+use crate::operations::{next_steps, recovery_files, settings};
+use crate::recovery::{FirstLevels, MARGIN, OldCluster};
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
+
+const UNCHANGED: &str = "the recovery was not started.";
+
+/// What the operator has asked for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Goal {
+    /// Whatever this machine needs next.
+    Setup,
+    /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
+    Recovery,
+}
+
+/// Recovers from the disk of the last surviving node, once the operator has confirmed that the others are lost.
+pub(crate) async fn from_survivor(
+    machine: &Machine,
+    options: &Add,
+    status: &Status,
+    backups: &[PathBuf],
+) -> Result<()> {
+    let unreachable = status.nodes.iter().filter(|node| !node.answers());
+    note(&format!(
+        "{} do not answer, so this machine signs nothing.\n\
+         They may still sign, if only the network is down. Look at them first.\n\
+         If they can come back, start them. Nothing is lost, and this machine continues.",
+        and(unreachable.map(|node| node.describe()))
+    ));
+    if !options.prompt.is_attended() {
+        return Err(ExitError::failed(
+            "only a person can say that they are lost. If they are, run `quorate recover` in a terminal, without --yes.",
+        ));
+    }
+
+    let octez_node = working_octez_node(machine, options).await?;
+    note(
+        "\nChecking whether the old nodes or another signer are still running. This takes about 20 seconds...",
+    );
+    let mut exports = read_each(backups)?;
+    // Count this node as a surviving disk already: with an export of a second one, there is nothing to recover.
+    exports.push(WatermarkExport {
+        from_disk: true,
+        ..machine.node()?.watermarks().await?
+    });
+    let old = OldCluster::new(exports)?;
+    let keys = old.enabled();
+
+    // Everything that can refuse the recovery runs before this node leaves its cluster, which can't be undone.
+    let mut preflight = prepare(machine, &old, &octez_node, options.prompt).await?;
+    check_peers_unreachable(machine).await?;
+    let confirm = async || {
+        Prompt::in_person().require(
+            "\nAre the others lost for good? This machine can then sign alone.",
+            UNCHANGED,
+        )?;
+        confirm_old_nodes_off("them", Prompt::in_person())?;
+        check_peers_unreachable(machine).await
+    };
+    preflight.clear_with_prompt(&keys, confirm).await?;
+
+    recovery_files::archive(machine)?;
+    machine.stop().await?;
+    recovery_files::export_disk(machine)?;
+    recovery_files::store_backups(machine, backups)?;
+    machine.create(&[]).await?;
+    machine.listen_for_other_clusters().await?;
+
+    // The disk can hold entries that the running node hadn't applied, including new keys and members.
+    let old = read(&recovery_files::pending(machine))?;
+    old.check_quorum_lost()?;
+    let clearance = preflight.recovering(&old).clear(&old.enabled()).await?;
+    finish(machine, &old, &octez_node, &clearance, options.prompt).await
+}
+
+/// Recovers from backups, or resumes an interrupted recovery. Asks for the secret keys that this node lacks.
+pub(crate) async fn from_backups(
+    machine: &Machine,
+    options: &Add,
+    old: &OldCluster,
+    octez_node: &OctezNode,
+    mut baker: Baker,
+) -> Result<()> {
+    let reports = machine.node()?.keys().await?;
+    let keys = old.keys_to_activate(&reports);
+    for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
+        confirm_enabling_again(key, options.prompt)?;
+    }
+
+    let mut preflight = prepare(machine, old, octez_node, options.prompt).await?;
+
+    // If the backup predates a key rotation, a cluster that is still running has only the baker's current key.
+    baker
+        .keys
+        .retain(|key| reports.enrolled(key.hash).is_none());
+    preflight
+        .check_other_clusters(&[keys.clone(), baker.hashes()].concat())
+        .await?;
+    options
+        .secrets
+        .store(machine, &mut baker, &old.enabled(), options.prompt)
+        .await?;
+
+    note(&format!(
+        "\nRecovering {}:\n{}.",
+        and(old.enabled()),
+        describe_age(old)
+    ));
+    let confirm = async || confirm_old_nodes_off("the old nodes", options.prompt);
+    let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
+    finish(machine, old, octez_node, &clearance, options.prompt).await?;
+
+    for key in baker.hashes().iter().filter(|key| !keys.contains(key)) {
+        note(&format!(
+            "The backup lacks {key}. Run `quorate key add` now."
+        ));
+    }
+    Ok(())
+}
+
+/// Reads the backups that the operator has supplied, and checks that a guided recovery can use them.
+pub(crate) fn check_backups(backups: &[PathBuf]) -> Result<()> {
+    let old = read(backups)?;
+    if old.keys.is_empty() {
+        return Err(ExitError::failed(
+            "this backup has no keys, so nothing was changed. Use a later one.",
+        ));
+    }
+    check_no_threshold_key(&old)
+}
+
+/// Returns the error for a recovery that has nothing to start from.
+pub(crate) fn needs_backup() -> ExitError {
+    ExitError::new(
+        Exit::Config,
+        "this machine has no watermarks to recover from. If a node has survived, run this command there.\n\
+         Otherwise, pass your copy of a node's /var/lib/quorate-backups: quorate recover --backup DIR\n\
+         If you have no backup either, see recovery.md.",
+    )
+}
+
+/// Returns an octez-node that responds. The configured one may have been lost in the same disaster as the nodes, in
+/// which case this asks for another.
+pub(crate) async fn working_octez_node(machine: &Machine, options: &Add) -> Result<OctezNode> {
+    let configured = options.chain(machine).await?;
+    let Err(error) = configured.head().await else {
+        return Ok(configured);
+    };
+    if !options.prompt.is_attended() {
+        return Err(ExitError::failed(format!(
+            "{error}.\nTo use another octez-node, add --octez-node ADDRESS."
+        )));
+    }
+
+    note(&format!(
+        "\nQuorate needs the current level of the chain, but {}.",
+        error.what
+    ));
+    let replacement = baker::ask_replacement(&configured).await?;
+
+    // The chain monitor needs it too, and the nodes that join copy the setting from this one.
+    if replacement != configured {
+        settings::check_spare(&machine.status().await?, Prompt::in_person())?;
+        settings::set(
+            machine,
+            "octez_node",
+            &replacement.setting(),
+            Prompt::AssumeYes,
+        )?;
+        prompt::remark(&format!(
+            "Saved as `octez_node` in {}. Restarting this node...",
+            machine.file.display()
+        ));
+        machine.restart().await?;
+        machine.status().await?;
+    }
+    Ok(replacement)
+}
+
+/// Checks that a guided recovery is possible at all, and returns its preflight check.
+async fn prepare(
+    machine: &Machine,
+    old: &OldCluster,
+    octez_node: &OctezNode,
+    prompt: Prompt,
+) -> Result<Preflight> {
+    check_no_threshold_key(old)?;
+    old.check_quorum_lost()?;
+    if let Err(error) = old.enrollments(first_levels(octez_node).await?) {
+        return Err(ExitError::failed(format!(
+            "{UNCHANGED} This needs `quorate cluster recover`, see recovery.md:\n{error}"
+        )));
+    }
+
+    let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?;
+    Ok(preflight
+        .with_octez_nodes(slice::from_ref(octez_node))
+        .recovering(old))
+}
+
+/// Creates the new cluster and enrolls the recovered keys in it.
+async fn finish(
+    machine: &Machine,
+    old: &OldCluster,
+    octez_node: &OctezNode,
+    clearance: &Clearance,
+    prompt: Prompt,
+) -> Result<()> {
+    let config = machine.config()?;
+    let node = machine.node()?;
+    machine.found_cluster().await?;
+    restore(
+        &config,
+        &node,
+        old,
+        first_levels(octez_node).await?,
+        clearance,
+    )
+    .await?;
+
+    // The surviving node was put aside on this machine, so we know that it can't return.
+    let old_nodes = node.status().await?.facts.old_nodes;
+    let is_listed = old_nodes
+        .iter()
+        .any(|old_node| old_node.address == config.peers_address);
+    if is_listed && recovery_files::has_disk_export(machine) {
+        forget(&node, Some(&config.peers_address), Prompt::AssumeYes).await?;
+    }
+    recovery_files::archive(machine)?;
+
+    note("");
+    next_steps::show_first_level(machine, octez_node, &enrolled::enabled(machine).await?.0).await?;
+
+    // In a terminal, the command now waits for two more machines, and the operator may never see it end.
+    if prompt.is_attended() {
+        next_steps::show_urgent_problems(machine).await?;
+    }
+    Ok(())
+}
+
+async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels> {
+    Ok(FirstLevels {
+        heads: [octez_node.head().await?].into(),
+        given: Vec::new(),
+        margin: MARGIN,
+    })
+}
+
+/// A single machine could only sign with the full key, and would then send it to the machines that join.
+fn check_no_threshold_key(old: &OldCluster) -> Result<()> {
+    let Some(key) = old.shared().next() else {
+        return Ok(());
+    };
+    Err(ExitError::failed(format!(
+        "{UNCHANGED} {} is shared, so one machine cannot sign with it.\n\
+         Keep the whole key offline, and see \"Recover from quorum loss\" in shared-key.md.",
+        key.public_key_hash
+    )))
+}
+
+/// Checks that this node is really the last one. A peer that is running may only need its connection repaired.
+async fn check_peers_unreachable(machine: &Machine) -> Result<()> {
+    let status = machine.node()?.status().await?;
+    for peer in status
+        .nodes
+        .iter()
+        .filter(|node| status.me != Some(node.id))
+    {
+        if peer.answers() || key_at(&peer.address).await == Some(peer.fingerprint) {
+            let peer = peer.describe();
+            return Err(ExitError::failed(format!(
+                "{peer} runs, so {UNCHANGED} See `quorate check` there."
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A key can be disabled because another signer is using it, so only a person may override that with a backup.
+fn confirm_enabling_again(key: &PublicKeyHash, prompt: Prompt) -> Result<()> {
+    let declined = format!(
+        "this cluster has disabled {key}, so {UNCHANGED}\n\
+         Run `quorate check` first. To enable the key with the backup's policy, run this in a terminal without --yes."
+    );
+    if !prompt.is_attended() {
+        return Err(ExitError::failed(declined));
+    }
+
+    let question = format!(
+        "This cluster has disabled {key}, possibly because another signer is using it.\n\
+         Enable it again, with the policy from the backup?"
+    );
+    Prompt::in_person().require(&question, &declined)
+}
+
+fn confirm_old_nodes_off(nodes: &str, prompt: Prompt) -> Result<()> {
+    let question = format!(
+        "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\n\
+         Are they off, and will you delete their disks?"
+    );
+    prompt.require(&question, UNCHANGED)
+}

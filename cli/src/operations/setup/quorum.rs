@@ -1,0 +1,146 @@
+//! Rules out the causes of a missing quorum that have a safer remedy than a recovery: a removal, and new addresses.
+//!
+//! A node that moves tells its peers where it is, so a cluster heals itself as long as one address stays the same. When
+//! they all change, for example with a new router, only the operator knows where the nodes are.
+
+use std::time::Duration;
+
+use node::admin::AddressRequest;
+use node::exit::ExitError;
+use node::peers::tls_transport::key_at;
+use rules::names::Address;
+use status::{NodeReport, Status};
+
+use crate::Result;
+use crate::activation::{EntryPoint, Preflight};
+use crate::local::machine::Machine;
+use crate::operations::next_steps::no_quorum;
+use crate::operations::recover::guided::Goal;
+use crate::ui::output::note;
+use crate::ui::{Prompt, prompt};
+
+/// How long two running nodes may take to trust each other, including the attempts at their outdated addresses.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
+pub(super) fn lacks_quorum(status: &Status) -> bool {
+    status.may_fail.is_none() && status.nodes.len() > 1
+}
+
+/// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if the quorum is
+/// back, or if a recovery is the only option left.
+pub(super) async fn rule_out_other_causes(
+    machine: &Machine,
+    goal: Goal,
+    has_moved: bool,
+    prompt: Prompt,
+) -> Result<Status> {
+    let status = machine.node()?.status().await?;
+    if status.removal.is_some() && goal == Goal::Setup {
+        return Err(no_quorum(&status));
+    }
+
+    // As long as this node is at its original address, peers that have moved find it by themselves.
+    if !status.address_changed && !has_moved {
+        return Ok(status);
+    }
+    if !prompt.is_attended() {
+        return Err(no_quorum(&status));
+    }
+
+    Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
+        .check_before_reconnect()
+        .await?;
+    let answers = ask_for_addresses(machine, &status).await;
+    if machine.was_removed() {
+        return Err(ExitError::failed(
+            "this node was removed from its cluster. To delete it, run: quorate erase",
+        ));
+    }
+    let has_new_address = answers?;
+    let status = machine.status().await?;
+
+    // Someone who is in the middle of renumbering the nodes hasn't lost them.
+    let is_renumbering = has_new_address || has_moved && goal == Goal::Setup;
+    if lacks_quorum(&status) && is_renumbering {
+        return Err(ExitError::failed(
+            "this node has no quorum yet, so it is not signing.\n\
+             Run `quorate setup` on each of the other nodes, which cannot start at a new address without it.\n\
+             Then update your baker's load balancer with `quorate connect`, and run `quorate check` here.",
+        ));
+    }
+    Ok(status)
+}
+
+/// Asks where each unreachable peer is now. Returns whether the operator gave a new address.
+async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
+    note(
+        "\nThis node has changed its address and cannot reach a quorum. If the other nodes have moved too,\n\
+         enter their new addresses (`hostname -I` shows them there). Press Enter to keep an address.",
+    );
+
+    let node = machine.node()?;
+    let mut has_new_address = false;
+    for peer in &status.nodes {
+        // A peer that we have just found may know where the remaining ones are.
+        let is_connected = |now: &Status| {
+            now.nodes
+                .iter()
+                .any(|node| node.id == peer.id && node.answers())
+        };
+        if is_connected(&machine.status().await?) {
+            continue;
+        }
+
+        let question = format!("Where is {} now? Address", peer.name);
+        let current = peer.address.short().to_owned();
+        let probe = async |typed: &str| probe(typed, peer, status).await;
+        let (address, is_running) = prompt::ask(&question, Some(current), "--yes", probe).await?;
+
+        if address != peer.address {
+            node.set_address(&AddressRequest {
+                node: peer.id,
+                address,
+            })
+            .await?;
+            has_new_address = true;
+            if !is_running {
+                prompt::remark(&format!(
+                    "{} is not responding there yet. This node will keep trying.",
+                    peer.name
+                ));
+            }
+        }
+
+        if is_running {
+            prompt::remark(&format!("Found {}.", peer.name));
+            machine.status_when(RECONNECT_TIMEOUT, is_connected).await?;
+        }
+    }
+    Ok(has_new_address)
+}
+
+/// Parses a typed address, and returns it along with whether the peer is responding there.
+async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Address, bool)> {
+    let address = Address::typed(typed, peer.address.port()).map_err(ExitError::failed)?;
+    if !address.is_specific() {
+        return Err(ExitError::failed("This is not the address of a machine."));
+    }
+
+    // A node can't start at a new address until `setup` has run there, so no response is not an error.
+    let found = key_at(&address).await;
+    let is_running = found == Some(peer.fingerprint);
+    if is_running || found.is_none() || address == peer.address {
+        return Ok((address, is_running));
+    }
+
+    let occupant = status
+        .nodes
+        .iter()
+        .find(|node| Some(node.fingerprint) == found);
+    let occupant = occupant.map_or("an unknown node", |node| &node.name);
+    Err(ExitError::failed(format!(
+        "That is the address of {occupant}, not of {}.",
+        peer.name
+    )))
+}
