@@ -146,15 +146,13 @@ fn the_load_balancer_follows_the_replacement_of_every_node() {
                     .script(inviter, &format!("invite n{old} --yes"))
                     .unwrap();
                 site.script(new, &line.replace("quorate ", "")).unwrap();
-                wait_until(
-                    &site,
-                    &format!(
-                        "grep 'server n{new} ' haproxy.cfg && ! grep 'server n{old} ' haproxy.cfg"
-                    ),
-                );
             }
+            wait_until(
+                &site,
+                "grep 'server n7 ' haproxy.cfg && ! grep 'server n[123] ' haproxy.cfg",
+            );
         });
-        // Like Octez, this retries status 502 but not a refused or dropped connection.
+        // This retries server errors, but not a refused or dropped connection.
         while !replacing.is_finished() {
             assert!(site.signs(10, 8_012_371));
         }
@@ -303,4 +301,109 @@ fn bad_input_leaves_the_load_balancer_running() {
         assert!(site.path(5, file).exists());
     }
     assert!(site.signs(10, 8_012_372));
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn reloads_drop_no_request_and_a_stopped_load_balancer_is_restarted() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+    assert!(site.signs(10, 8_012_371));
+
+    thread::scope(|scope| {
+        let reloading = scope.spawn(|| {
+            for _ in 0..3 {
+                site.script(5, CONNECT).unwrap();
+            }
+        });
+        while !reloading.is_finished() {
+            assert!(site.attests(10, 8_012_371));
+        }
+    });
+
+    site.script(5, "connect --follow >follow.log 2>&1 &")
+        .unwrap();
+    wait_until(&site, "grep 'following n1' follow.log");
+    site.sh(5, "cp haproxy.pid old.pid && kill $(cat old.pid)")
+        .unwrap();
+    wait_until(&site, "test -s haproxy.pid && ! cmp haproxy.pid old.pid");
+    assert!(site.signs(10, 8_012_372));
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn a_plain_connect_keeps_the_pinned_identities() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+
+    // Editing the record makes the node look like an impostor, and then like another cluster.
+    for (before, expected) in [
+        ("sha256:", "different identity key"),
+        ("cluster_id\": \"", "disconnect it with"),
+    ] {
+        site.sh(5, &format!("sed -i 's/{before}......../{before}00000000/' connection.json && cp connection.json pinned")).unwrap();
+        let output = site
+            .script(5, "connect --base-dir wallet --yes 2>&1")
+            .unwrap_or_else(|output| output);
+        site.sh(5, "cmp connection.json pinned").unwrap();
+        assert!(output.contains(expected), "{output}");
+    }
+
+    site.script(5, CONNECT).unwrap();
+    site.until(5, "check --all", "fine: a majority of the trusted nodes");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn a_new_cluster_replaces_an_abandoned_trial() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+    site.kill(1);
+    site.sh(5, "rm -r wallet").unwrap();
+
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
+    site.write(2, "key", "$OTHER_SECRET");
+    site.script(2, &SCRIPT.replace("$BAKER", "$OTHER")).unwrap();
+    write_wallet(&site, "other", "$OTHER", 6732);
+    site.script(5, "connect 10.0.0.2 --base-dir other --yes")
+        .unwrap();
+
+    site.write(5, "connection-2.json", "{");
+    site.run(5, "connect 10.0.0.2 --base-dir other")
+        .ends(0, "warning: ... is damaged: ...");
+}
+
+#[test]
+fn rotation_generates_keys_and_never_overwrites_their_copy() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    site.write(1, "words", "correct horse battery staple");
+
+    let rotate = "key rotate usb/new --password-file words --yes";
+    let generate = format!("{rotate} --generate");
+    let first = site.script(1, &generate).unwrap();
+    let registrations = Vec::from_iter(
+        first
+            .lines()
+            .filter(|line| line.contains("octez-client set")),
+    );
+    assert_eq!(registrations.len(), 2, "{first}");
+    assert_eq!(
+        site.sh(1, "grep -c '\"encrypted:BLesk' usb/new/secret_keys")
+            .unwrap(),
+        "2\n"
+    );
+
+    site.refuses(1, &generate, "already exists");
+    let second = site.script(1, rotate).unwrap();
+    assert!(
+        registrations.iter().all(|line| second.contains(line)),
+        "{second}"
+    );
 }

@@ -31,8 +31,8 @@ fn the_same_line_replaces_a_node() {
         It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
         ... --heartbeat-url URL
         1 of 3 nodes may fail now
-        Your baker's load balancer should pick up 10.0.0.4 within a minute.
-        If `quorate check` on the baker host says otherwise, run there:
+        Your baker's load balancer needs to know 10.0.0.4. If you manage it yourself, update it.
+        Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, run there:
             quorate connect 10.0.0.1";
     invite.ends(0, replaced);
 
@@ -196,7 +196,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         This machine was at 10.0.0.8, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
         ... --heartbeat-url URL
         1 of 3 nodes may fail now
-        Your baker's load balancer should pick up 10.0.0.7 within a minute. ...";
+        Your baker's load balancer needs to know 10.0.0.7. ...";
     site.run(2, "setup --address 10.0.0.7").ends(0, moved);
     assert!(site.signs(7, 8_012_371));
     site.until(3, "cluster status", "10.0.0.7:7101");

@@ -121,6 +121,11 @@ impl Bakery {
             .unwrap_or_else(|output| output)
     }
 
+    /// Runs `quorate check` as on a baker host without a node, so that its exit code is about the baker.
+    pub(super) fn check_baker(&self) -> Result<String, String> {
+        self.try_paste("(cd /etc/quorate; mv node.toml hidden; trap 'mv hidden node.toml' EXIT; quorate check)")
+    }
+
     /// Lets the baker attest so many levels later. Returns the level, and who has signed.
     pub(super) fn attest(&self, later: i32) -> String {
         self.paste(&format!(

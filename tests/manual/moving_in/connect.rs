@@ -96,6 +96,10 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     bakery.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
 
     // Again: a line of the person stays, a missing node returns, and the baker is left alone.
+    bakery.paste("systemctl stop quorate-follow && sed -i 's/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
+    bakery.paste("quorate connect && ! grep n9 /etc/quorate/haproxy.cfg");
+
+    // Without a record, as version 0.7.0 left it, that takes an address.
     bakery.paste("systemctl stop quorate-follow && rm /etc/quorate/connection.json");
     bakery
         .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");

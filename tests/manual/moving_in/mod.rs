@@ -225,8 +225,10 @@ async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
 /// Follows `docs/new-keys.md`. Until the new keys are active, `signer` signs.
 fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: &str) {
     let page = include_str!("../../../docs/new-keys.md");
-    bakery.paste(block_after(page, "### 1. Generate"));
-    let rotate = block_after(page, "### 2. Enroll").trim();
+    bakery.paste(block_after(page, "## Generate the keys with Octez"));
+    let rotate = block_after(page, "### 1. Create")
+        .trim()
+        .replace(" --generate", "");
     let output = bakery.paste(&format!(
         "{rotate} --baker $(cat /chain/baker) --yes {options}"
     ));
@@ -244,6 +246,11 @@ fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: 
     }
     assert!(bakery.attest(1).ends_with(signer));
 
+    activate(bakery, new);
+}
+
+/// Checks that the new keys are registered, and that the baker uses them once they are active.
+fn activate(bakery: &Bakery, new: &[(&str, SecretKey); 2]) {
     let [consensus, companion] = new.each_ref().map(|(_, key)| key.public_key().hash());
     bakery.paste(&format!("CONSENSUS={consensus} COMPANION={companion}"));
     for (role, key) in new {
@@ -307,7 +314,7 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
     rotate(&bakery, &new, "", "quorate");
     bakery.paste("! quorate key list | grep update_consensus_key");
 
-    // A second baker's wallet looks like this if its operator skipped step 3.
+    // A second baker's wallet looks like this if its operator skipped step 2.
     bakery.paste("cp $WALLET/before-quorate-2/* $WALLET && systemctl restart $BAKER");
     bakery.refuses(
         "quorate check",
@@ -315,4 +322,25 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
     );
     bakery.paste("quorate connect --yes");
     assert!(bakery.attest(1).ends_with(" quorate"));
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn the_rotation_recipe_of_0_7_0_still_works() {
+    let mut bakery = Bakery::new();
+    let (baker, hash) = key(Curve::P256);
+    let new = prepare_keys(&bakery);
+    bakery.wallet(WALLET, &[local("baker", &baker)]);
+    bakery.start("packages", &hash).await;
+    connect::enroll(&bakery, &hash, "$WALLET");
+    bakery.paste("quorate connect 127.0.0.2 --yes");
+
+    let variables = format!(
+        "YES=--yes NODE=127.0.0.2 REQUEST_KEY=$(quorate connect --request-key) MANAGER={hash} "
+    );
+    for block in include_str!("rotation-0.7.0.txt").split("\n\n") {
+        bakery.paste(&block.replace("YES= ", &variables));
+        assert!(bakery.attest(1).ends_with("quorate"), "{block}");
+    }
+    activate(&bakery, &new);
 }

@@ -251,3 +251,105 @@ async fn a_package_upgrade_adopts_an_existing_load_balancer() {
         &["fine: the load balancer is updated automatically"],
     );
 }
+
+/// Returns a packaged baker whose local key is enrolled, but which isn't connected yet.
+async fn enrolled_baker() -> Bakery {
+    let mut bakery = Bakery::new();
+    let (baker, hash) = key(Curve::Ed25519);
+    for dir in [WALLET, "var/tezos/.tezos-signer"] {
+        bakery.wallet(dir, &[local("baker", &baker)]);
+    }
+    bakery.wallet("srv/second", &[local("baker", &key(Curve::Ed25519).0)]);
+    bakery.start("packages", &hash).await;
+    enroll(&bakery, &hash, "$WALLET");
+    bakery
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn a_shared_unit_stays_enabled_while_its_baker_is_down() {
+    let bakery = enrolled_baker().await;
+    bake_with_script(
+        &bakery,
+        "octez-signer launch socket signer &\n/usr/local/bin/bake &\nwait",
+    );
+    wait_until(&bakery, "ss -ltn | grep -q :7732");
+
+    bakery.refuses(
+        "quorate connect 127.0.0.2 --base-dir $WALLET --yes",
+        "Remove the signer from line 2",
+    );
+    bakery.paste("systemctl is-enabled tezos");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn no_signer_is_disabled_for_a_guessed_wallet() {
+    let bakery = enrolled_baker().await;
+    bake_with_script(&bakery, "exec octez-signer launch socket signer 2>&1");
+    wait_until(&bakery, "ss -ltn | grep -q :7732");
+
+    bakery.refuses(
+        "quorate connect 127.0.0.2 --yes",
+        "this wallet is only a guess",
+    );
+    bakery.paste("systemctl is-enabled tezos");
+    bakery.paste("quorate connect --base-dir $WALLET --yes && ! systemctl is-enabled tezos");
+
+    // The name of the stopped unit isn't enough to fail.
+    has(
+        &bakery.paste("quorate connect"),
+        &["Not connected yet", "may be in tezos.service"],
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn a_unit_that_depends_on_the_packaged_baker_keeps_running() {
+    let bakery = enrolled_baker().await;
+    bakery.paste("systemd-run --unit watcher -p PartOf=octez-baker.service /bin/sleep infinity");
+    bakery.paste("quorate connect 127.0.0.2 --yes && systemctl is-active watcher");
+    assert_eq!(bakery.attest(1), "501 quorate");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
+    let bakery = enrolled_baker().await;
+    bakery.paste("quorate connect 127.0.0.2 --yes");
+    has(&bakery.check_baker().unwrap(), &["Not connected yet"]);
+    assert_eq!(bakery.attest(1), "501 quorate");
+    has(&bakery.check_baker().unwrap(), &["Connected: "]);
+
+    bakery.paste("systemctl disable $BAKER");
+    has(
+        &bakery.check_baker().unwrap_err(),
+        &["won't start after a reboot"],
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn one_signing_key_does_not_vouch_for_a_key_that_was_imported_later() {
+    let bakery = enrolled_baker().await;
+    bakery.paste("quorate connect 127.0.0.2 --yes");
+    assert_eq!(bakery.attest(1), "501 quorate");
+
+    let second = bakery.paste("grep -o 'tz1[^\"]*' /srv/second/public_key_hashs");
+    enroll(&bakery, &second, "/srv/second");
+    bakery.paste(&format!("runuser -u tezos -- octez-client --base-dir $WALLET import secret key second http://127.0.0.1:6732/{second}"));
+    bakery.refuses("quorate connect", "started before its wallet last changed");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn root_never_follows_with_a_program_that_others_can_replace() {
+    let bakery = enrolled_baker().await;
+    let output =
+        bakery.paste("cp $(command -v quorate) ~tezos && ~tezos/quorate connect 127.0.0.2 --yes");
+    has(&output, &["quorate-follow.service was not installed"]);
+    bakery.refuses(
+        "runuser -u alice -- flock /etc/quorate/connect.lock true",
+        "Permission denied",
+    );
+}
