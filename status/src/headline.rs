@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnose::waits;
+use crate::diagnose::activation_notice;
 use crate::words::duration;
 use crate::{Code, Cost, Facts, KeyFacts, Problem};
 
@@ -75,7 +75,8 @@ impl Headline {
                 last_signature_s: None,
             };
         }
-        let waiting = keys().find_map(|key| Some(format!("{} {}", key.hash, waits(facts, key)?)));
+        let waiting =
+            keys().find_map(|key| Some(format!("{} {}", key.hash, activation_notice(facts, key)?)));
         let first = problems.first().filter(|first| first.cost <= Cost::Later);
         let Some(last) = last_signature_s.map(duration) else {
             return match (waiting, age_s) {
@@ -104,7 +105,7 @@ impl Headline {
         match (
             first,
             waiting.filter(|_| {
-                keys().any(|key| key.pending().is_none() && waits(facts, key).is_some())
+                keys().any(|key| key.pending().is_none() && activation_notice(facts, key).is_some())
             }),
         ) {
             _ if facts.has_no_spare() && !facts.settling => but("no other node may fail", last),

@@ -1,23 +1,24 @@
 //! What is wrong, and what to type.
 //!
-//! A node collects [`Facts`]. [`Status::of`] turns them into a list of [`Problem`]s, the most expensive first. The
-//! [`page()`], the commands, `/baking`, the [`Phone`] and the metric all show that list.
+//! A node collects [`Facts`]. [`Status::new`] turns them into a list of [`Problem`]s, the most expensive first. The
+//! [`page()`], the commands, `/baking`, the [`AlertState`] and the metric all show that list.
 //!
 //! **Invariant:** this crate knows no disk, network, clock or runtime.
 
+mod alerting;
 mod diagnose;
 mod facts;
 mod headline;
 mod labels;
 mod note;
 mod page;
-mod phone;
 mod problem;
 mod report;
 mod rivals;
 mod screen;
 pub mod words;
 
+pub use alerting::AlertState;
 pub use diagnose::bakers::BEHIND_MAX;
 pub use diagnose::{needed_keys, unknown_to, voting_command};
 pub use facts::{
@@ -25,9 +26,8 @@ pub use facts::{
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};
-pub use note::{Drill, Fault, Note, Speed, Unsigned, UnsignedRequest};
+pub use note::{DrillHistory, Fault, Note, Speed, Unsigned, UnsignedRequest};
 pub use page::page;
-pub use phone::Phone;
 pub use problem::{Problem, numbered};
 pub use report::{KeyToday, Status};
 pub use rivals::{Finding, OldNode, RemovalReport, Rival, Verdict};

@@ -26,7 +26,7 @@ pub struct Note {
     /// Where it takes requests, and its port for health checks.
     pub ports: Option<(Address, u16)>,
     /// The results of `quorate drill`.
-    pub drill: Drill,
+    pub drill: DrillHistory,
     /// What its parts report.
     pub faults: Vec<Fault>,
     /// The requests of its clients that got no signature, the newest first.
@@ -51,7 +51,7 @@ pub struct Note {
 
 /// The results of the drills of a node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Drill {
+pub struct DrillHistory {
     /// When it has last passed one, in Unix time.
     pub passed_at_s: Option<u64>,
     /// Whether the last one has failed.

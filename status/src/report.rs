@@ -7,7 +7,7 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
-use crate::diagnose::{bakers, diagnose, load_balancers, waits};
+use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
 use crate::words::count;
 use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, UnsignedRequest};
 
@@ -67,7 +67,7 @@ pub struct KeyToday {
 
 impl Status {
     /// Finds out what is wrong.
-    pub fn of(facts: Facts) -> Self {
+    pub fn new(facts: Facts) -> Self {
         let all = diagnose(&facts);
         let urgent = all.iter().rev().filter(|problem| problem.stops_baking());
         let urgent: BTreeMap<_, _> = urgent
@@ -202,7 +202,7 @@ fn today(facts: &Facts, key: &KeyFacts, problem: Option<&Problem>) -> KeyToday {
             )
         }
         None if !key.enabled => format!("disabled; {counts}"),
-        None if let Some(waits) = waits(facts, key) => waits,
+        None if let Some(waits) = activation_notice(facts, key) => waits,
         None if key.baker.is_some() && !key.bakes() => {
             format!("its baker uses another key now; {counts}")
         }

@@ -89,7 +89,7 @@ impl Observer {
     }
 
     pub(crate) fn status(&self) -> Status {
-        Status::of(self.facts())
+        Status::new(self.facts())
     }
 
     pub(crate) fn facts(&self) -> Facts {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft_store::replica::system_clock;
 use rules::member::Fingerprint;
 use rules::names::NodeName;
-use status::{Drill, Fault, Note};
+use status::{DrillHistory, Fault, Note};
 use tokio::time::Instant;
 
 use super::{Observer, load, microseconds, milliseconds, store};
@@ -42,7 +42,7 @@ pub(crate) struct Notes {
     checks: BTreeMap<IpAddr, (u32, Instant)>,
     /// When Prometheus has last read the metrics.
     pub(crate) scraped_at: Option<Instant>,
-    drill: Drill,
+    drill: DrillHistory,
 }
 
 impl Notes {
@@ -76,7 +76,7 @@ impl Observer {
         } else {
             Some(system_clock()().as_secs())
         };
-        let drill = Drill {
+        let drill = DrillHistory {
             passed_at_s,
             failed,
         };

@@ -40,7 +40,7 @@ impl OctezNode {
                 break;
             }
             let path = format!("/chains/main/blocks/head/context/delegates/{baker}/{name}");
-            let found: Keys = self.ask(&path).await?;
+            let found: Keys = self.get(&path).await?;
             for key in found.active.into_iter().chain(found.pendings) {
                 let role = if key.pkh == baker {
                     KeyRole::Baker
@@ -65,7 +65,7 @@ impl OctezNode {
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
         for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {
             let operations = self
-                .ask(&format!("/chains/main/blocks/{block}/operations/0"))
+                .get(&format!("/chains/main/blocks/{block}/operations/0"))
                 .await?;
             if signed_by(&operations, &keys).is_some() {
                 // A block has the attestations of the one before.

@@ -56,11 +56,11 @@ impl OctezNode {
         &self,
         head: Level,
     ) -> Result<Option<(String, Level)>, OctezError> {
-        let period: Period = self.ask(&format!("{HEAD}/votes/current_period")).await?;
+        let period: Period = self.get(&format!("{HEAD}/votes/current_period")).await?;
         if period.voting_period.kind != "adoption" {
             return Ok(None);
         }
-        let hash: Option<String> = self.ask(&format!("{HEAD}/votes/current_proposal")).await?;
+        let hash: Option<String> = self.get(&format!("{HEAD}/votes/current_proposal")).await?;
         let hash = hash.filter(|hash| {
             hash.len() <= 51 && hash.bytes().all(|byte| byte.is_ascii_alphanumeric())
         });
@@ -69,25 +69,25 @@ impl OctezNode {
 
     /// Returns whether a delegate has lost its rights, because it was off for too long.
     pub(crate) async fn is_deactivated(&self, delegate: PublicKeyHash) -> Result<bool, OctezError> {
-        self.ask(&format!("{HEAD}/context/delegates/{delegate}/deactivated"))
+        self.get(&format!("{HEAD}/context/delegates/{delegate}/deactivated"))
             .await
     }
 
     /// Returns the position of the head.
     pub(crate) async fn position(&self) -> Result<Position, OctezError> {
-        self.ask(&format!("{HEAD}/helpers/current_level")).await
+        self.get(&format!("{HEAD}/helpers/current_level")).await
     }
 
     /// Returns at how many levels of this cycle a delegate has missed its attestation.
     pub(crate) async fn missed_levels(&self, delegate: PublicKeyHash) -> Result<u32, OctezError> {
         let path = format!("{HEAD}/context/delegates/{delegate}/participation");
-        Ok(self.ask::<Participation>(&path).await?.missed_levels)
+        Ok(self.get::<Participation>(&path).await?.missed_levels)
     }
 
     /// Returns the number of denunciations for which a delegate will be slashed.
     pub(crate) async fn denunciations(&self, delegate: PublicKeyHash) -> Result<u32, OctezError> {
         let path = format!("{HEAD}/context/delegates/{delegate}/denunciations");
-        let all: Vec<IgnoredAny> = self.ask(&path).await?;
+        let all: Vec<IgnoredAny> = self.get(&path).await?;
         Ok(u32::try_from(all.len()).unwrap_or(u32::MAX))
     }
 
@@ -99,14 +99,14 @@ impl OctezNode {
     ) -> Result<BTreeSet<Level>, OctezError> {
         let query = format!("consensus_key={key}&cycle={cycle}&max_round=0");
         let path = format!("{HEAD}/helpers/baking_rights?{query}");
-        let rights: Vec<Right> = self.ask(&path).await?;
+        let rights: Vec<Right> = self.get(&path).await?;
         Ok(rights.iter().map(|right| right.level).collect())
     }
 
     /// Returns the key that has signed the block at a level.
     pub(crate) async fn baker_of(&self, level: Level) -> Result<PublicKeyHash, OctezError> {
         let path = format!("/chains/main/blocks/{level}/metadata");
-        Ok(self.ask::<Metadata>(&path).await?.baker_consensus_key)
+        Ok(self.get::<Metadata>(&path).await?.baker_consensus_key)
     }
 
     /// Returns the delegate of a consensus key, if this block has an attestation of it.
@@ -116,7 +116,7 @@ impl OctezNode {
         block: Level,
     ) -> Result<Option<PublicKeyHash>, OctezError> {
         let path = format!("/chains/main/blocks/{block}/operations/0");
-        let operations: Value = self.ask(&path).await?;
+        let operations: Value = self.get(&path).await?;
         let signer = signed_by(&operations, &[key.to_string().into()]);
         Ok(signer.and_then(|signer| signer.get("delegate")?.as_str()?.parse().ok()))
     }

@@ -44,7 +44,7 @@ impl OctezNode {
     /// Returns the preattestations that the octez-node shows for a key.
     pub(crate) async fn pending(&self, key: PublicKeyHash) -> Result<Vec<Pending>, OctezError> {
         let path = format!("/chains/main/mempool/pending_operations?source={key}&{QUERY}");
-        Ok(read(&self.ask(&path).await?, key.curve(), self.chain))
+        Ok(read(&self.get(&path).await?, key.curve(), self.chain))
     }
 }
 

@@ -167,7 +167,7 @@ impl OctezNode {
     /// Like [`Self::head`], but returns the level and how long ago that block was made.
     pub(crate) async fn head_and_age(&self) -> Result<(Level, Duration), OctezError> {
         let (chain, node) = (&self.chain, self.name());
-        let head: Header = self.ask("/chains/main/blocks/head/header").await?;
+        let head: Header = self.get("/chains/main/blocks/head/header").await?;
         if head.chain_id != *chain {
             let other = head.chain_id;
             let next = format!(
@@ -178,7 +178,7 @@ impl OctezNode {
                 next,
             ));
         }
-        let status: SyncStatus = self.ask("/chains/main/is_bootstrapped").await?;
+        let status: SyncStatus = self.get("/chains/main/is_bootstrapped").await?;
         if !status.bootstrapped || status.sync_state != "synced" {
             let SyncStatus {
                 bootstrapped,
@@ -230,7 +230,7 @@ impl OctezNode {
             if Self::chain(&node) != ChainId::MAINNET {
                 return Ok(node);
             }
-            error = match node.ask::<Header>("/chains/main/blocks/head/header").await {
+            error = match node.get::<Header>("/chains/main/blocks/head/header").await {
                 Ok(head) => {
                     return Ok(Self {
                         chain: head.chain_id,
@@ -301,7 +301,7 @@ impl OctezNode {
         )
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T, OctezError> {
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, OctezError> {
         let node = self.name();
         let unreachable = |error: reqwest::Error| {
             let what = format!(

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use status::Phone;
+use status::AlertState;
 use tokio::time::{Instant, sleep};
 
 use crate::config::HeartbeatUrl;
@@ -16,12 +16,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Sends the heartbeats while this node leads. Runs until it is aborted.
 pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
-    let (times, mut phone) = (&observer.config.times, Phone::default());
+    let (times, mut phone) = (&observer.config.times, AlertState::default());
     let mut sent: Option<Instant> = None;
     let mut was_well = true;
     loop {
         sleep(times.witness_interval).await;
-        let silence = phone.silence(&observer.status(), milliseconds(observer.metrics.uptime()));
+        let silence =
+            phone.pause_reason(&observer.status(), milliseconds(observer.metrics.uptime()));
         if !observer.cluster.view().borrow().is_leader {
             observer.faults.set_source("heartbeat_url", None);
             continue;

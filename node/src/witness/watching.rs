@@ -112,7 +112,7 @@ impl Witness {
                 if let Some(pending) = one.look(*hash, replica, &mempool).await {
                     let proof = |key: &EnrolledKey| {
                         let head = one.head.filter(|_| key.generation == one.generation)?;
-                        rule::of_another_signer(key, head, &pending).cloned()
+                        rule::find_proof(key, head, &pending).cloned()
                     };
                     self.judge((*hash, None), proof, &cluster, &times).await;
                 }

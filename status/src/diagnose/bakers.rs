@@ -16,7 +16,7 @@ pub const BEHIND_MAX: u32 = 50;
 pub(crate) enum Pace {
     /// No baker of its key has asked lately.
     Idle,
-    Asks,
+    Active,
     /// By this number of levels.
     Behind(u32),
 }
@@ -35,7 +35,7 @@ pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
                 age_s > LEVEL_S || key.attested.iter().filter(|it| *it > level).count() > 1;
             let pace = match first.saturating_sub(level.get()) {
                 levels @ 1.. if had_time => Pace::Behind(levels),
-                _ if age_s < 60 => Pace::Asks,
+                _ if age_s < 60 => Pace::Active,
                 _ => Pace::Idle,
             };
             (*baker, pace)
@@ -47,7 +47,10 @@ pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
 pub(crate) fn summary(key: &KeyFacts) -> String {
     let paces = paces(key);
     let asking = match (
-        paces.iter().filter(|(_, pace)| *pace == Pace::Asks).count(),
+        paces
+            .iter()
+            .filter(|(_, pace)| *pace == Pace::Active)
+            .count(),
         paces.len(),
     ) {
         (_, 0) => String::new(),
@@ -57,7 +60,7 @@ pub(crate) fn summary(key: &KeyFacts) -> String {
     };
     paces.iter().fold(asking, |text, (baker, pace)| match pace {
         Pace::Behind(levels) => format!("{text}; {baker} is {} behind", count(*levels, "level")),
-        Pace::Asks | Pace::Idle => text,
+        Pace::Active | Pace::Idle => text,
     })
 }
 

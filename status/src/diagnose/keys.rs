@@ -63,7 +63,9 @@ pub(super) fn diagnose(facts: &Facts, found: &[PublicKeyHash]) -> Vec<Problem> {
     all.extend(unknown.filter_map(|it| refused(facts, it)));
     all.extend(needed);
     let is_unused = |key: &KeyFacts| {
-        key.signed.is_empty() && !explained.contains(&key.hash) && waits(facts, key).is_none()
+        key.signed.is_empty()
+            && !explained.contains(&key.hash)
+            && activation_notice(facts, key).is_none()
     };
     if all.is_empty()
         && keys().all(|key| !key.enabled || is_unused(key))
@@ -324,7 +326,7 @@ fn missing(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
                 "Your baker asks too late, or not each time. Read its log, and check the clock and the peers of its octez-node.",
             ));
         }
-        _ if age_s < facts.minutes(1) || waits(facts, key).is_some() => return None,
+        _ if age_s < facts.minutes(1) || activation_notice(facts, key).is_some() => return None,
         _ if is_busy || had_turn && key.missed.is_some() => Cost::Later,
         _ => return None,
     };
@@ -341,7 +343,7 @@ fn missing(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
             duration(age_s)
         ),
     );
-    Some(match waits(facts, key) {
+    Some(match activation_notice(facts, key) {
         Some(waits) => problem.next(format!("It {waits}.")),
         None => problem.run(
             "Check that your baker runs and uses this cluster, or disable a key that it no longer needs. On its machine, run",
@@ -351,7 +353,7 @@ fn missing(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 }
 
 /// Says when a key begins to sign, if that is in the future.
-pub(crate) fn waits(facts: &Facts, key: &KeyFacts) -> Option<String> {
+pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String> {
     /// The witness watches this number of levels before the first one. The head may be a minute old.
     const WATCHED: u32 = 40;
     /// No command leaves out this number of levels by default.

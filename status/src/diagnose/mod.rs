@@ -9,7 +9,7 @@ mod nodes;
 mod settings;
 mod shares;
 
-pub(crate) use keys::waits;
+pub(crate) use keys::activation_notice;
 pub use keys::{needed_keys, voting_command};
 pub(crate) use nodes::load_balancers;
 pub use nodes::unknown_to;

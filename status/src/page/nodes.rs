@@ -84,7 +84,7 @@ fn bakers(status: &Status) -> Markup {
             @for ((baker, pace), x) in all.iter().zip(places) {
                 @let (class, state) = match pace {
                     Pace::Idle => ("idle", "idle".to_owned()),
-                    Pace::Asks => ("", "asks".to_owned()),
+                    Pace::Active => ("", "asks".to_owned()),
                     Pace::Behind(levels) => ("sick", format!("{} behind", count(*levels, "level"))),
                 };
                 line.link.(class) x1=(x) y1="58" x2=(x * 0.6) y2="84" {}

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, fs};
 
-use status::{Code, Cost, Facts, Outlook, Phone, Status, numbered, page};
+use status::{AlertState, Code, Cost, Facts, Outlook, Status, numbered, page};
 
 use self::cluster::{dead, healthy, key};
 use self::situations::SITUATIONS;
@@ -33,7 +33,7 @@ fn facts(name: &str) -> Facts {
 #[test]
 fn each_situation_has_its_screen() {
     let screens = SITUATIONS.iter().map(|(name, _)| {
-        let status = Status::of(facts(name));
+        let status = Status::new(facts(name));
         let codes: Vec<_> = status
             .problems()
             .iter()
@@ -71,7 +71,7 @@ fn each_situation_has_its_screen() {
 fn each_code_has_a_situation() {
     let problems = SITUATIONS
         .iter()
-        .flat_map(|(name, _)| Status::of(facts(name)).problems());
+        .flat_map(|(name, _)| Status::new(facts(name)).problems());
     assert_eq!(
         problems.map(|it| it.code).collect::<BTreeSet<_>>(),
         Code::ALL.iter().copied().collect()
@@ -86,8 +86,8 @@ fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
             ..facts(name)
         };
         assert_eq!(
-            Status::of(reported).problems()[0],
-            Status::of(facts(name)).problems()[0],
+            Status::new(reported).problems()[0],
+            Status::new(facts(name)).problems()[0],
             "{name}"
         );
     }
@@ -96,7 +96,7 @@ fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
 #[test]
 fn green_has_no_problem_that_costs_rewards() {
     for (name, _) in SITUATIONS {
-        let status = Status::of(facts(name));
+        let status = Status::new(facts(name));
         assert!(
             status.signing.outlook != Outlook::Good || status.warnings.is_empty(),
             "{name}"
@@ -139,8 +139,8 @@ fn each_alert_that_pages_stops_the_heartbeats() {
     );
     for (alert, name) in pages {
         assert!(
-            Phone::default()
-                .silence(&Status::of(facts(name)), 0)
+            AlertState::default()
+                .pause_reason(&Status::new(facts(name)), 0)
                 .is_some(),
             "{alert}"
         );
@@ -149,14 +149,14 @@ fn each_alert_that_pages_stops_the_heartbeats() {
 
 /// Returns the first and the last minute of each pause of the heartbeats in two days.
 fn pauses(at: impl Fn(u64) -> &'static str) -> Vec<(u64, u64)> {
-    let (mut phone, mut pauses) = (Phone::default(), Vec::<(u64, u64)>::new());
+    let (mut phone, mut pauses) = (AlertState::default(), Vec::<(u64, u64)>::new());
     let all: Vec<_> = SITUATIONS
         .iter()
-        .map(|(name, _)| (*name, Status::of(facts(name))))
+        .map(|(name, _)| (*name, Status::new(facts(name))))
         .collect();
     for quarter in 0..4 * 2880 {
         let status = &all.iter().find(|(name, _)| *name == at(quarter)).unwrap().1;
-        if phone.silence(status, quarter * 15_000).is_some() {
+        if phone.pause_reason(status, quarter * 15_000).is_some() {
             match pauses.last_mut() {
                 Some((_, last)) if *last + 1 >= quarter / 4 => *last = quarter / 4,
                 _ => pauses.push((quarter / 4, quarter / 4)),
@@ -169,7 +169,11 @@ fn pauses(at: impl Fn(u64) -> &'static str) -> Vec<(u64, u64)> {
 #[test]
 fn the_phone_rings_once_a_day_for_what_costs_rewards_soon() {
     for (name, _) in SITUATIONS {
-        let expected = match Status::of(facts(name)).problems().first().map(|it| it.cost) {
+        let expected = match Status::new(facts(name))
+            .problems()
+            .first()
+            .map(|it| it.cost)
+        {
             Some(Cost::Stake | Cost::Now) => vec![(0, 2879)],
             Some(Cost::Soon) => vec![(15, 24), (1455, 1464)],
             Some(Cost::Later | Cost::Little | Cost::Nothing) | None => vec![],
@@ -245,7 +249,7 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
         ("cut", facts("link cut")),
         ("bakers", facts("two bakers, one is off")),
     ] {
-        let html = page(&Status::of(facts));
+        let html = page(&Status::new(facts));
         assert!(
             html.len() < 80_000 && !html.contains("<script"),
             "{name}: {}",

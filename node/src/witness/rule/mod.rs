@@ -38,7 +38,7 @@ pub(super) fn is_last_granted(key: &EnrolledKey, message: &ConsensusMessage) -> 
 
 /// Returns a preattestation that only another signer can have signed, if `key` is from a confirmed state.
 /// `head` is a level that the chain had after the key was enabled.
-pub(super) fn of_another_signer<'a>(
+pub(super) fn find_proof<'a>(
     key: &EnrolledKey,
     head: Level,
     pending: &'a [Pending],

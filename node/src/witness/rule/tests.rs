@@ -87,7 +87,7 @@ impl Baker {
     }
 
     fn is_proved_by(&self, head: u32, pending: Pending) -> bool {
-        of_another_signer(&self.key, level(head), &[pending]).is_some()
+        find_proof(&self.key, level(head), &[pending]).is_some()
     }
 }
 
@@ -152,7 +152,7 @@ fn an_invented_preattestation_proves_nothing_r24() {
         ] {
             let both = [invented.clone(), later.clone()];
             assert!(!baker.is_proved_by(150, invented));
-            let found = of_another_signer(&baker.key, level(150), &both).unwrap();
+            let found = find_proof(&baker.key, level(150), &both).unwrap();
             assert_eq!(found.signature, later.signature);
         }
     }

@@ -13,11 +13,11 @@ const DAY: u64 = 24 * 60;
 
 /// How long the problems that cost rewards soon have lasted. Each node has one, so the next leader continues.
 #[derive(Debug, Default)]
-pub struct Phone(BTreeMap<Code, (u64, u64)>);
+pub struct AlertState(BTreeMap<Code, (u64, u64)>);
 
-impl Phone {
+impl AlertState {
     /// Takes the status at a time, in milliseconds since any moment. Returns why no heartbeat may be sent.
-    pub fn silence(&mut self, status: &Status, now_ms: u64) -> Option<String> {
+    pub fn pause_reason(&mut self, status: &Status, now_ms: u64) -> Option<String> {
         let minutes_since = |then_ms| {
             now_ms
                 .saturating_sub(then_ms)
