@@ -1,22 +1,32 @@
-//! Decides when the heartbeats stop, so that the baker's phone rings.
+//! Decides when to suspend the monitoring pings, which makes the operator's alert fire.
 
 use std::collections::BTreeMap;
 
 use crate::{Code, Cost, Status};
 
-/// A problem that costs rewards soon rings after this number of minutes. A reboot takes less.
-const PATIENCE: u64 = 15;
-/// The heartbeats then pause for this number of minutes, which is longer than the grace time of the manual.
-const PAUSE: u64 = 10;
-/// That repeats once a day. In between, the alarm is armed for a real outage.
-const DAY: u64 = 24 * 60;
+/// How long a [`Cost::Soon`] problem must last to trigger an alert. A reboot takes less.
+const GRACE_MINUTES: u64 = 15;
+/// How long the pings then pause. This exceeds the grace time that the manual recommends.
+const PAUSE_MINUTES: u64 = 10;
+/// How often the pause repeats. Pings resume in between, so that an outage raises a new alert.
+const REPEAT_MINUTES: u64 = 24 * 60;
 
-/// How long the problems that cost rewards soon have lasted. Each node has one, so the next leader continues.
+/// Tracks how long each [`Cost::Soon`] problem has lasted.
+///
+/// Followers track this too, so a change of leader doesn't restart the grace period.
 #[derive(Debug, Default)]
-pub struct AlertState(BTreeMap<Code, (u64, u64)>);
+pub struct AlertState {
+    episodes: BTreeMap<Code, Episode>,
+}
+
+#[derive(Debug)]
+struct Episode {
+    first_seen_ms: u64,
+    last_seen_ms: u64,
+}
 
 impl AlertState {
-    /// Takes the status at a time, in milliseconds since any moment. Returns why no heartbeat may be sent.
+    /// Records the status at `now_ms` on any monotonic clock, and returns why pings must pause.
     pub fn pause_reason(&mut self, status: &Status, now_ms: u64) -> Option<String> {
         let minutes_since = |then_ms| {
             now_ms
@@ -24,34 +34,37 @@ impl AlertState {
                 .checked_div(status.minute_ms)
                 .unwrap_or(0)
         };
-        let mut pause = None;
-        for problem in status
-            .problems()
-            .into_iter()
-            .filter(|problem| problem.cost == Cost::Soon)
-        {
-            // The others are the changing reasons why no node may fail.
-            let is_separate = matches!(
-                problem.code,
-                Code::Balancer | Code::KeyNeeded | Code::NewProtocol
-            );
-            let topic = if is_separate {
-                problem.code
-            } else {
-                Code::NoSpare
-            };
-            let (first_ms, last_ms) = self.0.entry(topic).or_insert((now_ms, now_ms));
-            *last_ms = now_ms;
-            if minutes_since(*first_ms)
-                .checked_sub(PATIENCE)
-                .is_some_and(|minutes| minutes % DAY < PAUSE)
-            {
-                pause.get_or_insert_with(|| problem.to_string());
+
+        let mut reason = status.not_baking.clone();
+        for problem in status.problems() {
+            if problem.cost != Cost::Soon {
+                continue;
+            }
+
+            let episode = self.episodes.entry(topic(problem.code)).or_insert(Episode {
+                first_seen_ms: now_ms,
+                last_seen_ms: now_ms,
+            });
+            episode.last_seen_ms = now_ms;
+
+            let overdue = minutes_since(episode.first_seen_ms).checked_sub(GRACE_MINUTES);
+            if overdue.is_some_and(|minutes| minutes % REPEAT_MINUTES < PAUSE_MINUTES) {
+                reason.get_or_insert_with(|| problem.to_string());
             }
         }
-        // A node that comes back for some seconds has not mended anything.
-        self.0
-            .retain(|_, (_, last_ms)| minutes_since(*last_ms) == 0);
-        status.not_baking.clone().or(pause)
+
+        // An episode survives a gap of under a minute, or a node in a crash loop would never alert.
+        self.episodes
+            .retain(|_, episode| minutes_since(episode.last_seen_ms) == 0);
+        reason
+    }
+}
+
+/// Groups the causes of lost fault tolerance, because one failing node can alternate between them.
+const fn topic(code: Code) -> Code {
+    if matches!(code, Code::Balancer | Code::KeyNeeded | Code::NewProtocol) {
+        code
+    } else {
+        Code::NoSpare
     }
 }

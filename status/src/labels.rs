@@ -1,4 +1,4 @@
-//! The names that scripts and metrics use. None of them ever changes.
+//! Stable identifiers for JSON output and metric labels. A released name never changes.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,16 +8,15 @@ macro_rules! labels {
         #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
         pub enum $name {
             $(#[doc = $text] #[serde(rename = $text)] $variant,)+
-            /// One of a later version.
+            /// A value that only a newer version knows.
             #[serde(other, rename = "other")]
             Other,
         }
 
         impl $name {
-            /// All that this version has.
+            /// Every value except `Other`.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
-            /// Returns the name.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $text,)+ Self::Other => "other" }
             }
@@ -25,26 +24,27 @@ macro_rules! labels {
     };
 }
 
-/// What a problem costs. The first is the most expensive.
+/// The severity of a problem, from most to least serious.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cost {
-    /// The baker can get slashed.
+    /// The baker risks being slashed.
     Stake,
-    /// It loses rewards.
+    /// The baker is losing rewards.
     Now,
-    /// It will at the next failure, or on a known day.
+    /// The baker will lose rewards at the next failure, or on a known date.
     Soon,
-    /// It will if more goes wrong.
+    /// The problem needs attention, but doesn't justify an alert yet.
     Later,
-    /// The baking is safe without it.
+    /// Baking isn't at risk.
     Little,
-    /// It is only a hint, which does not change the exit code of `quorate check`.
+    /// A hint that doesn't affect the exit code of `quorate check`.
     Nothing,
 }
 
 labels! {
-    /// The kind of a problem. Of two with the same cost, the earlier one is more likely the cause.
+    /// Identifies a kind of problem. Problems of equal cost are listed in this order, which puts
+    /// likely causes before their effects.
     Code {
         OtherSigner = "other_signer",
         Rival = "rival",
@@ -101,7 +101,7 @@ labels! {
 }
 
 labels! {
-    /// Why a request got no signature: the refusals, then the failures.
+    /// Why a request wasn't signed. Refusals must precede failures, which start at `NoLeader`.
     Reason {
         AboveHead = "above_head",
         BadAuthentication = "bad_authentication",
@@ -141,7 +141,7 @@ labels! {
 }
 
 impl Reason {
-    /// Returns whether Quorate could not decide. Otherwise, it has decided not to sign.
+    /// Returns whether Quorate couldn't reach a decision, as opposed to deciding not to sign.
     pub fn is_failure(self) -> bool {
         self >= Self::NoLeader
     }

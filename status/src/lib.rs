@@ -1,9 +1,10 @@
-//! What is wrong, and what to type.
+//! Diagnoses a cluster and presents the result.
 //!
-//! A node collects [`Facts`]. [`Status::new`] turns them into a list of [`Problem`]s, the most expensive first. The
-//! [`page()`], the commands, `/baking`, the [`AlertState`] and the metric all show that list.
+//! A node collects [`Facts`], and [`Status::new`] turns them into a list of [`Problem`]s, most
+//! serious first. The status [`page()`], the CLI, `/baking`, the monitoring pings ([`AlertState`])
+//! and the metrics all present that list, so they can't contradict each other.
 //!
-//! **Invariant:** this crate knows no disk, network, clock or runtime.
+//! **Invariant:** this crate never accesses the disk, the network, a clock or an async runtime.
 
 mod alerting;
 mod diagnose;

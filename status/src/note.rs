@@ -1,4 +1,7 @@
-//! What only one node knows, and tells the others in its hellos. With these notes, every node tells the same story.
+//! Diagnostics that only one node can observe.
+//!
+//! Nodes exchange these as JSON in their status messages, so that all of them report the same
+//! problems. Older versions read them too, so existing fields can't change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,121 +14,112 @@ use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
 use crate::Reason;
 use crate::words::duration;
 
-/// What a node says about itself. Versions up to 0.6.0 have only the first two fields.
+/// A node's diagnostics. Versions up to 0.6.0 send only the first two fields.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Note {
-    /// What people call it.
     pub name: Option<NodeName>,
-    /// How often each client has asked lately whether the node is ready.
+    /// The number of readiness checks from each recently active client.
     pub checks: BTreeMap<IpAddr, u32>,
-    /// A mark of each setting that must be the same on all nodes. It is empty if the setting is missing.
+    /// A fingerprint of each setting that must match on all nodes, or "" if it is unset.
     pub settings: BTreeMap<String, String>,
-    /// Whether Prometheus reads its metrics.
+    /// Whether Prometheus has scraped the node recently.
     pub is_scraped: bool,
-    /// Where it takes requests, and its port for health checks.
+    /// The signer API's address and the ops port.
     pub ports: Option<(Address, u16)>,
-    /// The results of `quorate drill`.
     pub drill: DrillHistory,
-    /// What its parts report.
     pub faults: Vec<Fault>,
-    /// The requests of its clients that got no signature, the newest first.
+    /// Refused and failed requests from the node's own clients, newest first.
     pub unsigned: Vec<Unsigned>,
-    /// How long the others took.
     pub speed: Speed,
-    /// The duration of its last fsync, in microseconds.
+    /// The duration of the last fsync.
     pub fsync_us: Option<u64>,
-    /// The usual round trip to each peer, in milliseconds.
+    /// The median round-trip time to each peer.
     pub trips_ms: BTreeMap<u64, u64>,
-    /// The peers to which all of the last round trips took too long.
+    /// The peers whose recent round trips were all too slow.
     pub far: BTreeSet<u64>,
-    /// The keys that it knows as shared, each with its newest split.
+    /// The threshold keys that the node knows about, each with its newest split.
     pub shared: BTreeMap<PublicKeyHash, Option<SplitNumber>>,
-    /// If any key is shared: some of the keys that it can sign with alone.
+    /// A sample of the node's full keys, reported only if the cluster has threshold keys.
     pub whole_keys: Vec<PublicKeyHash>,
-    /// The keys of which it lacks the newest share.
+    /// The threshold keys for which the node lacks a share of the newest split.
     pub retired: Vec<PublicKeyHash>,
-    /// Each shared key with a request key that its share signs for, although the key does not authorize it.
+    /// Threshold keys whose share trusts a client key that the policy doesn't authorize.
     pub extra_bakers: Vec<(PublicKeyHash, PublicKey)>,
 }
 
-/// The results of the drills of a node.
+/// The results of `quorate drill` on one node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct DrillHistory {
-    /// When it has last passed one, in Unix time.
+    /// The Unix time of the last successful drill.
     pub passed_at_s: Option<u64>,
-    /// Whether the last one has failed.
+    /// Whether the most recent drill failed.
     pub failed: bool,
 }
 
-/// What a part of a node reports.
+/// An error that one of a node's components reports.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case", tag = "fault")]
 pub enum Fault {
-    /// The setting with this name has no effect.
+    /// A setting isn't working, for example because the service that it names is down.
     Setting { name: String, error: String },
-    /// A keystore or a share cannot be used. The error says what to do.
+    /// A keystore or share is unusable. The error includes the fix.
     Keystore { error: String },
-    /// Others can ask the signer of its device. The error says what to do.
+    /// Other clients can reach a device's upstream signer. The error includes the fix.
     OpenSigner { error: String },
-    /// The HTTPS certificate in this file ends soon. `hours` is the time left, or 0 if it has ended.
+    /// The HTTPS certificate expires in `hours`, or has expired if that is 0.
     Certificate { path: String, hours: u64 },
-    /// The machine no longer has the address that the node listens on.
+    /// The host no longer has the address that the node listens on.
     AddressGone,
-    /// One of a later version.
+    /// A fault that only a newer version knows.
     #[serde(other)]
     Other,
 }
 
-/// How long the signatures of the last hour took.
+/// Signing latency over the last hour.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Speed {
-    /// Their number.
+    /// The number of signatures.
     pub signed: u64,
-    /// Their sum, in microseconds.
     pub total_us: u64,
-    /// The slowest one, in microseconds.
     pub slowest_us: u64,
 }
 
-/// The requests of one kind and key that got no signature for one reason.
+/// A group of unsigned requests with the same key, message kind and reason.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Unsigned {
-    /// The last one.
     pub last: UnsignedRequest,
-    /// The key that it was for, enrolled or not.
+    /// The requested key, which might not be enrolled.
     pub asked: PublicKeyHash,
-    /// The generation of that key then, if it was enrolled.
+    /// The key's generation at the time of the last request, if it was enrolled.
     pub generation: Option<u64>,
-    /// Its kind, if it is a consensus message.
+    /// `None` unless these are consensus messages.
     pub kind: Option<Kind>,
-    /// How many there were since this node has returned a signature of this kind and key.
+    /// The number of requests since this node last returned a signature for the key and kind.
     pub in_a_row: u64,
-    /// Their last levels, as far as they could be read.
+    /// The levels of the most recent requests that could be decoded.
     pub levels: BTreeSet<Level>,
 }
 
-/// A request that got no signature.
+/// A request that was refused or that failed.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct UnsignedRequest {
-    /// The reason, as in the metrics.
     pub reason: Reason,
-    /// The kind of the message, as in the metrics.
+    /// The message kind, as it appears in metric labels.
     pub kind: String,
     /// The key, if it is enrolled.
     pub key: Option<PublicKeyHash>,
-    /// What the baker got as a reply.
+    /// The error message that the client received.
     pub text: String,
-    /// The address of the client.
+    /// The client's address.
     pub sender: String,
-    /// How often this happened since the node started.
+    /// The number of similar requests since the node started.
     pub count: u64,
-    /// How many seconds ago it happened last.
     pub age_s: u64,
 }
 
 impl Speed {
-    /// Returns the figures for the signatures of both.
+    /// Combines two sets of measurements.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -166,7 +160,8 @@ impl fmt::Display for Fault {
 
 impl fmt::Display for UnsignedRequest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (ago, sender) = (duration(self.age_s), &self.sender);
+        let ago = duration(self.age_s);
+        let sender = &self.sender;
         match self.count {
             1 => write!(out, "{ago} ago, from {sender}: {}", self.text),
             count => write!(

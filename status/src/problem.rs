@@ -1,4 +1,4 @@
-//! One thing that is wrong.
+//! A diagnosis together with its fix.
 
 use std::fmt;
 
@@ -7,37 +7,35 @@ use tezos::PublicKeyHash;
 
 use crate::{Code, Cost};
 
-/// One thing that is wrong, and what to do about it.
+/// Something that is wrong, and how to fix it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Problem {
-    /// Its kind.
     pub code: Code,
-    /// What it costs.
     pub cost: Cost,
-    /// What is wrong, without a full stop. It names nodes, so that it is the same on each.
+    /// The diagnosis, without a final period. It uses node names, so it reads the same everywhere.
     pub what: String,
-    /// What to do. If there are commands, it ends with where to run them.
+    /// The fix. If there are commands, this ends by saying where to run them.
     pub next: String,
-    /// What to type, in this order.
+    /// The commands to run, in order.
     pub commands: Vec<String>,
-    /// The key that it is about, if that is one.
+    /// The affected key, if the problem concerns a single key.
     pub key: Option<PublicKeyHash>,
 }
 
 impl Problem {
     /// Creates a problem without advice.
-    pub fn new(code: Code, cost: Cost, what: impl Into<String>) -> Self {
+    pub fn new(code: Code, cost: Cost, diagnosis: impl Into<String>) -> Self {
         Self {
             code,
             cost,
-            what: what.into(),
+            what: diagnosis.into(),
             next: String::new(),
             commands: Vec::new(),
             key: None,
         }
     }
 
-    /// Adds what to do.
+    /// Adds a fix.
     #[must_use]
     pub fn next(self, next: impl Into<String>) -> Self {
         Self {
@@ -46,7 +44,7 @@ impl Problem {
         }
     }
 
-    /// Adds what to do, and the command that this ends with.
+    /// Adds a fix that leads up to a command. A colon is appended to `next`.
     #[must_use]
     pub fn run(self, next: impl fmt::Display, command: impl Into<String>) -> Self {
         Self {
@@ -62,13 +60,13 @@ impl Problem {
         }
     }
 
-    /// Returns whether `/baking` fails and the heartbeats stop.
+    /// Returns whether `/baking` fails and the monitoring pings stop.
     pub fn stops_baking(&self) -> bool {
         self.cost <= Cost::Now
     }
 }
 
-/// One line, for JSON and the log.
+/// Formats the problem compactly, for JSON and the log.
 impl fmt::Display for Problem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.what)?;
@@ -82,17 +80,17 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Returns the list for a terminal, with an empty line after each problem.
+/// Formats a numbered list, with a blank line after each problem.
 pub fn numbered(problems: &[Problem]) -> String {
-    let texts = (1..=problems.len()).zip(problems).map(|(number, problem)| {
-        let commands = problem
-            .commands
-            .iter()
-            .map(|command| format!("\n  {command}"))
-            .collect::<Vec<_>>()
-            .concat();
-        let text = format!("{}.\n{}{commands}", problem.what, problem.next);
-        format!("{number}. {}\n\n", text.trim_end().replace('\n', "\n   "))
-    });
-    texts.collect()
+    let mut list = String::new();
+    for (number, problem) in (1..=problems.len()).zip(problems) {
+        let mut item = format!("{}.\n{}", problem.what, problem.next);
+        for command in &problem.commands {
+            item.push_str(&format!("\n  {command}"));
+        }
+
+        let indented = item.trim_end().replace('\n', "\n   ");
+        list.push_str(&format!("{number}. {indented}\n\n"));
+    }
+    list
 }

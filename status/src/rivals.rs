@@ -1,4 +1,5 @@
-//! Others that may sign with a key of this cluster.
+//! Signers outside this cluster that might use its keys: competing clusters, nodes from before a
+//! recovery, and unknown signers seen on the chain.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,58 +13,51 @@ use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
 
 use crate::{Code, Cost, Problem};
 
-/// An attestation or preattestation that another signer has signed. Anyone can verify it with the public key.
+/// An attestation or preattestation from another signer. Anyone can verify it with the public key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Finding {
-    /// Its chain.
     pub chain: ChainId,
-    /// Its level.
     pub level: Level,
-    /// Its round.
     pub round: Round,
     /// The signed bytes, in hexadecimal.
     pub bytes: String,
-    /// Their signature.
     pub signature: Signature,
-    /// When it was found, in seconds since 1970.
+    /// The Unix time of the discovery.
     pub at_s: u64,
-    /// The generation that the key has after it was disabled for this.
+    /// The key's generation once this finding has disabled it.
     pub generation: u64,
-    /// The address of the node of another cluster that has shown it; `None` if the chain has.
+    /// The competing node that presented the signature, or `None` if it came from the mempool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shown_by: Option<Address>,
 }
 
-/// What this cluster does about one key on a card. Later ones weigh more.
+/// This cluster's response to a key in another cluster's announcement, from least to most severe.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The key is enabled only there, and that cluster has no majority.
+    /// The key is enabled only in the other cluster, which has no quorum.
     Stranded,
-    /// The key is enabled only there.
+    /// The key is enabled only in the other cluster.
     Elsewhere,
-    /// It signs, and warns.
+    /// Keep signing, and show a warning.
     Warn,
-    /// It signs, and pages.
+    /// Keep signing, and alert the operator.
     Page,
-    /// It leaves out the first levels that it could sign.
+    /// Defer to the other cluster by skipping the first levels that this one could sign.
     GiveWay,
-    /// It signs nothing while it gets such cards.
+    /// Sign nothing for as long as the announcements continue.
     Wait,
-    /// It disables the key.
+    /// Disable the key.
     Disable,
-    /// It first closes the levels on the card.
+    /// Close the announced levels before signing again.
     Close,
 }
 
-/// A node of another cluster that says it has a key.
+/// A node of a competing cluster that claims to have a key.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Rival {
-    /// What this cluster does about it.
     pub verdict: Verdict,
-    /// The key.
     pub key: PublicKeyHash,
-    /// `host:port` of the node.
     pub address: Address,
 }
 
@@ -74,49 +68,61 @@ impl Rival {
         self.verdict >= Verdict::Page
     }
 
-    /// Returns what is wrong, and what to do.
-    pub(crate) fn words(&self) -> (String, &'static str) {
-        let (at, key) = (self.address.short(), self.key);
+    pub(crate) fn diagnosis(&self) -> String {
+        let address = self.address.short();
+        let key = self.key;
         match self.verdict {
-            Verdict::Stranded => (
-                format!("the node at {at} has {key}, but its cluster has no majority"),
-                "Run `quorate check` there. If you are recovering that cluster here, that node must not run, so \
-                 switch it off and finish the recovery",
+            Verdict::Stranded => {
+                format!("the node at {address} has {key}, but its cluster has no majority")
+            }
+            Verdict::Elsewhere => format!(
+                "the cluster of the node at {address} signs with {key}, so your baker must use \
+                 that one"
             ),
-            Verdict::Elsewhere => (
-                format!(
-                    "the cluster of the node at {at} signs with {key}, so your baker must use that one"
-                ),
-                "If it needs this machine, run `quorate invite` there",
+            Verdict::Warn | Verdict::Page => format!(
+                "the node at {address} says that it has {key} too, without a proof, so this \
+                 cluster continues"
             ),
-            Verdict::Warn | Verdict::Page => (
-                format!(
-                    "the node at {at} says that it has {key} too, without a proof, so this cluster continues"
-                ),
-                "If both sign, you get slashed. If it is yours, switch it off. If not, block it",
+            Verdict::GiveWay | Verdict::Disable => format!(
+                "the cluster of the node at {address} had {key} first, so this one gives way"
             ),
-            Verdict::GiveWay | Verdict::Disable => (
-                format!("the cluster of the node at {at} had {key} first, so this one gives way"),
-                "To keep that cluster, run `quorate invite` there. To keep this one, switch that one off permanently",
+            Verdict::Wait => {
+                format!("the node at {address} is part of a separate quorum that has {key} enabled")
+            }
+            Verdict::Close => format!(
+                "the old node at {address} has stopped, and its levels of {key} are not closed \
+                 here yet"
             ),
-            Verdict::Wait => (
-                format!("the node at {at} is part of a separate quorum that has {key} enabled"),
-                "Nothing is signed here until you switch it off, even if it only votes or its device is unplugged",
-            ),
-            Verdict::Close => (
-                format!(
-                    "the old node at {at} has stopped, and its levels of {key} are not closed here yet"
-                ),
-                "Try again",
-            ),
+        }
+    }
+
+    /// Returns the fix, without a final period.
+    pub(crate) const fn fix(&self) -> &'static str {
+        match self.verdict {
+            Verdict::Stranded => {
+                "Run `quorate check` there. If you are recovering that cluster here, that node \
+                 must not run, so switch it off and finish the recovery"
+            }
+            Verdict::Elsewhere => "If it needs this machine, run `quorate invite` there",
+            Verdict::Warn | Verdict::Page => {
+                "If both sign, you get slashed. If it is yours, switch it off. If not, block it"
+            }
+            Verdict::GiveWay | Verdict::Disable => {
+                "To keep that cluster, run `quorate invite` there. To keep this one, switch \
+                 that one off permanently"
+            }
+            Verdict::Wait => {
+                "Nothing is signed here until you switch it off, even if it only votes or its \
+                 device is unplugged"
+            }
+            Verdict::Close => "Try again",
         }
     }
 }
 
 impl fmt::Display for Rival {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (what, next) = self.words();
-        write!(out, "{what}. {next}")
+        write!(out, "{}. {}", self.diagnosis(), self.fix())
     }
 }
 
@@ -125,51 +131,56 @@ impl fmt::Display for Rival {
 pub struct RemovalReport {
     /// The node that makes the claim.
     pub address: Address,
-    /// Whether it has shown a valid signature above this node's watermarks, which proves that the key has been used
-    /// without this node.
+    /// Whether it has shown a valid signature above this node's watermarks, which proves that the
+    /// key has been used without this node.
     pub has_newer_signature: bool,
 }
 
-/// A node of a lost cluster that may still sign.
+/// A node of the lost cluster that this one was recovered from. It could double sign if it returns.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OldNode {
-    /// The id of the lost cluster, in hexadecimal.
+    /// The lost cluster's ID, in hexadecimal.
     pub cluster_id: String,
-    /// The id that it has there.
+    /// The node's ID in the lost cluster.
     pub id: u64,
-    /// Its last address.
+    /// The node's last known address.
     pub address: Address,
-    /// The fingerprint of its key.
     pub fingerprint: Fingerprint,
-    /// Why it does not stop although it runs; `None` if no node was found at its address.
+    /// Why the node is still running, or `None` if it wasn't found at its address.
     pub runs: Option<String>,
-    /// Whether this cluster cannot order it to stop, because all its keys are shared or in devices.
+    /// Whether this cluster can't sign a fencing order, as it has only threshold or device keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_order: bool,
 }
 
 impl OldNode {
-    /// Returns all old nodes in the state of a cluster.
+    /// Returns the old nodes that could still return.
     pub fn all(state: &State) -> Vec<Self> {
         Self::with(state, &BTreeSet::new())
     }
 
-    /// The same with those that run, also if an operator said that they cannot return.
+    /// Like [`Self::all`], but includes `running` nodes even if the operator declared them gone.
     pub fn with(state: &State, running: &BTreeSet<Fingerprint>) -> Vec<Self> {
-        let nodes = Self::lost(state).filter_map(|(mut node, has_stopped)| {
-            let runs = running.contains(&node.fingerprint);
-            node.runs = runs.then(|| "it has accepted no order".to_owned());
-            (!has_stopped || runs).then_some(node)
-        });
-        nodes.collect()
+        let mut nodes = Vec::new();
+        for (mut node, has_stopped) in Self::lost(state) {
+            if running.contains(&node.fingerprint) {
+                node.runs = Some("it has accepted no order".to_owned());
+            } else if has_stopped {
+                continue;
+            }
+            nodes.push(node);
+        }
+        nodes
     }
 
-    /// Returns the nodes of lost clusters that cannot return.
+    /// Returns the old nodes that have stopped permanently.
     pub fn stopped(state: &State) -> impl Iterator<Item = Self> {
-        Self::lost(state).filter_map(|(node, has_stopped)| has_stopped.then_some(node))
+        Self::lost(state)
+            .filter(|(_, has_stopped)| *has_stopped)
+            .map(|(node, _)| node)
     }
 
-    /// Creates the report of a node that was not found.
+    /// Describes an old node that hasn't been seen running.
     pub fn new(cluster: [u8; 16], id: u64, member: Member) -> Self {
         Self {
             cluster_id: hex::encode(cluster),
@@ -181,37 +192,44 @@ impl OldNode {
         }
     }
 
+    /// Returns every old node, and whether it has stopped permanently.
     fn lost(state: &State) -> impl Iterator<Item = (Self, bool)> {
         state.lost_clusters.iter().flat_map(|(cluster, lost)| {
-            let nodes = lost.nodes.iter();
-            nodes.map(|(id, node)| (Self::new(*cluster, *id, node.member.clone()), node.stopped))
+            lost.nodes
+                .iter()
+                .map(|(id, node)| (Self::new(*cluster, *id, node.member.clone()), node.stopped))
         })
     }
 
-    /// Says what is wrong and what to do.
     pub fn problem(&self) -> Problem {
         let Self { id, address, .. } = self;
-        let problem = |what| {
-            Problem::new(
-                Code::OldNode,
-                Cost::Stake,
-                format!("Node {id} of the lost cluster {what}"),
-            )
-        };
-        match &self.runs {
-            Some(reason) => problem(format!("runs at {address} and does not stop ({reason})"))
-                .next("It signs too and you get slashed, unless you switch it off now."),
-            None => problem(format!("may return at {address}, and is looked for there")).run(
-                match self.has_no_order {
-                    true => "Keep it off even if its device is unplugged, because old nodes that return can halt signing here.\n\
-                             Its disk may hold the last copy of a key, so first check that you have every key elsewhere.\n\
-                             With only shared keys or devices, this cluster cannot stop it. Erase its disk, then run",
-                    false => "Keep it off: it can double sign unless it reaches this cluster, which then stops it permanently.\n\
-                              Its disk may hold the last copy of a key, so first check that you have every key elsewhere.\n\
-                              Once its disk is erased or destroyed, or its machine has joined this cluster, run",
-                },
-                format!("quorate cluster forget {}", shell(&**address)),
-            ),
+        if let Some(reason) = &self.runs {
+            let diagnosis = format!(
+                "Node {id} of the lost cluster runs at {address} and does not stop ({reason})"
+            );
+            return Problem::new(Code::OldNode, Cost::Stake, diagnosis)
+                .next("It signs too and you get slashed, unless you switch it off now.");
         }
+
+        let diagnosis = format!(
+            "Node {id} of the lost cluster may return at {address}, and is looked for \
+                 there"
+        );
+        let fix = if self.has_no_order {
+            "Keep it off even if its device is unplugged, because old nodes that return can \
+             halt signing here.\n\
+             Its disk may hold the last copy of a key, so first check that you have every key \
+             elsewhere.\n\
+             With only shared keys or devices, this cluster cannot stop it. Erase its disk, \
+             then run"
+        } else {
+            "Keep it off: it can double sign unless it reaches this cluster, which then stops \
+             it permanently.\n\
+             Its disk may hold the last copy of a key, so first check that you have every key \
+             elsewhere.\n\
+             Once its disk is erased or destroyed, or its machine has joined this cluster, run"
+        };
+        Problem::new(Code::OldNode, Cost::Stake, diagnosis)
+            .run(fix, format!("quorate cluster forget {}", shell(&**address)))
     }
 }

@@ -1,4 +1,7 @@
-//! Compares the bakers of a key with each other, and not with the chain, because small bakers skip levels.
+//! Diagnoses redundant bakers that have fallen behind.
+//!
+//! A key's bakers are compared with each other rather than with the chain, because a small
+//! delegate doesn't have rights at every level.
 
 use std::collections::BTreeMap;
 
@@ -8,133 +11,171 @@ use tezos::PublicKeyHash;
 use crate::words::{and, authorizing, count};
 use crate::{Code, Cost, Facts, KeyFacts, LEVEL_S, Problem};
 
-/// How many levels a baker may be behind without a problem. That is enough for a reboot.
+/// How many levels a baker can lag before it is reported. This leaves time for a reboot.
 pub const BEHIND_MAX: u32 = 50;
 
-/// What one of several bakers does. The last is the worst.
+/// How well a redundant baker is keeping up. Greater values take precedence across its keys.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Pace {
-    /// No baker of its key has asked lately.
+    /// None of the key's bakers has sent a request recently.
     Idle,
     Active,
-    /// By this number of levels.
+    /// The baker trails the most advanced one by this many levels.
     Behind(u32),
 }
 
-/// Returns the bakers of an enabled key, if it has several.
-pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
-    let first = key.bakers.values().max().map_or(0, |level| level.get());
-    let age_s = key.signed_s().unwrap_or(u64::MAX);
-    let bakers = key
-        .bakers
-        .iter()
-        .filter(|_| key.enabled && key.bakers.len() > 1)
-        .map(|(baker, level)| {
-            // One baker is always the first to ask for a level, however far that is from the last one.
-            let had_time =
-                age_s > LEVEL_S || key.attested.iter().filter(|it| *it > level).count() > 1;
-            let pace = match first.saturating_sub(level.get()) {
-                levels @ 1.. if had_time => Pace::Behind(levels),
-                _ if age_s < 60 => Pace::Active,
-                _ => Pace::Idle,
-            };
-            (*baker, pace)
-        });
-    bakers.collect()
-}
-
-/// Returns the end of the line of a key.
-pub(crate) fn summary(key: &KeyFacts) -> String {
-    let paces = paces(key);
-    let asking = match (
-        paces
-            .iter()
-            .filter(|(_, pace)| *pace == Pace::Active)
-            .count(),
-        paces.len(),
-    ) {
-        (_, 0) => String::new(),
-        (0, all) => format!("; {all} bakers"),
-        (1, all) => format!("; 1 of {all} bakers asks"),
-        (asking, all) => format!("; {asking} of {all} bakers ask"),
-    };
-    paces.iter().fold(asking, |text, (baker, pace)| match pace {
-        Pace::Behind(levels) => format!("{text}; {baker} is {} behind", count(*levels, "level")),
-        Pace::Active | Pace::Idle => text,
-    })
+/// A baker's lag on one key. The field order makes a consensus key outrank a companion key.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct Lag {
+    is_consensus_key: bool,
+    levels: u32,
+    key: PublicKeyHash,
 }
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
-    let (mut problems, mut stopped) = (Vec::new(), BTreeMap::new());
+    let mut problems = Vec::new();
+    let mut worst_lags = BTreeMap::new();
     for key in facts.enrolled.values() {
         let paces = paces(key);
-        // No advice may start a second baker for such a key.
-        if facts.shared_keys.contains(&key.hash) {
-            problems.extend((!paces.is_empty()).then(|| shared(key)));
+
+        // A threshold key must have a single baker, so never advise restarting a second one.
+        if facts.shared_keys.contains(&key.hash) && !paces.is_empty() {
+            problems.push(threshold_key_problem(key));
             continue;
         }
+
         for (baker, pace) in paces {
             if let Pace::Behind(levels) = pace
                 && levels > BEHIND_MAX
             {
-                let this = (key.policy.role != KeyRole::Companion, levels, key.hash);
-                stopped
-                    .entry(baker)
-                    .and_modify(|worst| *worst = this.max(*worst))
-                    .or_insert(this);
+                let lag = Lag {
+                    is_consensus_key: key.policy.role != KeyRole::Companion,
+                    levels,
+                    key: key.hash,
+                };
+                let worst = worst_lags.entry(baker).or_insert(lag);
+                *worst = lag.max(*worst);
             }
         }
     }
-    problems.extend(stopped.into_iter().map(|(baker, (is_off, levels, key))| {
-        let what = format!("The baker with the request key {baker} is {levels} levels behind with {key}");
-        let problem = Problem::new(Code::BakerBehind, Cost::Later, what).about(key);
-        match is_off {
-            true => problem.run(
-                "Start it before the next cycle begins. If it has a nonce, you lose that cycle's rewards for attestations.\n\
-                 `quorate check` on each baker's machine names its request key. If both name the same one, stop one of them.\n\
-                 Only if this baker never bakes again, run on a node",
-                removal(facts, baker),
-            ),
-            false => problem.next(
-                "That is a companion key, so this baker can cost you the DAL rewards. Check its DAL node, and run \
-                 `quorate check` on its machine.",
-            ),
-        }
-    }));
+
+    for (baker, lag) in worst_lags {
+        problems.push(lag_problem(facts, baker, lag));
+    }
     problems
 }
 
-/// Returns the command that takes a baker away from each key that has another one.
-fn removal(facts: &Facts, baker: PublicKeyHash) -> String {
-    let has_other = |key: &&KeyFacts| {
-        key.bakers
+/// Returns each baker's pace, or nothing unless the key is enabled and has several bakers.
+pub(crate) fn paces(key: &KeyFacts) -> Vec<(PublicKeyHash, Pace)> {
+    if !key.enabled || key.bakers.len() < 2 {
+        return Vec::new();
+    }
+
+    let highest = key.bakers.values().max().map_or(0, |level| level.get());
+    let age_s = key.signed_s().unwrap_or(u64::MAX);
+
+    let mut paces = Vec::new();
+    for (baker, level) in &key.bakers {
+        // One baker always requests a level first. After a long gap in the rights, the other would
+        // briefly look far behind, so give it a level to catch up.
+        let skipped = key
+            .attested
             .iter()
-            .any(|(other, level)| *other != baker && Some(level) > key.bakers.get(&baker))
-    };
-    let keys = facts
-        .enrolled
-        .values()
-        .filter(|key| key.policy.clients().contains(&baker))
-        .filter(has_other);
-    let commands = keys.map(|key| {
-        let others = key
-            .policy
-            .authorized_keys
-            .iter()
-            .filter(|it| it.hash() != baker);
-        format!("quorate key edit {} {}", key.hash, authorizing(others))
-    });
-    Vec::from_iter(commands).join(" && ")
+            .filter(|attested| *attested > level)
+            .count();
+        let had_time = age_s > LEVEL_S || skipped > 1;
+
+        let lag = highest.saturating_sub(level.get());
+        let pace = if lag > 0 && had_time {
+            Pace::Behind(lag)
+        } else if age_s < 60 {
+            Pace::Active
+        } else {
+            Pace::Idle
+        };
+        paces.push((*baker, pace));
+    }
+    paces
 }
 
-fn shared(key: &KeyFacts) -> Problem {
-    let what = format!(
+/// Describes a key's redundant bakers, as a suffix for its summary line.
+pub(crate) fn summary(key: &KeyFacts) -> String {
+    let paces = paces(key);
+    if paces.is_empty() {
+        return String::new();
+    }
+
+    let total = paces.len();
+    let mut text = match paces
+        .iter()
+        .filter(|(_, pace)| *pace == Pace::Active)
+        .count()
+    {
+        0 => format!("; {total} bakers"),
+        1 => format!("; 1 of {total} bakers asks"),
+        active => format!("; {active} of {total} bakers ask"),
+    };
+    for (baker, pace) in paces {
+        if let Pace::Behind(levels) = pace {
+            text.push_str(&format!("; {baker} is {} behind", count(levels, "level")));
+        }
+    }
+    text
+}
+
+fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
+    let Lag { levels, key, .. } = lag;
+    let diagnosis =
+        format!("The baker with the request key {baker} is {levels} levels behind with {key}");
+    let problem = Problem::new(Code::BakerBehind, Cost::Later, diagnosis).about(key);
+
+    if !lag.is_consensus_key {
+        return problem.next(
+            "That is a companion key, so this baker can cost you the DAL rewards. Check \
+                 its DAL node, and run `quorate check` on its machine.",
+        );
+    }
+    problem.run(
+        "Start it before the next cycle begins. If it has a nonce, you lose that cycle's \
+         rewards for attestations.\n\
+         `quorate check` on each baker's machine names its request key. If both name the same \
+         one, stop one of them.\nOnly if this baker never bakes again, run on a node",
+        removal_command(facts, baker),
+    )
+}
+
+/// Returns the command that revokes a baker's access to every key on which another baker is ahead.
+fn removal_command(facts: &Facts, baker: PublicKeyHash) -> String {
+    let mut commands = Vec::new();
+    for key in facts.enrolled.values() {
+        let is_behind = key.bakers.values().max() > key.bakers.get(&baker);
+        if is_behind && key.policy.clients().contains(&baker) {
+            let others = key
+                .policy
+                .authorized_keys
+                .iter()
+                .filter(|client| client.hash() != baker);
+            commands.push(format!(
+                "quorate key edit {} {}",
+                key.hash,
+                authorizing(others)
+            ));
+        }
+    }
+    commands.join(" && ")
+}
+
+fn threshold_key_problem(key: &KeyFacts) -> Problem {
+    let diagnosis = format!(
         "{} is shared, and has signed for the bakers {}",
         key.hash,
         and(key.bakers.keys())
     );
-    Problem::new(Code::SharedBakers, Cost::Soon, what).about(key.hash).run(
-        "With two bakers, one hacked node can get two blocks signed. Stop one, and run with the request key of the other",
-        format!("quorate key edit {} --authorized-key PUBLIC_KEY", key.hash),
-    )
+    Problem::new(Code::SharedBakers, Cost::Soon, diagnosis)
+        .about(key.hash)
+        .run(
+            "With two bakers, one hacked node can get two blocks signed. Stop one, and run with \
+             the request key of the other",
+            format!("quorate key edit {} --authorized-key PUBLIC_KEY", key.hash),
+        )
 }

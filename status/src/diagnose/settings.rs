@@ -1,198 +1,215 @@
-//! Finds what is missing or wrong in how the nodes are set up.
+//! Diagnoses configuration that is missing, broken or inconsistent between nodes.
 
 use std::collections::BTreeMap;
 
 use crate::words::and;
 use crate::{Code, Cost, Facts, Fault, NodeReport, Problem};
 
-/// The age in seconds above which a backup is too old.
-const BACKUP_S: u64 = 2 * 86_400;
+const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
-    let mut all = faults(facts);
+    let mut problems = faults(facts);
+
     let differences = differences(facts);
-    let is_named = |name| {
-        facts
-            .answering()
-            .any(|node| node.facts.note.faults.iter().any(|it| is_setting(it, name)))
-    };
-    // Earlier versions do not say what they have.
-    let nobody_has = |name| {
-        facts.answering().all(|node| {
-            node.facts
-                .note
-                .settings
-                .get(name)
-                .is_some_and(String::is_empty)
-        })
-    };
-    if let Some(why) = facts
-        .not_watched
-        .as_ref()
-        .filter(|_| !is_named("octez_node") && !differences.contains_key("octez_node"))
-    {
-        let problem = |cost| {
-            Problem::new(
-                Code::NotWatched,
-                cost,
-                format!("Nobody looks for another signer: {why}"),
-            )
-        };
-        all.push(match nobody_has("octez_node") {
-            true => problem(Cost::Little).run(
-                "On one node after the other, run",
-                "quorate setup --octez-node ADDRESS",
-            ),
-            false => problem(Cost::Later),
-        });
+    if !differences.contains_key("octez_node") {
+        problems.extend(chain_not_monitored(facts));
     }
-    all.extend(differences.into_values().chain(versions(facts)));
-    if facts.nodes.len() == 1 {
-        let problem = Problem::new(
-            Code::OneNode,
-            Cost::Little,
-            format!(
-                "If {} fails, your baker gets no signature",
-                facts.own_name()
-            ),
-        );
-        let command = if facts.connect.is_some() {
-            "quorate setup"
-        } else {
-            "quorate invite"
-        };
-        all.push(problem.run("For two more machines, run", command));
-    }
-    if facts.backup_age_s.is_none_or(|age_s| age_s > BACKUP_S) {
-        let command = if facts.is_service {
-            "systemctl start quorate-backup"
-        } else {
-            "quorate watermarks export --out DIR"
-        };
-        let what = "There is no recent backup for the day when all nodes are lost";
-        all.push(Problem::new(Code::NoBackup, Cost::Little, what).run("Run", command));
-    }
-    if nobody_has("heartbeat_url") && !facts.answering().any(|node| node.facts.note.is_scraped) {
-        all.push(
-            Problem::new(
-                Code::NoAlert,
-                Cost::Nothing,
-                "No alert is set up, so nothing tells you when the baking stops",
-            )
-            .run(
-                "Create a check at healthchecks.io (see watching.md). On one node after the other, run",
-                "quorate setup --heartbeat-url URL",
-            ),
-        );
-    }
-    all
+    problems.extend(differences.into_values());
+
+    problems.extend(mixed_versions(facts));
+    problems.extend(single_node(facts));
+    problems.extend(no_backup(facts));
+    problems.extend(no_alerting(facts));
+    problems
 }
 
-fn is_setting(fault: &Fault, setting: &str) -> bool {
-    matches!(fault, Fault::Setting { name, .. } if name == setting)
-}
-
-/// Lists what the parts of the nodes report, each once for all nodes that have it.
+/// Reports each fault once, naming all the nodes that have it.
 fn faults(facts: &Facts) -> Vec<Problem> {
-    let mut all = BTreeMap::<&Fault, Vec<&str>>::new();
+    let mut nodes_by_fault = BTreeMap::<&Fault, Vec<&str>>::new();
     for node in facts.nodes.iter().filter(|node| node.answers()) {
-        // These are the cause of another problem, and stand there.
         let lacks_key = node.lacks().next().is_some();
-        let is_cause = |fault: &Fault| {
-            *fault == Fault::AddressGone || lacks_key && matches!(fault, Fault::Keystore { .. })
-        };
-        for fault in node
-            .facts
-            .note
-            .faults
-            .iter()
-            .filter(|fault| !is_cause(fault))
-        {
-            all.entry(fault).or_default().push(&node.name);
+        for fault in node.faults() {
+            let is_reported_elsewhere = *fault == Fault::AddressGone
+                || (lacks_key && matches!(fault, Fault::Keystore { .. }));
+            if !is_reported_elsewhere {
+                nodes_by_fault.entry(fault).or_default().push(&node.name);
+            }
         }
     }
-    all.into_iter()
-        .map(|(one, nodes)| fault(one, &nodes))
+
+    nodes_by_fault
+        .into_iter()
+        .map(|(fault, nodes)| fault_problem(fault, &nodes))
         .collect()
 }
 
-pub(super) fn fault(fault: &Fault, nodes: &[&str]) -> Problem {
-    let problem = |code, cost| Problem::new(code, cost, format!("On {}, {fault}", and(nodes)));
+pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
+    let nodes = and(nodes);
+    let problem = |code, cost| Problem::new(code, cost, format!("On {nodes}, {fault}"));
+
     match fault {
         Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Cost::Now),
         Fault::Certificate { .. } => problem(Code::Certificate, Cost::Later),
         Fault::Setting { name, .. } => {
-            let effect = if name == "octez_node" {
-                " While such a node leads, nobody looks for another signer."
-            } else {
-                ""
-            };
-            problem(Code::Setting, Cost::Later).next(format!(
-                "Correct it in node.toml, or start what it names.{effect}"
-            ))
+            let mut fix = "Correct it in node.toml, or start what it names.".to_owned();
+            if name == "octez_node" {
+                fix.push_str(" While such a node leads, nobody looks for another signer.");
+            }
+            problem(Code::Setting, Cost::Later).next(fix)
         }
-        Fault::OpenSigner { error } => Problem::new(
-            Code::Setting,
-            Cost::Later,
-            format!("On {}, a baker can go around Quorate", and(nodes)),
-        )
-        .next(error),
+        Fault::OpenSigner { error } => {
+            let diagnosis = format!("On {nodes}, a baker can go around Quorate");
+            Problem::new(Code::Setting, Cost::Later, diagnosis).next(error)
+        }
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {
             problem(Code::Setting, Cost::Later)
         }
     }
 }
 
-/// Returns a problem for each setting that must be the same on all nodes, and is not.
+/// Returns a problem for each setting that should match on all nodes but doesn't.
 fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
     let mut settings = BTreeMap::<&str, BTreeMap<&str, Vec<&str>>>::new();
-    for node in facts.answering() {
+    for node in facts.reachable_voters() {
         for (name, value) in &node.facts.note.settings {
-            settings
-                .entry(name)
-                .or_default()
-                .entry(value)
-                .or_default()
-                .push(&node.name);
+            let nodes_by_value = settings.entry(name).or_default();
+            nodes_by_value.entry(value).or_default().push(&node.name);
         }
     }
-    let problems = settings.into_iter().filter(|(_, values)| values.len() > 1).map(|(name, values)| {
-        let what = match values.get("") {
-            Some(nodes) => format!("The setting {name} is missing on {}, but not on all nodes", and(nodes)),
-            None => format!("The setting {name} differs: {}", values.values().map(and).collect::<Vec<_>>().join(" against ")),
+    settings.retain(|_, nodes_by_value| nodes_by_value.len() > 1);
+
+    let mut problems = BTreeMap::new();
+    for (name, nodes_by_value) in settings {
+        let diagnosis = if let Some(nodes) = nodes_by_value.get("") {
+            format!(
+                "The setting {name} is missing on {}, but not on all nodes",
+                and(nodes)
+            )
+        } else {
+            let groups: Vec<_> = nodes_by_value.values().map(and).collect();
+            format!("The setting {name} differs: {}", groups.join(" against "))
         };
-        let next = "It matters when the leader changes. Write the same into node.toml on every node, and restart one at a \
-                    time, each when the status says that a node may fail.";
-        (name, Problem::new(Code::SettingsDiffer, Cost::Later, what).next(next))
-    });
-    problems.collect()
+        let problem = Problem::new(Code::SettingsDiffer, Cost::Later, diagnosis).next(
+            "It matters when the leader changes. Write the same into node.toml on every \
+                 node, and restart one at a time, each when the status says that a node may fail.",
+        );
+        problems.insert(name, problem);
+    }
+    problems
 }
 
-fn versions(facts: &Facts) -> Option<Problem> {
-    let version = |node: &NodeReport| {
-        node.version
-            .as_ref()?
-            .split('.')
-            .map(|part| part.parse().ok())
-            .collect::<Option<Vec<u64>>>()
-    };
-    let newest = facts.nodes.iter().filter_map(version).max();
-    let outdated = facts
+fn chain_not_monitored(facts: &Facts) -> Option<Problem> {
+    let reason = facts.not_watched.as_ref()?;
+    let is_reported_as_fault = facts
+        .reachable_voters()
+        .flat_map(NodeReport::faults)
+        .any(|fault| matches!(fault, Fault::Setting { name, .. } if name == "octez_node"));
+    if is_reported_as_fault {
+        return None;
+    }
+
+    let diagnosis = format!("Nobody looks for another signer: {reason}");
+    if !is_unset_everywhere(facts, "octez_node") {
+        return Some(Problem::new(Code::NotWatched, Cost::Later, diagnosis));
+    }
+    Some(Problem::new(Code::NotWatched, Cost::Little, diagnosis).run(
+        "On one node after the other, run",
+        "quorate setup --octez-node ADDRESS",
+    ))
+}
+
+fn mixed_versions(facts: &Facts) -> Option<Problem> {
+    // Without fault tolerance, the restart that we suggest would stop signing.
+    if facts.may_fail? == 0 {
+        return None;
+    }
+
+    // Upgrade the leader last, because restarting it requires a leadership transfer.
+    let newest = facts.nodes.iter().filter_map(numeric_version).max()?;
+    let next = facts
         .nodes
         .iter()
-        .filter(|node| version(node).is_some_and(|its| Some(its) != newest));
-    // The leader last, because it must transfer leadership first.
-    let next = outdated.min_by_key(|node| facts.leader == Some(node.id))?;
-    let problem = Problem::new(
-        Code::VersionsDiffer,
-        Cost::Later,
-        "The nodes run different versions",
+        .filter(|node| numeric_version(node).is_some_and(|version| version != newest))
+        .min_by_key(|node| facts.leader == Some(node.id))?;
+
+    let fix = format!(
+        "Install the newest one on {} next, and restart it.",
+        next.name
     );
-    // A restart would stop all signing if no node may fail.
-    (facts.may_fail > Some(0)).then(|| {
-        problem.next(format!(
-            "Install the newest one on {} next, and restart it.",
-            next.name
-        ))
+    Some(
+        Problem::new(
+            Code::VersionsDiffer,
+            Cost::Later,
+            "The nodes run different versions",
+        )
+        .next(fix),
+    )
+}
+
+fn numeric_version(node: &NodeReport) -> Option<Vec<u64>> {
+    let version = node.version.as_ref()?;
+    version.split('.').map(|part| part.parse().ok()).collect()
+}
+
+fn single_node(facts: &Facts) -> Option<Problem> {
+    if facts.nodes.len() != 1 {
+        return None;
+    }
+
+    let diagnosis = format!(
+        "If {} fails, your baker gets no signature",
+        facts.own_name()
+    );
+    let command = if facts.connect.is_some() {
+        "quorate setup"
+    } else {
+        "quorate invite"
+    };
+    Some(
+        Problem::new(Code::OneNode, Cost::Little, diagnosis)
+            .run("For two more machines, run", command),
+    )
+}
+
+fn no_backup(facts: &Facts) -> Option<Problem> {
+    if facts
+        .backup_age_s
+        .is_some_and(|age_s| age_s <= BACKUP_AGE_MAX_S)
+    {
+        return None;
+    }
+
+    let diagnosis = "There is no recent backup for the day when all nodes are lost";
+    let command = if facts.is_service {
+        "systemctl start quorate-backup"
+    } else {
+        "quorate watermarks export --out DIR"
+    };
+    Some(Problem::new(Code::NoBackup, Cost::Little, diagnosis).run("Run", command))
+}
+
+fn no_alerting(facts: &Facts) -> Option<Problem> {
+    let is_scraped = facts
+        .reachable_voters()
+        .any(|node| node.facts.note.is_scraped);
+    if is_scraped || !is_unset_everywhere(facts, "heartbeat_url") {
+        return None;
+    }
+
+    let diagnosis = "No alert is set up, so nothing tells you when the baking stops";
+    Some(Problem::new(Code::NoAlert, Cost::Nothing, diagnosis).run(
+        "Create a check at healthchecks.io (see watching.md). On one node after the other, run",
+        "quorate setup --heartbeat-url URL",
+    ))
+}
+
+/// Older versions don't report their settings, so a setting only counts as unset if it is empty.
+fn is_unset_everywhere(facts: &Facts, name: &str) -> bool {
+    facts.reachable_voters().all(|node| {
+        node.facts
+            .note
+            .settings
+            .get(name)
+            .is_some_and(String::is_empty)
     })
 }

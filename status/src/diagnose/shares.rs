@@ -1,4 +1,4 @@
-//! Finds what would give one hacked node more than its shares.
+//! Finds leftovers that undermine threshold keys, by giving one compromised node too much power.
 
 use std::collections::BTreeMap;
 
@@ -8,70 +8,79 @@ use crate::words::and;
 use crate::{Code, Cost, Facts, Note, Problem};
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
-    let whole = by_item(facts, |note| note.whole_keys.clone())
-        .map(|(key, nodes)| whole_key(facts, key, &nodes));
-    let retired = by_item(facts, |note| note.retired.clone()).map(|(key, nodes)| {
-        let problem = Problem::new(
-            Code::RetiredShare,
-            Cost::Later,
-            format!("On {nodes}, the share of {key} is of a retired split"),
+    let mut problems = Vec::new();
+    for (key, nodes) in group_nodes(facts, |note| note.whole_keys.clone()) {
+        problems.push(full_key(facts, key, &and(nodes)));
+    }
+    for (key, nodes) in group_nodes(facts, |note| note.retired.clone()) {
+        problems.push(retired_share(key, &and(nodes)));
+    }
+
+    let extra_clients = group_nodes(facts, |note| {
+        note.extra_bakers
+            .iter()
+            .map(|(key, client)| (*key, client.to_string()))
+            .collect()
+    });
+    for ((key, client), nodes) in extra_clients {
+        problems.push(unauthorized_client(key, &client, &and(nodes)));
+    }
+    problems
+}
+
+/// Maps each item in the nodes' diagnostics to the names of the nodes that report it.
+fn group_nodes<T: Ord>(facts: &Facts, items: impl Fn(&Note) -> Vec<T>) -> BTreeMap<T, Vec<&str>> {
+    let mut groups = BTreeMap::<T, Vec<&str>>::new();
+    for node in facts.nodes.iter().filter(|node| node.status.stays()) {
+        for item in items(&node.facts.note) {
+            groups.entry(item).or_default().push(&node.name);
+        }
+    }
+    groups
+}
+
+fn full_key(facts: &Facts, key: PublicKeyHash, nodes: &str) -> Problem {
+    let diagnosis = format!("The whole key of {key} is on {nodes}, so one hacked node gets it");
+    let problem = |cost| Problem::new(Code::WholeKey, cost, diagnosis).about(key);
+    let delete = format!("quorate key delete {key}");
+
+    if facts.shared_keys.contains(&key) {
+        return problem(Cost::Later)
+            .run("It is shared. Keep a copy offline, then run there", delete);
+    }
+    if facts.enrolled.get(&key).is_some_and(|key| key.enabled) {
+        return problem(Cost::Little).next(
+            "It is enabled. When your baker no longer needs it here, disable it, and look \
+                 again.",
         );
-        problem.about(key).run(
+    }
+    problem(Cost::Later).run(
+        "It signs nothing here. Make sure that you have another copy, then run there",
+        delete,
+    )
+}
+
+fn retired_share(key: PublicKeyHash, nodes: &str) -> Problem {
+    let diagnosis = format!("On {nodes}, the share of {key} is of a retired split");
+    Problem::new(Code::RetiredShare, Cost::Later, diagnosis)
+        .about(key)
+        .run(
             "Import the newest one there, or split the key again. Then run",
             "quorate key check",
         )
-    });
-    let extra = by_item(facts, |note| {
-        note.extra_bakers
-            .iter()
-            .map(|(key, baker)| (*key, baker.to_string()))
-            .collect()
-    });
-    let extra = extra.map(|((key, baker), nodes)| {
-        let what = format!("On {nodes}, the share of {key} signs for {baker}, which is not its authorized key");
-        Problem::new(Code::RequestKey, Cost::Later, what).about(key).run(
-            "Whoever has that key and one node can sign twice. If your baker changes to it, finish that with `quorate key edit`.\n\
+}
+
+fn unauthorized_client(key: PublicKeyHash, client: &str, nodes: &str) -> Problem {
+    let diagnosis = format!(
+        "On {nodes}, the share of {key} signs for {client}, which is not its authorized \
+             key"
+    );
+    Problem::new(Code::RequestKey, Cost::Later, diagnosis)
+        .about(key)
+        .run(
+            "Whoever has that key and one node can sign twice. If your baker changes to it, \
+             finish that with `quorate key edit`.\n\
              Otherwise run there, with the key from the baker's machine",
             format!("quorate key trust {key} --authorized-key PUBLIC_KEY"),
         )
-    });
-    whole.chain(retired).chain(extra).collect()
-}
-
-/// Returns each item in the notes, with the names of the nodes that have it.
-fn by_item<T: Ord>(
-    facts: &Facts,
-    items: impl Fn(&Note) -> Vec<T>,
-) -> impl Iterator<Item = (T, String)> {
-    let mut all = BTreeMap::<T, Vec<&str>>::new();
-    for node in facts.nodes.iter().filter(|node| node.status.stays()) {
-        items(&node.facts.note)
-            .into_iter()
-            .for_each(|item| all.entry(item).or_default().push(&node.name));
-    }
-    all.into_iter().map(|(item, nodes)| (item, and(nodes)))
-}
-
-fn whole_key(facts: &Facts, key: PublicKeyHash, nodes: &str) -> Problem {
-    let what = format!("The whole key of {key} is on {nodes}, so one hacked node gets it");
-    let (problem, delete) = (
-        Problem::new(Code::WholeKey, Cost::Later, what).about(key),
-        format!("quorate key delete {key}"),
-    );
-    match facts.enrolled.get(&key) {
-        _ if facts.shared_keys.contains(&key) => {
-            problem.run("It is shared. Keep a copy offline, then run there", delete)
-        }
-        Some(enrolled) if enrolled.enabled => Problem {
-            cost: Cost::Little,
-            ..problem
-        }
-        .next(
-            "It is enabled. When your baker no longer needs it here, disable it, and look again.",
-        ),
-        Some(_) | None => problem.run(
-            "It signs nothing here. Make sure that you have another copy, then run there",
-            delete,
-        ),
-    }
 }

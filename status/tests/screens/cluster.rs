@@ -1,4 +1,4 @@
-//! The facts of a healthy cluster, and the usual changes to them.
+//! Fixtures: the facts of a healthy cluster, and helpers that introduce common failures.
 
 use rules::member::{Fingerprint, Power};
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
@@ -21,7 +21,8 @@ pub(crate) fn hash(number: u32) -> PublicKeyHash {
 }
 
 pub(crate) fn key(number: u32) -> KeyFacts {
-    let (hash, role) = (hash(number), KeyRole::Consensus);
+    let hash = hash(number);
+    let role = KeyRole::Consensus;
     let policy = Policy {
         role,
         signatures: SignatureMode::Deterministic,
@@ -46,13 +47,14 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         ]
         .into(),
         attested: (HEAD - 200..=HEAD)
-            .filter(|it| it % 17 != 3)
+            .filter(|level| level % 17 != 3)
             .map(level)
             .collect(),
         baked: vec![level(HEAD - 9)],
         bakers: [].into(),
         attestations: 9812,
-        blocks: (2, Some(2)),
+        blocks: 2,
+        blocks_due: Some(2),
         is_partial: false,
         missed: Some(3),
         missed_s: Some(5000),
@@ -152,47 +154,45 @@ pub(crate) fn the_key(facts: &mut Facts) -> &mut KeyFacts {
     facts.enrolled.get_mut(&hash(0)).unwrap()
 }
 
-/// Returns a node that no longer counts as a spare.
-pub(crate) fn sick(facts: &mut Facts, id: usize) -> &mut NodeReport {
+/// Reduces the fault tolerance by one, and returns the node that is to blame.
+pub(crate) fn degraded(facts: &mut Facts, id: usize) -> &mut NodeReport {
     facts.may_fail = facts.may_fail.and_then(|count| count.checked_sub(1));
     facts.leader = facts.leader.filter(|_| facts.may_fail.is_some());
     &mut facts.nodes[id - 1]
 }
 
 pub(crate) fn dead(facts: &mut Facts, id: usize) -> &mut NodeReport {
-    let node = sick(facts, id);
-    (node.role, node.hello_ms) = (Role::Unknown, Some(540_000));
+    let node = degraded(facts, id);
+    node.role = Role::Unknown;
+    node.hello_ms = Some(540_000);
     node
 }
 
 /// Sets the age of the last attestation. The chain counts the later ones as missed.
 pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
-    let (key, last) = (the_key(facts), level(HEAD - seconds / 6));
+    let key = the_key(facts);
+    let last = level(HEAD - seconds / 6);
+
     key.signed.insert(Kind::Attestation, (last, seconds.into()));
     key.attested.retain(|level| *level <= last);
     key.missed_s = Some(30);
 }
 
-/// Lets the first node give this answer to the last attestations.
-pub(crate) fn answered<'a>(
+/// Records that the first node gave this reply to the last `count` attestations.
+pub(crate) fn refuse<'a>(
     facts: &'a mut Facts,
     reason: Reason,
     count: u32,
     text: &str,
 ) -> &'a mut Unsigned {
-    let (kind, text, sender) = (
-        "attestation".to_owned(),
-        text.to_owned(),
-        "10.0.0.10".to_owned(),
-    );
-    let all = &mut facts.nodes[0].facts.note.unsigned;
-    all.push(Unsigned {
+    let unsigned = &mut facts.nodes[0].facts.note.unsigned;
+    unsigned.push(Unsigned {
         last: UnsignedRequest {
             reason,
-            kind,
+            kind: "attestation".to_owned(),
             key: Some(hash(0)),
-            text,
-            sender,
+            text: text.to_owned(),
+            sender: "10.0.0.10".to_owned(),
             count: count.into(),
             age_s: 3,
         },
@@ -202,10 +202,10 @@ pub(crate) fn answered<'a>(
         in_a_row: count.into(),
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
     });
-    all.last_mut().unwrap()
+    unsigned.last_mut().unwrap()
 }
 
-/// Gives a key two bakers, of which the second is this number of levels behind.
+/// Gives a key two bakers, the second of which lags by `behind` levels.
 pub(crate) fn two_bakers(key: &mut KeyFacts, behind: u32) {
     let texts = [
         "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9",
@@ -216,7 +216,7 @@ pub(crate) fn two_bakers(key: &mut KeyFacts, behind: u32) {
         .policy
         .authorized_keys
         .iter()
-        .map(|it| it.hash())
+        .map(|client| client.hash())
         .zip([HEAD, HEAD - behind].map(level))
         .collect();
 }

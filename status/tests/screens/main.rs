@@ -1,4 +1,4 @@
-//! Whole screens, from facts alone.
+//! Tests the diagnosis and its presentation, starting from handwritten facts.
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::disallowed_methods,
@@ -10,7 +10,7 @@
 mod cluster;
 mod situations;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{env, fs};
 
@@ -20,50 +20,47 @@ use self::cluster::{dead, healthy, key};
 use self::situations::SITUATIONS;
 
 fn facts(name: &str) -> Facts {
+    let (_, apply) = SITUATIONS.iter().find(|(known, _)| *known == name).unwrap();
     let mut facts = healthy(3);
-    SITUATIONS
-        .iter()
-        .find(|(known, _)| *known == name)
-        .unwrap()
-        .1(&mut facts);
+    apply(&mut facts);
     facts
 }
 
-/// After a change of the wording, run this with `QUORATE_SCREENS=write`, and read the difference.
+fn snapshot(name: &str) -> String {
+    let status = Status::new(facts(name));
+    let problems = status.problems();
+    let codes: Vec<_> = problems
+        .iter()
+        .map(|problem| format!("{} {:?}", problem.code.name(), problem.cost))
+        .collect();
+
+    let screen = match name {
+        "healthy" | "dead node" => format!("{}\n\n", status.cluster_screen()),
+        _ if name.starts_with("two bakers") => {
+            format!("{}\n{}", status.keys[0].text, numbered(&problems))
+        }
+        _ => format!("{}\n{}", status.signing.title, numbered(&problems)),
+    };
+    format!(
+        "== {name}: {:?} [{}]\n{screen}",
+        status.signing.outlook,
+        codes.join(", ")
+    )
+}
+
+/// After changing a message, run this with `QUORATE_SCREENS=write` and review the diff.
 #[test]
 fn each_situation_has_its_screen() {
-    let screens = SITUATIONS.iter().map(|(name, _)| {
-        let status = Status::new(facts(name));
-        let codes: Vec<_> = status
-            .problems()
-            .iter()
-            .map(|it| format!("{} {:?}", it.code.name(), it.cost))
-            .collect();
-        let screen = match *name {
-            "healthy" | "dead node" => format!("{}\n\n", status.cluster_screen()),
-            _ if name.starts_with("two bakers") => {
-                format!("{}\n{}", status.keys[0].text, numbered(&status.problems()))
-            }
-            _ => format!("{}\n{}", status.signing.title, numbered(&status.problems())),
-        };
-        format!(
-            "== {name}: {:?} [{}]\n{screen}",
-            status.signing.outlook,
-            codes.join(", ")
-        )
-    });
-    let (screens, file) = (
-        screens.collect::<String>(),
-        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/screens/screens.txt"),
-    );
+    let screens: String = SITUATIONS.iter().map(|(name, _)| snapshot(name)).collect();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/screens/screens.txt");
     if env::var("QUORATE_SCREENS").is_ok_and(|value| value == "write") {
         fs::write(file, &screens).unwrap();
     }
+
     let expected = fs::read_to_string(file).unwrap();
-    screens
-        .split("== ")
-        .zip(expected.split("== "))
-        .for_each(|(is, expected)| assert_eq!(is, expected));
+    for (actual, expected) in screens.split("== ").zip(expected.split("== ")) {
+        assert_eq!(actual, expected);
+    }
     assert_eq!(screens.len(), expected.len());
 }
 
@@ -73,7 +70,9 @@ fn each_code_has_a_situation() {
         .iter()
         .flat_map(|(name, _)| Status::new(facts(name)).problems());
     assert_eq!(
-        problems.map(|it| it.code).collect::<BTreeSet<_>>(),
+        problems
+            .map(|problem| problem.code)
+            .collect::<BTreeSet<_>>(),
         Code::ALL.iter().copied().collect()
     );
 }
@@ -105,14 +104,14 @@ fn green_has_no_problem_that_costs_rewards() {
             status
                 .problems()
                 .iter()
-                .all(|it| it.commands.len() <= 1 || it.code == Code::Balancer),
+                .all(|problem| problem.commands.len() <= 1 || problem.code == Code::Balancer),
             "{name}"
         );
     }
 }
 
 #[test]
-fn each_alert_that_pages_stops_the_heartbeats() {
+fn every_paging_alert_also_suspends_monitoring_pings() {
     let pages = [
         ("QuorateNoLeader", "two dead nodes"),
         ("QuorateOtherSigner", "other signer"),
@@ -147,16 +146,19 @@ fn each_alert_that_pages_stops_the_heartbeats() {
     }
 }
 
-/// Returns the first and the last minute of each pause of the heartbeats in two days.
-fn pauses(at: impl Fn(u64) -> &'static str) -> Vec<(u64, u64)> {
-    let (mut phone, mut pauses) = (AlertState::default(), Vec::<(u64, u64)>::new());
-    let all: Vec<_> = SITUATIONS
+/// Simulates two days in quarter-minute steps, and returns the first and last minute of each pause
+/// in the monitoring pings.
+fn pauses(situation_at: impl Fn(u64) -> &'static str) -> Vec<(u64, u64)> {
+    let statuses: BTreeMap<_, _> = SITUATIONS
         .iter()
         .map(|(name, _)| (*name, Status::new(facts(name))))
         .collect();
+
+    let mut alerts = AlertState::default();
+    let mut pauses = Vec::<(u64, u64)>::new();
     for quarter in 0..4 * 2880 {
-        let status = &all.iter().find(|(name, _)| *name == at(quarter)).unwrap().1;
-        if phone.pause_reason(status, quarter * 15_000).is_some() {
+        let status = &statuses[situation_at(quarter)];
+        if alerts.pause_reason(status, quarter * 15_000).is_some() {
             match pauses.last_mut() {
                 Some((_, last)) if *last + 1 >= quarter / 4 => *last = quarter / 4,
                 _ => pauses.push((quarter / 4, quarter / 4)),
@@ -167,12 +169,12 @@ fn pauses(at: impl Fn(u64) -> &'static str) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn the_phone_rings_once_a_day_for_what_costs_rewards_soon() {
+fn imminent_problems_trigger_an_alert_once_a_day() {
     for (name, _) in SITUATIONS {
         let expected = match Status::new(facts(name))
             .problems()
             .first()
-            .map(|it| it.cost)
+            .map(|problem| problem.cost)
         {
             Some(Cost::Stake | Cost::Now) => vec![(0, 2879)],
             Some(Cost::Soon) => vec![(15, 24), (1455, 1464)],
@@ -183,7 +185,7 @@ fn the_phone_rings_once_a_day_for_what_costs_rewards_soon() {
 }
 
 #[test]
-fn only_a_lasting_repair_starts_the_quarter_of_an_hour_again() {
+fn only_a_lasting_recovery_restarts_the_grace_period() {
     let reboots = |quarter| {
         if quarter % 64 < 56 {
             "dead node"
@@ -208,7 +210,8 @@ fn only_a_lasting_repair_starts_the_quarter_of_an_hour_again() {
         }),
         [(15, 24), (1455, 1464)]
     );
-    // The pause for one problem does not use up that for another.
+
+    // Each unrelated problem gets its own pause.
     let both = pauses(|quarter| {
         if quarter < 400 {
             "adoption"
@@ -229,7 +232,7 @@ fn a_node_of_an_earlier_version_shows_its_warnings() {
     );
 }
 
-/// Also writes the pages, so that a person can look at them.
+/// Also saves the pages for visual inspection.
 #[test]
 fn the_page_stays_small_with_5_nodes_and_1000_keys() {
     let mut large = healthy(5);

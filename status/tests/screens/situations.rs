@@ -1,4 +1,4 @@
-//! What can happen to a healthy cluster, with its usual consequences. `screens.txt` has what each must show.
+//! Failures that can befall a healthy cluster. `screens.txt` records the output for each.
 
 use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::state::{KeyRole, NodeStatus};
@@ -6,10 +6,10 @@ use status::{BakerKey, Facts, Fault, Finding, OldNode, Reason, Rival, Silence, S
 use tezos::{ChainId, Curve, Round, SecretKey};
 
 use crate::cluster::{
-    HEAD, answered, dead, hash, healthy, key, level, sick, silent, the_key, two_bakers,
+    HEAD, dead, degraded, hash, healthy, key, level, refuse, silent, the_key, two_bakers,
 };
 
-const EDIT: &str =
+const KIND_REFUSAL: &str =
     "may not sign attestations; allow it with `quorate key edit KEY --kind block,attestation`";
 
 fn rival(facts: &mut Facts, verdict: Verdict) {
@@ -20,21 +20,22 @@ fn rival(facts: &mut Facts, verdict: Verdict) {
     });
 }
 
-fn found(facts: &mut Facts) {
+fn other_signer(facts: &mut Facts) {
     let signature = SecretKey::generate(Curve::Ed25519).unwrap().sign(&[0x12]);
-    let (chain, round, bytes) = (ChainId::MAINNET, Round::ZERO, String::new());
     let finding = Finding {
-        chain,
+        chain: ChainId::MAINNET,
         level: level(HEAD),
-        round,
-        bytes,
+        round: Round::ZERO,
+        bytes: String::new(),
         signature,
         at_s: 0,
         generation: 1,
         shown_by: None,
     };
-    (the_key(facts).enabled, the_key(facts).other_signer) = (false, Some((finding, 200)));
-    answered(facts, Reason::Disabled, 30, "run `quorate key enable`");
+
+    the_key(facts).enabled = false;
+    the_key(facts).other_signer = Some((finding, 200));
+    refuse(facts, Reason::Disabled, 30, "run `quorate key enable`");
 }
 
 fn baker_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
@@ -46,15 +47,11 @@ fn baker_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
     the_key(facts).baker.as_mut().unwrap().keys = keys.collect();
 }
 
-fn set_all(facts: &mut Facts, name: &str, mark: &str) {
-    facts.nodes.iter_mut().for_each(|node| {
-        drop(
-            node.facts
-                .note
-                .settings
-                .insert(name.to_owned(), mark.to_owned()),
-        )
-    });
+fn set_all(facts: &mut Facts, name: &str, value: &str) {
+    for node in &mut facts.nodes {
+        let settings = &mut node.facts.note.settings;
+        settings.insert(name.to_owned(), value.to_owned());
+    }
 }
 
 fn certificate(facts: &mut Facts, hours: u64) {
@@ -68,21 +65,21 @@ type Situation = (&'static str, fn(&mut Facts));
 
 pub(crate) const SITUATIONS: &[Situation] = &[
     ("healthy", |_| {}),
-    ("other signer", found),
-    ("other signer is a cluster that runs", |it| {
-        found(it);
-        rival(it, Verdict::Elsewhere)
+    ("other signer", other_signer),
+    ("other signer is a cluster that runs", |facts| {
+        other_signer(facts);
+        rival(facts, Verdict::Elsewhere)
     }),
-    ("rival", |it| rival(it, Verdict::Page)),
-    ("rival without weight", |it| rival(it, Verdict::Warn)),
-    ("given way", |it| {
-        the_key(it).enabled = false;
-        dead(it, 3);
-        rival(it, Verdict::Elsewhere)
+    ("rival", |facts| rival(facts, Verdict::Page)),
+    ("rival without weight", |facts| rival(facts, Verdict::Warn)),
+    ("given way", |facts| {
+        the_key(facts).enabled = false;
+        dead(facts, 3);
+        rival(facts, Verdict::Elsewhere)
     }),
-    ("denounced", |it| the_key(it).denunciations = 1),
-    ("old node", |it| {
-        it.old_nodes.push(OldNode::new(
+    ("denounced", |facts| the_key(facts).denunciations = 1),
+    ("old node", |facts| {
+        facts.old_nodes.push(OldNode::new(
             [0; 16],
             2,
             rules::member::Member {
@@ -91,30 +88,31 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             },
         ))
     }),
-    ("setup interrupted early", |it| *it = Facts::default()),
-    ("setup interrupted before the key", |it| {
-        it.enrolled.clear();
-        it.backup_age_s = None
+    ("setup interrupted early", |facts| *facts = Facts::default()),
+    ("setup interrupted before the key", |facts| {
+        facts.enrolled.clear();
+        facts.backup_age_s = None
     }),
-    ("setup interrupted before the other machines", |it| {
-        *it = healthy(1);
-        it.me = Some(1)
+    ("setup interrupted before the other machines", |facts| {
+        *facts = healthy(1);
+        facts.me = Some(1)
     }),
-    ("just started", |it| {
-        (it.is_connecting, it.leader) = (true, None)
+    ("just started", |facts| {
+        facts.is_connecting = true;
+        facts.leader = None;
     }),
-    ("shutting down", |it| it.nodes[1].draining = true),
-    ("dead node", |it| {
-        dead(it, 3);
+    ("shutting down", |facts| facts.nodes[1].draining = true),
+    ("dead node", |facts| {
+        dead(facts, 3);
     }),
-    ("dead node of five", |it| {
-        *it = healthy(5);
-        dead(it, 3);
+    ("dead node of five", |facts| {
+        *facts = healthy(5);
+        dead(facts, 3);
     }),
-    ("two dead nodes", |it| {
-        dead(it, 1);
-        dead(it, 3);
-        silent(it, 600)
+    ("two dead nodes", |facts| {
+        dead(facts, 1);
+        dead(facts, 3);
+        silent(facts, 600)
     }),
     ("all addresses changed", |facts| {
         dead(facts, 1);
@@ -130,260 +128,285 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             has_newer_signature: false,
         });
     }),
-    ("reinstalled node", |it| {
-        dead(it, 3).silence = Some(Silence::OtherNode)
+    ("reinstalled node", |facts| {
+        dead(facts, 3).silence = Some(Silence::OtherNode)
     }),
-    ("new node that never came", |it| {
-        let node = dead(it, 3);
-        (node.votes, node.status) = (false, NodeStatus::Joining)
+    ("new node that never came", |facts| {
+        let node = dead(facts, 3);
+        node.votes = false;
+        node.status = NodeStatus::Joining;
     }),
-    ("new node behind a firewall", |it| {
-        let me = it.me;
-        it.nodes.iter_mut().for_each(|node| node.votes = false);
-        it.nodes
-            .iter_mut()
-            .filter(|node| me == Some(node.id))
-            .for_each(|own| own.status = NodeStatus::Joining);
-        (it.may_fail, it.leader) = (None, None)
+    ("new node behind a firewall", |facts| {
+        for node in &mut facts.nodes {
+            node.votes = false;
+        }
+        facts.nodes[1].status = NodeStatus::Joining;
+        facts.may_fail = None;
+        facts.leader = None;
     }),
-    ("one node of another version", |it| {
-        dead(it, 3).silence = Some(Silence::OtherVersion)
+    ("one node of another version", |facts| {
+        dead(facts, 3).silence = Some(Silence::OtherVersion)
     }),
-    ("two nodes of another version", |it| {
-        [1, 3]
-            .into_iter()
-            .for_each(|id| dead(it, id).silence = Some(Silence::OtherVersion))
+    ("two nodes of another version", |facts| {
+        for id in [1, 3] {
+            dead(facts, id).silence = Some(Silence::OtherVersion);
+        }
     }),
-    ("restored node", |it| {
-        dead(it, 3).untrusted_because = Some("its data directory was restored".to_owned())
+    ("restored node", |facts| {
+        dead(facts, 3).untrusted_because = Some("its data directory was restored".to_owned())
     }),
-    ("new address", |it| {
-        let node = &mut sick(it, 3).facts;
-        (node.note.faults, node.note.checks, node.stuck) =
-            (vec![Fault::AddressGone], [].into(), Some(Stuck::Behind));
-        it.nodes[0].facts.unreachable.insert(3);
+    ("new address", |facts| {
+        let node = &mut degraded(facts, 3).facts;
+        node.note.faults = vec![Fault::AddressGone];
+        node.note.checks.clear();
+        node.stuck = Some(Stuck::Behind);
+        facts.nodes[0].facts.unreachable.insert(3);
     }),
-    ("new address, and then a restart", |it| {
-        dead(it, 3).facts.note.faults = vec![Fault::AddressGone]
+    ("new address, and then a restart", |facts| {
+        dead(facts, 3).facts.note.faults = vec![Fault::AddressGone]
     }),
-    ("link cut", |it| {
-        sick(it, 3).facts.stuck = Some(Stuck::Behind);
-        it.nodes[0].facts.unreachable.insert(3);
+    ("link cut", |facts| {
+        degraded(facts, 3).facts.stuck = Some(Stuck::Behind);
+        facts.nodes[0].facts.unreachable.insert(3);
     }),
-    ("this node is behind", |it| {
-        sick(it, 2).facts.stuck = Some(Stuck::Behind);
-        silent(it, 600)
+    ("this node is behind", |facts| {
+        degraded(facts, 2).facts.stuck = Some(Stuck::Behind);
+        silent(facts, 600)
     }),
-    ("disk hangs", |it| {
-        sick(it, 3).facts.stuck = Some(Stuck::Disk)
+    ("disk hangs", |facts| {
+        degraded(facts, 3).facts.stuck = Some(Stuck::Disk)
     }),
-    ("no leader", |it| {
-        (it.leader, it.may_fail, it.nodes[0].role) = (None, Some(0), status::Role::Follower)
+    ("no leader", |facts| {
+        facts.leader = None;
+        facts.may_fail = Some(0);
+        facts.nodes[0].role = status::Role::Follower;
     }),
-    ("share missing", |it| it.may_fail = Some(0)),
-    ("node without the key", |it| {
-        sick(it, 3).can_sign.insert(hash(0), false);
+    ("share missing", |facts| facts.may_fail = Some(0)),
+    ("node without the key", |facts| {
+        degraded(facts, 3).can_sign.insert(hash(0), false);
     }),
-    ("no node has the key", |it| {
-        it.nodes
-            .iter_mut()
-            .for_each(|node| node.can_sign = [(hash(0), false)].into());
-        sick(it, 1).facts.note.faults.push(Fault::Keystore {
+    ("no node has the key", |facts| {
+        for node in &mut facts.nodes {
+            node.can_sign = [(hash(0), false)].into();
+        }
+        degraded(facts, 1).facts.note.faults.push(Fault::Keystore {
             error: "the HSM is unplugged".to_owned(),
         });
-        silent(it, 600);
+        silent(facts, 600);
     }),
-    ("disabled", |it| the_key(it).enabled = false),
-    ("attestations refused", |it| {
-        silent(it, 360);
-        answered(it, Reason::KindNotAllowed, 60, EDIT);
+    ("disabled", |facts| the_key(facts).enabled = false),
+    ("attestations refused", |facts| {
+        silent(facts, 360);
+        refuse(facts, Reason::KindNotAllowed, 60, KIND_REFUSAL);
     }),
-    ("one refusal", |it| {
-        silent(it, 9);
-        answered(it, Reason::KindNotAllowed, 1, EDIT);
+    ("one refusal", |facts| {
+        silent(facts, 9);
+        refuse(facts, Reason::KindNotAllowed, 1, KIND_REFUSAL);
     }),
-    ("refusal mended by a command", |it| {
-        silent(it, 30);
-        answered(it, Reason::KindNotAllowed, 5, EDIT);
-        the_key(it).generation = 2
+    ("refusal mended by a command", |facts| {
+        silent(facts, 30);
+        refuse(facts, Reason::KindNotAllowed, 5, KIND_REFUSAL);
+        the_key(facts).generation = 2
     }),
-    ("second baker that lags", |it| {
-        answered(it, Reason::BelowWatermark, 60, "below high watermark");
+    ("second baker that lags", |facts| {
+        refuse(facts, Reason::BelowWatermark, 60, "below high watermark");
     }),
-    ("second baker", |it| {
-        answered(it, Reason::Conflict, 1, "already signed");
+    ("second baker", |facts| {
+        refuse(facts, Reason::Conflict, 1, "already signed");
     }),
-    ("two bakers", |it| two_bakers(the_key(it), 1)),
-    ("two bakers, one reboots", |it| two_bakers(the_key(it), 28)),
-    ("two bakers, one is off", |it| two_bakers(the_key(it), 51)),
-    ("two bakers with few turns", |it| {
-        two_bakers(the_key(it), 300);
-        the_key(it).attested = vec![level(HEAD - 300), level(HEAD)];
+    ("two bakers", |facts| two_bakers(the_key(facts), 1)),
+    ("two bakers, one reboots", |facts| {
+        two_bakers(the_key(facts), 28)
     }),
-    ("two bakers, one without DAL", |it| {
-        two_bakers(the_key(it), 0);
+    ("two bakers, one is off", |facts| {
+        two_bakers(the_key(facts), 51)
+    }),
+    ("two bakers with few turns", |facts| {
+        two_bakers(the_key(facts), 300);
+        the_key(facts).attested = vec![level(HEAD - 300), level(HEAD)];
+    }),
+    ("two bakers, one without DAL", |facts| {
+        two_bakers(the_key(facts), 0);
         let mut companion = key(1);
-        (companion.policy.role, companion.baker) = (KeyRole::Companion, None);
+        companion.policy.role = KeyRole::Companion;
+        companion.baker = None;
         two_bakers(&mut companion, 90);
-        it.nodes
-            .iter_mut()
-            .for_each(|node| node.can_sign.extend([(hash(1), true)]));
-        it.enrolled.insert(hash(1), companion);
+        for node in &mut facts.nodes {
+            node.can_sign.extend([(hash(1), true)]);
+        }
+        facts.enrolled.insert(hash(1), companion);
     }),
-    ("two bakers of a shared key", |it| {
-        two_bakers(the_key(it), 90);
-        it.shared_keys.insert(hash(0));
+    ("two bakers of a shared key", |facts| {
+        two_bakers(the_key(facts), 90);
+        facts.shared_keys.insert(hash(0));
     }),
-    ("granted, but too late", |it| {
-        answered(it, Reason::Timeout, 5, "timed out waiting for a majority");
+    ("granted, but too late", |facts| {
+        refuse(
+            facts,
+            Reason::Timeout,
+            5,
+            "timed out waiting for a majority",
+        );
     }),
-    ("new protocol has started", |it| {
-        silent(it, 360);
-        answered(
-            it,
+    ("new protocol has started", |facts| {
+        silent(facts, 360);
+        refuse(
+            facts,
             Reason::Malformed,
             60,
             "the message is longer by 2; new protocol? install a new version",
         );
     }),
-    ("new protocol changes some attestations", |it| {
-        answered(it, Reason::Malformed, 9, "the message is longer by 2").in_a_row = 0
+    ("new protocol changes some attestations", |facts| {
+        refuse(facts, Reason::Malformed, 9, "the message is longer by 2").in_a_row = 0
     }),
-    ("adoption", |it| {
-        the_key(it).adoption = Some(("PtVersai9QapM5".to_owned(), level(HEAD + 100_800)))
+    ("adoption", |facts| {
+        the_key(facts).adoption = Some(("PtVersai9QapM5".to_owned(), level(HEAD + 100_800)))
     }),
-    ("baker off", |it| silent(it, 360)),
-    ("baker off for a moment", |it| silent(it, 150)),
-    ("small baker without a turn", |it| {
-        silent(it, 900);
-        the_key(it).signed.remove(&tezos::Kind::Block);
-        the_key(it).missed_s = Some(5000)
+    ("baker off", |facts| silent(facts, 360)),
+    ("baker off for a moment", |facts| silent(facts, 150)),
+    ("small baker without a turn", |facts| {
+        silent(facts, 900);
+        the_key(facts).signed.remove(&tezos::Kind::Block);
+        the_key(facts).missed_s = Some(5000)
     }),
-    ("missed while signing", |it| the_key(it).missing = 90),
-    ("a few missed", |it| the_key(it).missing = 4),
-    ("deactivated", |it| {
-        silent(it, 9000);
-        the_key(it).baker.as_mut().unwrap().is_deactivated = true
+    ("missed while signing", |facts| the_key(facts).missing = 90),
+    ("a few missed", |facts| the_key(facts).missing = 4),
+    ("deactivated", |facts| {
+        silent(facts, 9000);
+        the_key(facts).baker.as_mut().unwrap().is_deactivated = true
     }),
-    ("pending key", |it| {
-        silent(it, 9000);
-        the_key(it).signed.clear();
-        baker_keys(it, &[(1, None), (0, Some(1378))])
+    ("pending key", |facts| {
+        silent(facts, 9000);
+        the_key(facts).signed.clear();
+        baker_keys(facts, &[(1, None), (0, Some(1378))])
     }),
-    ("next key not enrolled", |it| {
-        baker_keys(it, &[(0, None), (1, Some(1378))])
+    ("next key not enrolled", |facts| {
+        baker_keys(facts, &[(0, None), (1, Some(1378))])
     }),
-    ("active key not enrolled", |it| {
-        silent(it, 600);
-        baker_keys(it, &[(1, None)])
+    ("active key not enrolled", |facts| {
+        silent(facts, 600);
+        baker_keys(facts, &[(1, None)])
     }),
-    ("silent levels", |it| {
-        let key = the_key(it);
-        (key.signed, key.enrolled_s, key.missed_s, key.first_level) =
-            ([].into(), 70, Some(5), Some(level(HEAD + 20)))
+    ("silent levels", |facts| {
+        let key = the_key(facts);
+        key.signed.clear();
+        key.enrolled_s = 70;
+        key.missed_s = Some(5);
+        key.first_level = Some(level(HEAD + 20));
     }),
-    ("not asked", |it| {
-        (the_key(it).signed, the_key(it).missed_s) = ([].into(), None)
+    ("not asked", |facts| {
+        the_key(facts).signed = [].into();
+        the_key(facts).missed_s = None;
     }),
-    ("manager key that only votes", |it| {
-        the_key(it).signed.clear();
-        baker_keys(it, &[(1, None)])
+    ("manager key that only votes", |facts| {
+        the_key(facts).signed.clear();
+        baker_keys(facts, &[(1, None)])
     }),
-    ("pending key signs, and the octez-node is off", |it| {
-        baker_keys(it, &[(1, None), (0, Some(1378))]);
-        silent(it, 400);
-        (the_key(it).head, the_key(it).missed) = (Some((level(HEAD - 5000), 30_000)), None);
+    ("pending key signs, and the octez-node is off", |facts| {
+        baker_keys(facts, &[(1, None), (0, Some(1378))]);
+        silent(facts, 400);
+        the_key(facts).head = Some((level(HEAD - 5000), 30_000));
+        the_key(facts).missed = None;
     }),
-    ("the only node stores nothing", |it| {
-        *it = healthy(1);
-        (it.me, it.nodes[0].facts.stuck) = (Some(1), Some(Stuck::Disk))
+    ("the only node stores nothing", |facts| {
+        *facts = healthy(1);
+        facts.me = Some(1);
+        facts.nodes[0].facts.stuck = Some(Stuck::Disk);
     }),
-    ("block of a stranger", |it| {
-        answered(it, Reason::NotAuthenticated, 1, "missing authentication").kind =
+    ("block of a stranger", |facts| {
+        refuse(facts, Reason::NotAuthenticated, 1, "missing authentication").kind =
             Some(tezos::Kind::Block)
     }),
-    ("block that another node has signed", |it| {
-        let failed = answered(it, Reason::NoLeader, 3, "no leader");
-        (failed.kind, failed.last.age_s) = (Some(tezos::Kind::Block), 56);
+    ("block that another node has signed", |facts| {
+        let failed = refuse(facts, Reason::NoLeader, 3, "no leader");
+        failed.kind = Some(tezos::Kind::Block);
+        failed.last.age_s = 56;
     }),
-    ("monitor of one node", |it| {
-        it.nodes[0]
+    ("monitor of one node", |facts| {
+        facts.nodes[0]
             .facts
             .note
             .checks
             .insert([10, 0, 0, 77].into(), 50);
     }),
-    ("whole keys beside shares", |it| {
-        it.shared_keys = [hash(1)].into();
-        it.nodes
-            .iter_mut()
-            .for_each(|node| node.facts.note.whole_keys = vec![hash(0), hash(2)]);
-        it.nodes[1].facts.note.whole_keys.push(hash(1));
+    ("whole keys beside shares", |facts| {
+        facts.shared_keys = [hash(1)].into();
+        for node in &mut facts.nodes {
+            node.facts.note.whole_keys = vec![hash(0), hash(2)];
+        }
+        facts.nodes[1].facts.note.whole_keys.push(hash(1));
     }),
-    ("retired share and old request key", |it| {
+    ("retired share and old request key", |facts| {
         let baker = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
             .parse()
             .unwrap();
-        it.nodes[0].facts.note.extra_bakers = vec![(hash(0), baker)];
-        it.nodes[2].facts.note.retired = vec![hash(0)];
+        facts.nodes[0].facts.note.extra_bakers = vec![(hash(0), baker)];
+        facts.nodes[2].facts.note.retired = vec![hash(0)];
     }),
-    ("conflict of a shared key", |it| {
-        it.shared_keys = [hash(0)].into();
-        answered(
-            it,
+    ("conflict of a shared key", |facts| {
+        facts.shared_keys = [hash(0)].into();
+        refuse(
+            facts,
             Reason::Conflict,
             1,
             "already signed with different data",
         );
     }),
-    ("cannot vote", |it| the_key(it).policy.role = KeyRole::Baker),
-    ("balancer knows one node", |it| {
-        it.nodes[1..]
-            .iter_mut()
-            .for_each(|node| node.facts.note.checks.clear())
+    ("cannot vote", |facts| {
+        the_key(facts).policy.role = KeyRole::Baker
     }),
-    ("certificate ends today", |it| certificate(it, 20)),
-    ("certificate ends next week", |it| certificate(it, 200)),
-    ("disks", |it| {
-        (it.nodes[0].facts.disk, it.nodes[2].facts.disk) =
-            (DiskHealth::Slow, DiskHealth::AlmostFull)
+    ("balancer knows one node", |facts| {
+        for node in &mut facts.nodes[1..] {
+            node.facts.note.checks.clear();
+        }
     }),
-    ("far node", |it| {
-        (it.nodes[0].facts.note.far, it.nodes[2].facts.note.far) = ([3].into(), [1].into());
-        it.nodes[0].facts.note.trips_ms.insert(3, 450);
+    ("certificate ends today", |facts| certificate(facts, 20)),
+    ("certificate ends next week", |facts| {
+        certificate(facts, 200)
     }),
-    ("battery and clock", |it| {
-        (it.nodes[2].power, it.nodes[2].facts.clock_off_s) = (Power::Battery, Some(1500))
+    ("disks", |facts| {
+        facts.nodes[0].facts.disk = DiskHealth::Slow;
+        facts.nodes[2].facts.disk = DiskHealth::AlmostFull;
     }),
-    ("octez-node off", |it| {
+    ("far node", |facts| {
+        facts.nodes[0].facts.note.far = [3].into();
+        facts.nodes[2].facts.note.far = [1].into();
+        facts.nodes[0].facts.note.trips_ms.insert(3, 450);
+    }),
+    ("battery and clock", |facts| {
+        facts.nodes[2].power = Power::Battery;
+        facts.nodes[2].facts.clock_off_s = Some(1500);
+    }),
+    ("octez-node off", |facts| {
         let fault = Fault::Setting {
             name: "octez_node".to_owned(),
             error: "no octez-node answers".to_owned(),
         };
-        it.nodes
-            .iter_mut()
-            .for_each(|node| node.facts.note.faults.push(fault.clone()));
-        it.not_watched = Some("the octez-node is not synced".to_owned());
+        for node in &mut facts.nodes {
+            node.facts.note.faults.push(fault.clone());
+        }
+        facts.not_watched = Some("the octez-node is not synced".to_owned());
     }),
-    ("no octez-node", |it| {
-        set_all(it, "octez_node", "");
-        it.not_watched = Some("the leader has none".to_owned())
+    ("no octez-node", |facts| {
+        set_all(facts, "octez_node", "");
+        facts.not_watched = Some("the leader has none".to_owned())
     }),
-    ("settings differ", |it| {
-        it.nodes[2].facts.note.settings.extend([
+    ("settings differ", |facts| {
+        facts.nodes[2].facts.note.settings.extend([
             ("[times]".into(), "400".into()),
             ("heartbeat_url".into(), String::new()),
         ])
     }),
-    ("upgrade", |it| {
-        it.nodes[2].version = Some("0.10.0".parse().unwrap())
+    ("upgrade", |facts| {
+        facts.nodes[2].version = Some("0.10.0".parse().unwrap())
     }),
-    ("no backup, no alert", |it| {
-        it.backup_age_s = None;
-        set_all(it, "heartbeat_url", "")
+    ("no backup, no alert", |facts| {
+        facts.backup_age_s = None;
+        set_all(facts, "heartbeat_url", "")
     }),
-    ("Prometheus instead of heartbeats", |it| {
-        set_all(it, "heartbeat_url", "");
-        it.nodes[2].facts.note.is_scraped = true
+    ("Prometheus instead of heartbeats", |facts| {
+        set_all(facts, "heartbeat_url", "");
+        facts.nodes[2].facts.note.is_scraped = true
     }),
 ];

@@ -1,0 +1,66 @@
+//! Explains why an enabled key isn't signing yet: it is pending or in its observation period.
+
+use rules::state::Chains;
+use tezos::{Kind, Level};
+
+use crate::words::count;
+use crate::{Facts, KeyFacts, LEVEL_S, Reason};
+
+/// The length of the observation period, plus a margin for a head that is a minute old.
+const OBSERVED_LEVELS: u32 = 40;
+/// No command skips this many levels by default, so a longer wait is probably a mistake.
+const SUSPICIOUS_LEVELS: u32 = 200;
+/// How long a new key is assumed to be waiting if the chain's level is unknown.
+const ASSUMED_WAIT_MINUTES: u64 = 5;
+
+/// Says when a key will start signing, as a phrase that follows the key's name.
+pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String> {
+    if !key.enabled {
+        return None;
+    }
+    if let Some(cycle) = key.pending() {
+        return Some(format!("is active from cycle {cycle}"));
+    }
+
+    let first = key.first_level?;
+    let notice = format!("signs from level {first}");
+    let Some((head, age_s)) = highest_level_seen(facts, key) else {
+        let is_new = matches!(key.policy.chains, Chains::Listed(_))
+            && key.enrolled_s < facts.minutes(ASSUMED_WAIT_MINUTES);
+        return is_new.then_some(notice);
+    };
+
+    // Without an octez-node, only the estimated time can tell us that the wait is over.
+    let levels_left = first.get().saturating_sub(head.get());
+    let left_s = u64::from(levels_left)
+        .saturating_mul(LEVEL_S)
+        .saturating_sub(age_s);
+    if levels_left == 0 || (left_s == 0 && key.head.is_none()) {
+        return None;
+    }
+
+    let is_monitored =
+        facts.not_watched.is_none() && key.policy.kinds.contains(&Kind::Preattestation);
+    let remark = match levels_left {
+        ..=OBSERVED_LEVELS if is_monitored => "; no other signer seen so far",
+        SUSPICIOUS_LEVELS.. => "; if that level is wrong, lower it with `quorate key edit`",
+        _ => "",
+    };
+    let minutes = count(left_s.div_ceil(60).max(1), "minute");
+    Some(format!("{notice}, in about {minutes}{remark}"))
+}
+
+/// Returns the best evidence of the chain's level, and its age in seconds.
+fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
+    let signed = facts
+        .enrolled
+        .values()
+        .filter(|other| other.chain == key.chain)
+        .flat_map(|other| other.signed.values().copied());
+    let requested_early = facts
+        .unsigned_for(key.hash)
+        .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)
+        .filter_map(|requests| Some((*requests.levels.last()?, requests.last.age_s)));
+
+    signed.chain(requested_early).chain(key.head).max()
+}

@@ -1,0 +1,64 @@
+//! Finds load balancers with an outdated node list, by comparing the health checks they send.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::words::and;
+use crate::{Code, Cost, Facts, NodeReport, Problem};
+
+/// A client counts as a load balancer once it has sent a node this many health checks.
+const CHECKS_MIN: u32 = 10;
+
+pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
+    // In a cluster that was set up manually, each node may have its own checker, such as a kubelet.
+    let Some(connect) = &facts.connect else {
+        return Vec::new();
+    };
+
+    // If one balancer can fail over, the other clients might only be monitoring a single node.
+    let balancers = load_balancers(healthy);
+    let can_fail_over = balancers.values().any(|checked| checked.len() > 1);
+    let cost = if can_fail_over {
+        Cost::Later
+    } else {
+        Cost::Soon
+    };
+
+    let mut problems = Vec::new();
+    for (host, checked) in balancers {
+        let unchecked: Vec<_> = healthy
+            .iter()
+            .filter(|node| !checked.contains(&node.id))
+            .map(|node| &node.name)
+            .collect();
+        if unchecked.is_empty() {
+            continue;
+        }
+
+        let diagnosis = format!("The load balancer {host} does not know {}", and(unchecked));
+        problems.push(Problem::new(Code::Balancer, cost, diagnosis).run(
+            "Your baker stops if the other nodes fail. To update it, and to test the firewalls, \
+             run there",
+            connect,
+        ));
+    }
+    problems
+}
+
+/// Returns each host that regularly sends health checks, with the nodes that receive them.
+pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<u64>> {
+    let checked_by = |host: &IpAddr| {
+        nodes
+            .iter()
+            .filter(|node| node.facts.note.checks.contains_key(host))
+            .map(|node| node.id)
+            .collect()
+    };
+
+    nodes
+        .iter()
+        .flat_map(|node| &node.facts.note.checks)
+        .filter(|(_, count)| **count >= CHECKS_MIN)
+        .map(|(host, _)| (*host, checked_by(host)))
+        .collect()
+}

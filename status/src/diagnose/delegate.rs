@@ -1,0 +1,179 @@
+//! Checks that the cluster can do what the chain expects of a delegate, now and in future cycles.
+
+use rules::state::{Chains, KeyRole, Policy};
+use tezos::message::is_known_protocol;
+use tezos::{ChainId, OperationName, PublicKeyHash};
+
+use crate::words::{capital, duration};
+use crate::{BakerKey, Code, Cost, Facts, KeyFacts, LEVEL_S, Problem, Rival, Verdict};
+
+/// Reports the other keys that this key's delegate needs and the cluster can't use.
+pub(super) fn needed_alongside(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
+    let Some((baker, chain)) = key.baker.as_ref().zip(key.chain) else {
+        return Vec::new();
+    };
+
+    // A manager key that is only here for voting doesn't imply that its delegate bakes here.
+    let is_in_use = key.bakes() || key.pending().is_some() || key.attested_s().is_some();
+    if !is_in_use || !key.enabled || key.policy.kinds.is_empty() {
+        return Vec::new();
+    }
+
+    let enrolled = |hash| {
+        facts
+            .enrolled
+            .get(&hash)
+            .map(|key| (key.enabled, &key.policy))
+    };
+    needed_keys(&baker.keys, chain, enrolled, &facts.rivals)
+}
+
+/// Reports each of a delegate's registered `keys` that can't sign on `chain`.
+///
+/// `enrolled` looks up whether a key is enabled, and its policy.
+pub fn needed_keys<'a>(
+    keys: &[BakerKey],
+    chain: ChainId,
+    enrolled: impl Fn(PublicKeyHash) -> Option<(bool, &'a Policy)>,
+    rivals: &[Rival],
+) -> Vec<Problem> {
+    let enabled: Vec<_> = keys
+        .iter()
+        .filter(|key| matches!(enrolled(key.hash), Some((true, _))))
+        .collect();
+    // During a migration to new keys, the previous signer still holds the active ones.
+    let is_migrating = !enabled.is_empty() && enabled.iter().all(|key| key.pending.is_some());
+
+    keys.iter()
+        .filter(|key| key.pending.is_some() || !is_migrating)
+        .filter_map(|key| needed_key(key, chain, enrolled(key.hash), rivals))
+        .collect()
+}
+
+fn needed_key(
+    key: &BakerKey,
+    chain: ChainId,
+    enrollment: Option<(bool, &Policy)>,
+    rivals: &[Rival],
+) -> Option<Problem> {
+    const IF_SAFE: &str = "If no other signer has it, run";
+
+    let hash = key.hash;
+    let (cost, subject) = match key.pending {
+        None => (Cost::Now, "Your baker".to_owned()),
+        Some(cycle) => (Cost::Soon, format!("From cycle {cycle} on, your baker")),
+    };
+    let problem = |state: &str| {
+        let diagnosis = format!("{subject} needs {hash}, which {state}");
+        Problem::new(Code::KeyNeeded, cost, diagnosis).about(hash)
+    };
+
+    let rival = rivals
+        .iter()
+        .find(|rival| rival.key == hash && rival.verdict <= Verdict::Elsewhere);
+    if let Some(rival) = rival {
+        let fix = format!("{}.", capital(&rival.to_string()));
+        return Some(problem("is not enabled here").next(fix));
+    }
+
+    let Some((is_enabled, policy)) = enrollment else {
+        let fix = format!(
+            "If your baker moves away, disable its old key here when that is done. \
+                 {IF_SAFE}"
+        );
+        return Some(problem("is not enrolled").run(fix, "quorate key add"));
+    };
+    if !is_enabled {
+        return Some(problem("is disabled").run(IF_SAFE, format!("quorate key enable {hash}")));
+    }
+
+    let Chains::Listed(listed) = &policy.chains else {
+        return None;
+    };
+    if listed.contains_key(&chain) {
+        return None;
+    }
+
+    // `--chain` replaces the whole list, so the command must repeat the existing chains.
+    let mut command = format!("quorate key edit {hash}");
+    for (existing, first_level) in listed {
+        command.push_str(&format!(" --chain {existing}={first_level}"));
+    }
+    command.push_str(&format!(" --chain {chain}=LEVEL"));
+    Some(problem(&format!("may not sign on {chain}")).run(IF_SAFE, command))
+}
+
+pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
+    let address = key
+        .baker
+        .as_ref()
+        .filter(|baker| baker.is_deactivated)?
+        .address;
+
+    let diagnosis = format!("The chain has deactivated your baker {address}, so it gets no rights");
+    let command = format!(
+        "octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {address} as \
+             delegate"
+    );
+    Some(
+        Problem::new(Code::Deactivated, Cost::Now, diagnosis)
+            .run("Where its manager key is, run", command),
+    )
+}
+
+pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
+    let (protocol, first) = key.adoption.as_ref()?;
+    if !key.enabled || is_known_protocol(protocol) {
+        return None;
+    }
+
+    let head = key.head.map_or(0, |(level, _)| level.get());
+    let levels_left = first.get().saturating_sub(head);
+    let time_left = duration(u64::from(levels_left).saturating_mul(LEVEL_S));
+
+    let diagnosis = format!(
+        "The protocol {protocol:.8} starts at level {first}, in about {time_left}, and \
+             this version does not know it"
+    );
+    Some(Problem::new(Code::NewProtocol, Cost::Soon, diagnosis).next(
+        "If it changes the messages, your baker gets no signatures. Install a new \
+                 version of Quorate before, on one node after the other.",
+    ))
+}
+
+pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+    // Most hardware signers can't sign operations, whatever the policy allows.
+    if !key.enabled || facts.is_in_device(&key.hash) {
+        return None;
+    }
+
+    let command = voting_command(key.hash, &key.policy)?;
+    let diagnosis = format!("Your baker {} cannot vote", key.hash);
+    Some(
+        Problem::new(Code::CannotVote, Cost::Little, diagnosis)
+            .run("To allow that and staking, run", command),
+    )
+}
+
+/// Returns the command that lets a manager key vote and stake, unless it can already vote.
+pub fn voting_command(key: PublicKeyHash, policy: &Policy) -> Option<String> {
+    if policy.role != KeyRole::Baker || policy.operations.contains(&OperationName::Ballot) {
+        return None;
+    }
+
+    let mut operations = policy.operations.clone();
+    operations.extend([
+        OperationName::Ballot,
+        OperationName::Proposals,
+        OperationName::Stake,
+        OperationName::Unstake,
+        OperationName::FinalizeUnstake,
+        OperationName::SetDelegateParameters,
+    ]);
+
+    let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
+    Some(format!(
+        "quorate key edit {key} --operation {} --ballot yay,nay,pass",
+        names.join(",")
+    ))
+}

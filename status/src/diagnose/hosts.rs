@@ -1,0 +1,76 @@
+//! Warns about the disk, network, power supply and clock of a node that is still working.
+
+use rules::member::{DiskHealth, Power};
+
+use crate::words::duration;
+use crate::{Code, Cost, Facts, NodeReport, Problem};
+
+pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
+    let name = &node.name;
+    let mut problems = Vec::from_iter(disk(node));
+    problems.extend(
+        facts
+            .reachable_voters()
+            .filter_map(|peer| latency(node, peer)),
+    );
+
+    if matches!(node.power, Power::Battery | Power::LowBattery) {
+        let diagnosis = format!("{name} runs on a battery");
+        problems.push(warning(Code::Battery, diagnosis).next("It stops when that is empty."));
+    }
+
+    if let Some(seconds) = node.facts.clock_off_s {
+        let diagnosis = format!(
+            "The clock of {name} differs from all others by {}",
+            duration(seconds)
+        );
+        problems.push(
+            warning(Code::Clock, diagnosis)
+                .run(format!("On {name}, run"), "timedatectl set-ntp true"),
+        );
+    }
+    problems
+}
+
+fn disk(node: &NodeReport) -> Option<Problem> {
+    let name = &node.name;
+    let state = match node.facts.disk {
+        DiskHealth::Healthy => return None,
+        DiskHealth::Slow => {
+            let diagnosis = format!(
+                "The disk of {name} is slow: its last fsyncs took more than half a heartbeat"
+            );
+            return Some(warning(Code::DiskSlow, diagnosis).next(
+                "Use a faster disk, or raise heartbeat_ms and the times that depend on it on \
+                 every node.",
+            ));
+        }
+        DiskHealth::AlmostFull => "has less than 1 GiB, or hardly any inodes left",
+        DiskHealth::Full => "is full, so it does not lead",
+    };
+
+    let fix = format!(
+        "Make room before the node stops. To see its blocks and inodes, run on \
+         {name}"
+    );
+    Some(warning(Code::DiskFull, format!("The disk of {name} {state}")).run(fix, "df -h; df -i"))
+}
+
+fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
+    // Both ends measure the link. If they agree, only the one with the lower ID reports it.
+    let peer_reports = peer.id <= node.id && peer.facts.note.far.contains(&node.id);
+    if !node.facts.note.far.contains(&peer.id) || peer_reports {
+        return None;
+    }
+
+    let rtt_ms = node.facts.note.trips_ms.get(&peer.id).unwrap_or(&0);
+    let diagnosis = format!(
+        "The round trip from {} to {} takes {rtt_ms} ms, so requests can fail",
+        node.name, peer.name
+    );
+    Some(warning(Code::TooFar, diagnosis).next("Quorate is made for up to 300 ms."))
+}
+
+fn warning(code: Code, diagnosis: String) -> Problem {
+    Problem::new(code, Cost::Later, diagnosis)
+}

@@ -1,0 +1,69 @@
+//! Diagnoses a node that is joining, starting, stopping or removed.
+//!
+//! Such a node can't judge the rest of the cluster, so these problems replace the usual ones.
+
+use super::other_signers::rival_problem;
+use crate::words::{allow_peer, and};
+use crate::{Code, Cost, Facts, Problem};
+
+pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
+    let name = facts.own_name();
+    let problem = |code, state: &str| Problem::new(code, Cost::Now, format!("{name} {state}"));
+
+    // The usual advice for a missing quorum would treat a working cluster as lost.
+    if let Some(removal) = &facts.removal {
+        let reporter = removal.address.short();
+        let state =
+            format!("has no quorum, and the node at {reporter} reports that {name} was removed");
+        return Some(problem(Code::Removed, &state).run(
+            "This node cannot verify the report. If that machine is not yours, block it and \
+             start your other nodes.\n\
+             If it is yours, run `quorate cluster status` there. If this node is no longer \
+             listed, run here",
+            "quorate erase",
+        ));
+    }
+
+    if !facts.bootstrap_on.is_empty() {
+        let fix = format!(
+            "Run the same `quorate cluster bootstrap` command on {} too.",
+            and(&facts.bootstrap_on)
+        );
+        return Some(problem(Code::Starting, "has no majority yet").next(fix));
+    }
+
+    if let Some(own) = facts.own() {
+        if facts.is_stuck_joining() {
+            let state = "is being added, and has not reached the leader";
+            return Some(problem(Code::Starting, state).run(
+                "Your cluster may be fine: see `quorate check` there. If its nodes have \
+                 firewalls, run on each",
+                allow_peer(&own.address),
+            ));
+        }
+        if own.draining {
+            let advice = "Your load balancer uses the other nodes, if there are any.";
+            return Some(problem(Code::Stopping, "is shutting down").next(advice));
+        }
+    }
+
+    if facts.is_connecting && !facts.has_leader() {
+        return Some(
+            problem(Code::Starting, "has just started").next("Look again in a few seconds."),
+        );
+    }
+    None
+}
+
+pub(super) fn no_cluster(facts: &Facts) -> Problem {
+    if facts.joining {
+        return Problem::new(Code::NoCluster, Cost::Now, "This node waits to be added")
+            .run("On the machine that has invited it, run", "quorate invite");
+    }
+    if let Some(rival) = facts.rivals.first() {
+        return rival_problem(rival, Cost::Now);
+    }
+
+    Problem::new(Code::NoCluster, Cost::Now, "This node is in no cluster")
+        .run("If it is your first, run", "quorate setup")
+}

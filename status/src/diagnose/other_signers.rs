@@ -1,0 +1,72 @@
+//! Diagnoses keys that are also in use outside this cluster, which risks double signing.
+
+use crate::words::{capital, duration};
+use crate::{Code, Cost, Facts, Finding, KeyFacts, Problem, Rival, Verdict};
+
+pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+    if let Some((finding, age_s)) = &key.other_signer {
+        return Some(finding_problem(facts, key, finding, *age_s));
+    }
+    if key.denunciations == 0 {
+        return None;
+    }
+
+    let diagnosis = format!("The baker of {} was denounced for signing twice", key.hash);
+    Some(
+        Problem::new(Code::Denounced, Cost::Stake, diagnosis)
+            .next("Find the other signer now, and switch it off.")
+            .about(key.hash),
+    )
+}
+
+/// Returns whether this cluster has no enabled key, and a competing cluster has taken its place.
+pub(super) fn is_superseded(facts: &Facts) -> bool {
+    facts.enabled_keys().next().is_none()
+        && facts
+            .rivals
+            .iter()
+            .any(|rival| facts.enrolled.is_empty() || facts.enrolled.contains_key(&rival.key))
+}
+
+pub(super) fn rival_problem(rival: &Rival, cost: Cost) -> Problem {
+    Problem::new(Code::Rival, cost, capital(&rival.diagnosis()))
+        .next(format!("{}.", rival.fix()))
+        .about(rival.key)
+}
+
+fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64) -> Problem {
+    let hash = key.hash;
+    let disabled_because = |reason| {
+        let diagnosis = format!("{hash} is disabled, because {reason}");
+        Problem::new(Code::OtherSigner, Cost::Stake, diagnosis).about(hash)
+    };
+
+    // Never suggest enabling the key while the other cluster is known to be running.
+    let running = facts
+        .rivals
+        .iter()
+        .find(|rival| rival.key == hash && rival.verdict == Verdict::Elsewhere);
+    if let Some(rival) = running {
+        return disabled_because(rival.diagnosis()).next(format!("{}.", rival.fix()));
+    }
+
+    let level = finding.level;
+    let enable = format!("quorate key enable {hash}");
+    if let Some(address) = &finding.shown_by {
+        let reason = format!(
+            "the cluster of the node at {} has signed level {level} with it",
+            address.short()
+        );
+        return disabled_because(reason).run(
+            "To keep that cluster, run `quorate invite` there. To keep this one, switch that \
+             one off permanently, then run",
+            enable,
+        );
+    }
+
+    let reason = format!(
+        "another signer has signed level {level} with it {} ago",
+        duration(age_s)
+    );
+    disabled_because(reason).run("Switch that one off permanently, then run", enable)
+}

@@ -1,0 +1,137 @@
+//! Decides whether refused and failed requests amount to a problem.
+
+use tezos::Kind;
+
+use crate::words::capital;
+use crate::{Code, Cost, Facts, Problem, Reason, Unsigned};
+
+/// How long a refusal is reported if no signature follows. This leaves time for an alert to fire.
+const REPORTED_MINUTES: u64 = 10;
+/// The number of consecutive unsigned requests that indicates a persistent problem.
+const REPEATED: u64 = 3;
+/// The possible error when comparing two ages that were rounded to seconds.
+const ROUNDING_S: u64 = 2;
+
+pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
+    let last = &requests.last;
+    let key = requests.asked;
+
+    let is_reported_elsewhere = matches!(
+        last.reason,
+        Reason::BelowFirstLevel | Reason::LostClusterSigns
+    );
+    if is_reported_elsewhere || last.age_s >= facts.minutes(REPORTED_MINUTES) {
+        return None;
+    }
+    if last.reason == Reason::Conflict {
+        return Some(conflict(facts, requests));
+    }
+
+    if suggests_new_protocol(facts, requests) {
+        let kind = requests.kind.map_or("message", Kind::name);
+        let diagnosis = format!("Quorate cannot read the {kind}s of {key}");
+        return Some(
+            Problem::new(Code::UnknownMessage, Cost::Now, diagnosis)
+                .about(key)
+                .next(capital(&last.text)),
+        );
+    }
+    if is_resolved(facts, requests) {
+        return None;
+    }
+
+    if let Some(kind) = requests.kind
+        && is_serious(requests)
+    {
+        let diagnosis = format!("The {kind}s of {key} get no signature");
+        return Some(
+            Problem::new(Code::Refused, Cost::Now, diagnosis)
+                .about(key)
+                .next(format!("The last reply was: {}", last.text)),
+        );
+    }
+    Some(Problem::new(
+        Code::NotSigned,
+        Cost::Little,
+        format!("A request got no signature {last}"),
+    ))
+}
+
+/// Returns whether the requests could have come from a stranger or a test instead of the baker.
+const fn may_be_foreign(requests: &Unsigned) -> bool {
+    matches!(
+        requests.last.reason,
+        Reason::UnknownKey
+            | Reason::NotAuthenticated
+            | Reason::BadAuthentication
+            | Reason::ChainNotAllowed
+    )
+}
+
+/// Blocks are rare and valuable, so losing one is as serious as losing several attestations.
+fn is_serious(requests: &Unsigned) -> bool {
+    requests.in_a_row >= REPEATED
+        || (requests.kind == Some(Kind::Block) && !may_be_foreign(requests))
+}
+
+/// Returns whether the key has signed since, possibly through another node.
+fn is_resolved(facts: &Facts, requests: &Unsigned) -> bool {
+    if requests.in_a_row == 0 {
+        return true;
+    }
+    let Some((key, kind)) = facts.enrolled.get(&requests.asked).zip(requests.kind) else {
+        return false;
+    };
+
+    // If a stranger might have sent the request, any signature shows that the baker is unaffected.
+    let signed_s = if may_be_foreign(requests) {
+        key.signed_s()
+    } else {
+        key.signed.get(&kind).map(|(_, age_s)| *age_s)
+    };
+    let Some(signed_s) = signed_s else {
+        return false;
+    };
+
+    // A request can fail after raising the watermark, so only a clearly later grant resolves
+    // repeated failures. Blocks are exempt, because the next one could be hours away.
+    let last = &requests.last;
+    if last.reason.is_failure() && requests.in_a_row >= REPEATED && kind != Kind::Block {
+        return signed_s.saturating_add(ROUNDING_S) < last.age_s;
+    }
+    signed_s <= last.age_s.saturating_add(ROUNDING_S)
+}
+
+fn suggests_new_protocol(facts: &Facts, requests: &Unsigned) -> bool {
+    let last = &requests.last;
+    if last.reason != Reason::Malformed {
+        return false;
+    }
+
+    let is_ongoing = last.age_s < facts.minutes(1);
+    if requests.kind.is_none() {
+        return last.kind != "operation" && requests.in_a_row >= REPEATED && is_ongoing;
+    }
+
+    // A protocol might change only some messages of a kind, so the refusals needn't be consecutive.
+    (last.count >= REPEATED && is_ongoing)
+        || (is_serious(requests) && !is_resolved(facts, requests))
+}
+
+fn conflict(facts: &Facts, requests: &Unsigned) -> Problem {
+    let key = requests.asked;
+    let kind = &requests.last.kind;
+    let sender = &requests.last.sender;
+
+    let diagnosis = format!("Quorate has refused a second {kind} of {key} for one level and round");
+    let fix = if facts.shared_keys.contains(&key) {
+        "This key is shared, so a hacked node could now sign both. Stop the second baker, or \
+         find out why yours has lost its files; see \"After a conflict\" in shared-key.md."
+    } else {
+        "If your baker has just restarted, ignore this. Otherwise, stop the second baker until \
+         it has a separate request key; see two-bakers.md."
+    };
+    Problem::new(Code::Conflict, Cost::Now, diagnosis)
+        .about(key)
+        .next(format!("It came from {sender}. {fix}"))
+}

@@ -1,0 +1,138 @@
+//! Facts about one enrolled key, from the replicated state and the chain monitor.
+
+use std::collections::BTreeMap;
+
+use rules::state::{KeyRole, Policy};
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Kind, Level, PublicKeyHash};
+
+use crate::Finding;
+
+/// An enrolled key. "Today" means the current cycle, or the UTC day if the cycle is unknown.
+#[derive(Clone, Debug)]
+pub struct KeyFacts {
+    pub hash: PublicKeyHash,
+    pub enabled: bool,
+    pub policy: Policy,
+    /// Increases with every operator command that affects the key.
+    pub generation: u64,
+    /// The time since the key's chains were last set.
+    pub enrolled_s: u64,
+    /// The chain on which the key is used.
+    pub chain: Option<ChainId>,
+    /// The first level that the key may sign, until its watermark reaches that level.
+    pub first_level: Option<Level>,
+    /// The chain head, and how many seconds ago octez-node reported it.
+    pub head: Option<(Level, u64)>,
+    /// For each kind of message, the last level signed and how many seconds ago.
+    pub signed: BTreeMap<Kind, (Level, u64)>,
+    /// Recently attested levels, in ascending order.
+    pub attested: Vec<Level>,
+    /// The levels of recently signed blocks, in ascending order.
+    pub baked: Vec<Level>,
+    /// With redundant bakers, the last level signed for each baker's authorized key.
+    pub bakers: BTreeMap<PublicKeyHash, Level>,
+    /// The number of attestations today.
+    pub attestations: u32,
+    /// The number of blocks today.
+    pub blocks: u32,
+    /// The number of blocks that were due today, if octez-node serves baking rights.
+    pub blocks_due: Option<u32>,
+    /// Whether some of today's counts were lost.
+    pub is_partial: bool,
+    /// The chain's count of attestations missed today, if octez-node has reported it recently.
+    pub missed: Option<u32>,
+    /// An upper bound on the age of the last missed attestation.
+    pub missed_s: Option<u64>,
+    /// The number of attestations missed since the key last had a clean run.
+    pub missing: u32,
+    /// The number of pending denunciations of the key's delegate.
+    pub denunciations: u32,
+    /// Proof that another signer uses the key, and the proof's age in seconds.
+    pub other_signer: Option<(Finding, u64)>,
+    pub baker: Option<Baker>,
+    /// The hash and first level of an upcoming protocol.
+    pub adoption: Option<(String, Level)>,
+}
+
+impl KeyFacts {
+    /// Returns the seconds since the last consensus signature of any kind.
+    pub(crate) fn signed_s(&self) -> Option<u64> {
+        self.signed.values().map(|(_, age_s)| *age_s).min()
+    }
+
+    /// Returns the seconds since the last attestation.
+    pub(crate) fn attested_s(&self) -> Option<u64> {
+        self.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s)
+    }
+
+    /// Returns whether the key is expected to sign blocks and attestations now.
+    pub(crate) fn bakes(&self) -> bool {
+        let is_active = self
+            .baker
+            .as_ref()
+            .is_none_or(|baker| baker.signs_with(self.hash))
+            || self.has_attested_since_poll();
+
+        self.enabled
+            && self.policy.role != KeyRole::Companion
+            && !self.policy.kinds.is_empty()
+            && is_active
+    }
+
+    /// Returns the cycle in which a pending key becomes active.
+    pub(crate) fn pending(&self) -> Option<u32> {
+        if self.has_attested_since_poll() {
+            return None;
+        }
+
+        let baker = self.baker.as_ref()?;
+        baker.keys.iter().find(|key| key.hash == self.hash)?.pending
+    }
+
+    /// Returns whether the key attested at least 27 of the 30 levels up to its last attestation.
+    /// For such a key, a pause is suspicious even without evidence from the chain.
+    pub(crate) fn attests_most_levels(&self) -> bool {
+        let last = self.attested.last().map_or(0, |level| level.get());
+        self.attested
+            .iter()
+            .nth_back(26)
+            .is_some_and(|level| level.get() > last.saturating_sub(30))
+    }
+
+    /// An attestation after octez-node's last response shows that the key has since become active.
+    fn has_attested_since_poll(&self) -> bool {
+        self.attested_s()
+            .zip(self.head)
+            .is_some_and(|(attested_s, (_, polled_s))| attested_s < polled_s)
+    }
+}
+
+/// A delegate, as the chain describes it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Baker {
+    pub address: PublicKeyHash,
+    /// The delegate's active and pending keys. Empty if octez-node doesn't report them.
+    pub keys: Vec<BakerKey>,
+    pub is_deactivated: bool,
+}
+
+impl Baker {
+    /// Returns whether this key is active. If the delegate's keys are unknown, any key might be.
+    pub fn signs_with(&self, hash: PublicKeyHash) -> bool {
+        self.keys.is_empty()
+            || self
+                .keys
+                .iter()
+                .any(|key| key.hash == hash && key.pending.is_none())
+    }
+}
+
+/// A key that a delegate has registered on the chain.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct BakerKey {
+    pub hash: PublicKeyHash,
+    pub role: KeyRole,
+    /// The cycle in which the key becomes active, or `None` if it already is.
+    pub pending: Option<u32>,
+}

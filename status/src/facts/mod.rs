@@ -1,0 +1,209 @@
+//! The input of the diagnosis: everything that one node knows about its cluster.
+//!
+//! Times are expressed as ages, so nothing here needs a clock. `--json` prints every field that
+//! serde doesn't skip, so those fields can't be renamed or removed.
+
+mod key;
+mod node;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rules::names::Address;
+use rules::state::NodeStatus;
+use serde::{Deserialize, Serialize};
+use tezos::PublicKeyHash;
+
+pub use self::key::{Baker, BakerKey, KeyFacts};
+pub use self::node::{NodeFacts, NodeReport, Role, Silence, Stuck};
+use crate::{Fault, OldNode, Reason, RemovalReport, Rival, Unsigned};
+
+/// The block time on Mainnet, in seconds.
+pub const LEVEL_S: u64 = 6;
+
+/// One node's view of itself and its cluster.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Facts {
+    /// The version of Quorate that this node runs.
+    pub version: String,
+    /// The cluster's ID, in hexadecimal.
+    pub cluster_id: Option<String>,
+    /// This node's ID, or `None` until it is in a cluster.
+    pub me: Option<u64>,
+    /// Whether this node is waiting to be added to an existing cluster.
+    pub joining: bool,
+    /// This node's `address#fingerprint`, as `quorate cluster bootstrap` expects it.
+    pub member: String,
+    /// The leader, if a quorum follows it.
+    pub leader: Option<u64>,
+    pub term: u64,
+    /// The duration of the Raft log's last fsync.
+    pub fsync_us: Option<u64>,
+    /// All nodes, ordered by ID.
+    pub nodes: Vec<NodeReport>,
+    /// The fault tolerance: how many voters can fail while the rest keep signing with every key.
+    /// `None` means that there is no quorum.
+    pub may_fail: Option<usize>,
+    /// The age of the last watermark backup, if there is one.
+    pub backup_age_s: Option<u64>,
+    /// Nodes from before a recovery that might still sign.
+    pub old_nodes: Vec<OldNode>,
+    /// One node for each key that a competing cluster claims, most serious first.
+    pub rivals: Vec<Rival>,
+    /// A claim that the cluster has carried on without this node. It is only reported while this
+    /// node has no quorum.
+    pub removal: Option<RemovalReport>,
+    /// Whether this node's address differs from the one at which it joined the cluster.
+    pub address_changed: bool,
+    /// Whether nodes are still connecting or checking a new key, so the status may soon improve.
+    pub settling: bool,
+    /// The members of a new cluster on which `quorate cluster bootstrap` still has to run.
+    pub bootstrap_on: Vec<Address>,
+    /// Why the leader can't detect other signers.
+    pub not_watched: Option<String>,
+    /// The keys that any member knows to be threshold keys.
+    pub shared_keys: BTreeSet<PublicKeyHash>,
+    /// Whether this node has just started and some peers have yet to accept it.
+    #[serde(skip)]
+    pub is_connecting: bool,
+    /// This node's faults. Once it is in a cluster, they also appear in its entry of `nodes`.
+    #[serde(skip)]
+    pub faults: Vec<Fault>,
+    #[serde(skip)]
+    pub enrolled: BTreeMap<PublicKeyHash, KeyFacts>,
+    /// The length of a minute, which tests shorten.
+    #[serde(skip)]
+    pub minute_ms: u64,
+    /// The command that connects a baker host, if `quorate setup` created this cluster.
+    #[serde(skip)]
+    pub connect: Option<String>,
+    /// Whether this node runs under systemd.
+    #[serde(skip)]
+    pub is_service: bool,
+    /// The host that receives the monitoring pings.
+    #[serde(skip)]
+    pub heartbeats_to: Option<String>,
+}
+
+impl Facts {
+    pub fn own_name(&self) -> &str {
+        self.own().map_or("this node", |node| &node.name)
+    }
+
+    /// Returns each voter's name and host for a load balancer, which needs unique names. If any
+    /// names collide, all of them are derived from the node IDs instead.
+    pub fn hosts(&self) -> Vec<(String, &str)> {
+        let names: BTreeSet<_> = self.nodes.iter().map(|node| &node.name).collect();
+        let are_unique = names.len() == self.nodes.len();
+
+        self.voters()
+            .map(|node| {
+                let name = if are_unique {
+                    node.name.clone()
+                } else {
+                    format!("n{}", node.id)
+                };
+                (name, node.address.host())
+            })
+            .collect()
+    }
+
+    /// Resolves a node's name, address or ID to its ID. Any number is accepted, because it can
+    /// refer to a former member.
+    pub fn find(&self, text: &str) -> Result<u64, String> {
+        if let Ok(id) = text.parse() {
+            return Ok(id);
+        }
+
+        let matches: Vec<_> = self
+            .nodes
+            .iter()
+            .filter(|node| {
+                node.name.eq_ignore_ascii_case(text)
+                    || Address::typed(text, node.address.port()).as_ref() == Ok(&node.address)
+            })
+            .collect();
+        let error = match matches.as_slice() {
+            [node] => return Ok(node.id),
+            [] => "is not the id of a node, nor its name or address",
+            _ => "stands for several nodes, so use an id",
+        };
+        Err(format!("{text:?} {error}; see `quorate cluster status`"))
+    }
+
+    /// Returns whether a cluster has started adding this node, but the node can't reach a quorum.
+    pub fn is_stuck_joining(&self) -> bool {
+        let is_joining = self
+            .own()
+            .is_some_and(|own| !own.votes && own.status == NodeStatus::Joining);
+        is_joining && self.may_fail.is_none() && self.bootstrap_on.is_empty()
+    }
+
+    /// Returns whether any node keeps this key in a hardware signer.
+    pub fn is_in_device(&self, key: &PublicKeyHash) -> bool {
+        self.nodes.iter().any(|node| node.device_keys.contains(key))
+    }
+
+    pub(crate) fn own(&self) -> Option<&NodeReport> {
+        self.nodes.iter().find(|node| self.me == Some(node.id))
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &NodeReport> + Clone {
+        self.nodes.iter().filter(|node| node.votes)
+    }
+
+    pub(crate) fn reachable_voters(&self) -> impl Iterator<Item = &NodeReport> + Clone {
+        self.voters().filter(|node| node.answers())
+    }
+
+    pub(crate) fn enabled_keys(&self) -> impl Iterator<Item = &KeyFacts> {
+        self.enrolled.values().filter(|key| key.enabled)
+    }
+
+    /// Returns whether a reachable voter can sign with this key, or might still report that it can.
+    pub(crate) fn can_sign(&self, key: PublicKeyHash) -> bool {
+        self.settling
+            || self
+                .reachable_voters()
+                .any(|node| node.can_sign.get(&key) != Some(&false))
+    }
+
+    /// Returns whether this node has both a quorum and a leader.
+    pub(crate) const fn has_leader(&self) -> bool {
+        self.may_fail.is_some() && self.leader.is_some()
+    }
+
+    /// Returns whether a multi-node cluster has lost its fault tolerance.
+    pub(crate) fn has_no_spare(&self) -> bool {
+        self.may_fail == Some(0) && self.voters().count() > 1
+    }
+
+    /// Returns whether this node has stopped applying entries, which makes its key facts outdated.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.own().is_some_and(|own| own.facts.stuck.is_some())
+    }
+
+    /// Converts minutes to seconds.
+    pub(crate) const fn minutes(&self, count: u64) -> u64 {
+        self.minute_ms.saturating_mul(count).div_ceil(1000)
+    }
+
+    /// Returns the refused and failed requests of all nodes.
+    ///
+    /// Requests from before the last change to their key are omitted, because the advice in a
+    /// refusal could undo that change. Conflicts carry no such advice, so they remain.
+    pub(crate) fn unsigned(&self) -> impl Iterator<Item = &Unsigned> {
+        self.nodes
+            .iter()
+            .flat_map(|node| &node.facts.note.unsigned)
+            .filter(|requests| {
+                let generation = self.enrolled.get(&requests.asked).map(|key| key.generation);
+                generation == requests.generation || requests.last.reason == Reason::Conflict
+            })
+    }
+
+    pub(crate) fn unsigned_for(&self, key: PublicKeyHash) -> impl Iterator<Item = &Unsigned> {
+        self.unsigned()
+            .filter(move |requests| requests.asked == key)
+    }
+}
