@@ -1,4 +1,4 @@
-//! What the chain says about a baker. An octez-node answers these requests from other machines by default.
+//! RPCs for a delegate's keys and recent attestations. Octez's default access list allows them.
 
 use rules::state::KeyRole;
 use serde::Deserialize;
@@ -6,8 +6,7 @@ use serde_json::Value;
 use status::BakerKey;
 use tezos::{Curve, Level, PublicKeyHash};
 
-use super::OctezError;
-use super::OctezNode;
+use super::{OctezError, OctezNode};
 
 /// The number of blocks in a minute on Mainnet.
 const RECENT_BLOCKS: u32 = 10;
@@ -26,7 +25,7 @@ struct Key {
 }
 
 impl OctezNode {
-    /// Returns the consensus keys of a baker, the active one first, then its companion keys.
+    /// Returns a delegate's consensus keys and then its companion keys, active before pending.
     pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, OctezError> {
         let mut keys: Vec<BakerKey> = Vec::new();
         for (name, role) in [
@@ -39,9 +38,10 @@ impl OctezNode {
             {
                 break;
             }
+
             let path = format!("/chains/main/blocks/head/context/delegates/{baker}/{name}");
-            let found: Keys = self.get(&path).await?;
-            for key in found.active.into_iter().chain(found.pendings) {
+            let registered: Keys = self.get(&path).await?;
+            for key in registered.active.into_iter().chain(registered.pendings) {
                 let role = if key.pkh == baker {
                     KeyRole::Baker
                 } else {
@@ -59,16 +59,18 @@ impl OctezNode {
         Ok(keys)
     }
 
-    /// Returns the last level that one of these keys has attested in the last minute. A small baker may have had no turn.
+    /// Returns the last level that any of these keys attested in the past minute. `None` doesn't
+    /// prove that the baker is stopped, because a small delegate may have had no rights.
     pub async fn last_attested(&self, keys: &[PublicKeyHash]) -> Result<Option<Level>, OctezError> {
         let (_, head) = self.head().await?;
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
+
         for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {
             let operations = self
                 .get(&format!("/chains/main/blocks/{block}/operations/0"))
                 .await?;
             if signed_by(&operations, &keys).is_some() {
-                // A block has the attestations of the one before.
+                // A block contains the attestations for the previous level.
                 return Ok(Level::new(block.saturating_sub(1)));
             }
         }
@@ -76,19 +78,20 @@ impl OctezNode {
     }
 }
 
-/// Returns the object that names one of these keys: the metadata of a single attestation, or a member of the
-/// committee of an aggregated one.
+/// Searches operations for the object that names one of these keys as its signer. That is either a
+/// single attestation's metadata, or a committee member of an aggregate.
 pub(super) fn signed_by<'a>(value: &'a Value, keys: &[Value]) -> Option<&'a Value> {
-    let mut signers = ["consensus_key", "consensus_pkh"]
+    let is_match = ["consensus_key", "consensus_pkh"]
         .into_iter()
-        .filter_map(|name| value.get(name));
-    if signers.any(|signer| keys.contains(signer)) {
+        .filter_map(|name| value.get(name))
+        .any(|signer| keys.contains(signer));
+    if is_match {
         return Some(value);
     }
-    let fields = value
-        .as_object()
-        .into_iter()
-        .flat_map(|object| object.values());
-    let mut parts = fields.chain(value.as_array().into_iter().flatten());
-    parts.find_map(|part| signed_by(part, keys))
+
+    match value {
+        Value::Object(fields) => fields.values().find_map(|field| signed_by(field, keys)),
+        Value::Array(items) => items.iter().find_map(|item| signed_by(item, keys)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
+    }
 }

@@ -1,4 +1,6 @@
-//! What was due and missed. By default, an octez-node tells other machines all of this except the rights.
+//! RPCs for a delegate's rights and participation.
+//!
+//! Octez's default access list allows all of them except baking rights.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +9,8 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tezos::{Level, PublicKeyHash};
 
-use super::OctezError;
-use super::OctezNode;
 use super::baker::signed_by;
-
-const HEAD: &str = "/chains/main/blocks/head";
+use super::{HEAD, OctezError, OctezNode};
 
 /// The head, and its place in the cycle.
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -19,7 +18,14 @@ pub(crate) struct Position {
     pub(crate) level: Level,
     pub(crate) cycle: u32,
     /// The number of levels in this cycle before the head.
-    pub(crate) cycle_position: u32,
+    cycle_position: u32,
+}
+
+impl Position {
+    /// Returns the first level of the cycle.
+    pub(crate) fn cycle_start(self) -> u32 {
+        self.level.get().saturating_sub(self.cycle_position)
+    }
 }
 
 #[derive(Deserialize)]
@@ -34,51 +40,22 @@ struct Right {
 
 #[derive(Deserialize)]
 struct Metadata {
-    /// The key that signed the block. After round 0, the payload may be of another baker.
+    /// The key that signed the block. After round 0, another baker may have proposed the payload.
     baker_consensus_key: PublicKeyHash,
 }
 
-#[derive(Deserialize)]
-struct Period {
-    voting_period: PeriodKind,
-    /// The number of its levels after the head.
-    remaining: u32,
-}
-
-#[derive(Deserialize)]
-struct PeriodKind {
-    kind: String,
-}
-
 impl OctezNode {
-    /// Returns the protocol that the chain is adopting, and its first level.
-    pub(crate) async fn adoption(
-        &self,
-        head: Level,
-    ) -> Result<Option<(String, Level)>, OctezError> {
-        let period: Period = self.get(&format!("{HEAD}/votes/current_period")).await?;
-        if period.voting_period.kind != "adoption" {
-            return Ok(None);
-        }
-        let hash: Option<String> = self.get(&format!("{HEAD}/votes/current_proposal")).await?;
-        let hash = hash.filter(|hash| {
-            hash.len() <= 51 && hash.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        });
-        Ok(hash.zip(Level::new(head.get().saturating_add(period.remaining)).and_then(Level::next)))
-    }
-
-    /// Returns whether a delegate has lost its rights, because it was off for too long.
+    /// Returns whether the chain has deactivated a delegate for inactivity.
     pub(crate) async fn is_deactivated(&self, delegate: PublicKeyHash) -> Result<bool, OctezError> {
         self.get(&format!("{HEAD}/context/delegates/{delegate}/deactivated"))
             .await
     }
 
-    /// Returns the position of the head.
     pub(crate) async fn position(&self) -> Result<Position, OctezError> {
         self.get(&format!("{HEAD}/helpers/current_level")).await
     }
 
-    /// Returns at how many levels of this cycle a delegate has missed its attestation.
+    /// Returns how many attestations a delegate has missed in the current cycle.
     pub(crate) async fn missed_levels(&self, delegate: PublicKeyHash) -> Result<u32, OctezError> {
         let path = format!("{HEAD}/context/delegates/{delegate}/participation");
         Ok(self.get::<Participation>(&path).await?.missed_levels)
@@ -87,11 +64,11 @@ impl OctezNode {
     /// Returns the number of denunciations for which a delegate will be slashed.
     pub(crate) async fn denunciations(&self, delegate: PublicKeyHash) -> Result<u32, OctezError> {
         let path = format!("{HEAD}/context/delegates/{delegate}/denunciations");
-        let all: Vec<IgnoredAny> = self.get(&path).await?;
-        Ok(u32::try_from(all.len()).unwrap_or(u32::MAX))
+        let denunciations: Vec<IgnoredAny> = self.get(&path).await?;
+        Ok(u32::try_from(denunciations.len()).unwrap_or(u32::MAX))
     }
 
-    /// Returns the levels of a cycle at which a key is the first to make the block.
+    /// Returns the levels of a cycle at which a key has the round 0 baking right.
     pub(crate) async fn baking_rights(
         &self,
         key: PublicKeyHash,
@@ -109,7 +86,7 @@ impl OctezNode {
         Ok(self.get::<Metadata>(&path).await?.baker_consensus_key)
     }
 
-    /// Returns the delegate of a consensus key, if this block has an attestation of it.
+    /// Returns the delegate of a consensus key, if this block contains one of its attestations.
     pub(crate) async fn delegate_of(
         &self,
         key: PublicKeyHash,

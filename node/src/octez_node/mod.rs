@@ -1,8 +1,12 @@
-//! Asks an octez-node for the head of the chain, about bakers, and for its mempool.
+//! An RPC client for octez-node. Its responses are untrusted.
+//!
+//! This module handles the address, the transport and the chain head. Submodules add other RPCs.
 
 pub mod baker;
 pub(crate) mod delegate;
+mod error;
 pub mod mempool;
+mod protocol;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
@@ -20,23 +24,25 @@ use tezos::typed::trim;
 use tezos::{ChainId, Level};
 use tokio::net::lookup_host;
 
+pub use self::error::OctezError;
 use crate::exit::ExitError;
 use crate::http_client::{self, describe};
 
-/// How far the time of the head may be from this machine's clock.
+/// How far the head's timestamp can be from the local clock.
 ///
-/// A synced node has a head that is up to 75 seconds old. The node's own status is not enough, because a
-/// cache between may be hours old.
-const AGE_MAX: Duration = Duration::from_secs(90);
+/// A synced node's head is up to 75 seconds old. We can't rely on the reported sync state alone,
+/// because a caching proxy could serve a response that is hours old.
+const HEAD_AGE_MAX: Duration = Duration::from_secs(90);
 
-/// The usual port for RPCs.
-const PORT: u16 = 8732;
+const DEFAULT_PORT: u16 = 8732;
 
-/// The time limit for a request. An octez-node is slow while it validates a block.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// This is generous because octez-node responds slowly while it validates a block.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum size of a response. The attestations of a block have some hundred kilobytes.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// The largest expected response, a block's attestations, takes a few hundred kilobytes.
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+
+const HEAD: &str = "/chains/main/blocks/head";
 
 /// The RPC address of an octez-node, and the chain that it must be on.
 #[derive(Clone, Debug, Deserialize)]
@@ -44,52 +50,13 @@ const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 pub struct OctezNode {
     chain: ChainId,
     node: Endpoint,
-    /// It keeps the connection open. A TLS handshake has more bytes than ten answers.
+    /// Clones share connections, because a TLS handshake costs more traffic than ten responses.
     http: Arc<OnceLock<reqwest::Client>>,
 }
 
 impl PartialEq for OctezNode {
     fn eq(&self, other: &Self) -> bool {
         (self.chain, &self.node) == (other.chain, &other.node)
-    }
-}
-
-/// Why an octez-node gives no usable answer.
-#[derive(Debug, thiserror::Error)]
-#[error("{what}; {next}")]
-pub struct OctezError {
-    /// What is wrong.
-    pub what: String,
-    /// The status of its answer, if that was of no use.
-    pub status: Option<u16>,
-    next: String,
-    /// The chain, if it gives no current head at all, so that a person may type the level instead.
-    by_hand: Option<ChainId>,
-}
-
-impl OctezError {
-    fn new(what: String, next: impl Into<String>) -> Self {
-        Self {
-            what: tezos::printed::line(&what),
-            status: None,
-            next: next.into(),
-            by_hand: None,
-        }
-    }
-
-    /// Returns the error for a command that takes a level with this option.
-    pub fn with_option(self, option: &str) -> ExitError {
-        let instead = self
-            .by_hand
-            .map(|chain| format!(", or use `{option} {chain}=LEVEL`"))
-            .unwrap_or_default();
-        ExitError::failed(format!("{self}{instead}"))
-    }
-}
-
-impl From<OctezError> for ExitError {
-    fn from(error: OctezError) -> Self {
-        Self::failed(error)
     }
 }
 
@@ -115,27 +82,32 @@ impl FromStr for OctezNode {
         // A URL may have `=` in its path.
         let (chain, node) = match text.split_once('=') {
             Some((chain, node)) if !chain.contains('/') => {
-                let parsed = chain.parse();
-                let parsed = parsed.map_err(|error| format!("{chain:?}: {error}"))?;
-                (parsed, trim(node))
+                let chain = chain
+                    .parse()
+                    .map_err(|error| format!("{chain:?}: {error}"))?;
+                (chain, trim(node))
             }
             Some(_) | None => (ChainId::MAINNET, text),
         };
-        let node = match node.contains("://") {
-            true => node.parse().ok(),
-            false => format!("http://{node}").parse().ok(),
+        let url = if node.contains("://") {
+            node.to_owned()
+        } else {
+            format!("http://{node}")
         };
-        let node = node.map(|node| Self {
-            chain,
-            node,
-            http: Arc::default(),
-        });
-        // The text may have a password, so it is not repeated.
-        let node = node.filter(|node| Address::typed(&node.name(), PORT).is_ok());
-        node.ok_or_else(|| {
-            "this is not the address of an octez-node; write one such as http://127.0.0.1:8732"
-                .to_owned()
-        })
+
+        // The error doesn't echo the input, which might contain a password.
+        url.parse()
+            .ok()
+            .map(|node| Self {
+                chain,
+                node,
+                http: Arc::default(),
+            })
+            .filter(|node| Address::typed(&node.name(), DEFAULT_PORT).is_ok())
+            .ok_or_else(|| {
+                "this is not the address of an octez-node; write one such as http://127.0.0.1:8732"
+                    .to_owned()
+            })
     }
 }
 
@@ -148,8 +120,8 @@ impl TryFrom<String> for OctezNode {
 }
 
 impl serde::Serialize for OctezNode {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&self.setting())
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.setting())
     }
 }
 
@@ -159,127 +131,133 @@ impl OctezNode {
         Ok((self.chain, self.head_and_age().await?.0))
     }
 
-    /// Returns the chain that it must be on.
+    /// Returns the chain that the node is expected to follow.
     pub const fn chain(&self) -> ChainId {
         self.chain
     }
 
-    /// Like [`Self::head`], but returns the level and how long ago that block was made.
+    /// Returns the head's level and age, provided that the node is synced to the expected chain.
     pub(crate) async fn head_and_age(&self) -> Result<(Level, Duration), OctezError> {
-        let (chain, node) = (&self.chain, self.name());
-        let head: Header = self.get("/chains/main/blocks/head/header").await?;
-        if head.chain_id != *chain {
+        let chain = self.chain;
+        let node = self.name();
+
+        let head = self.header().await?;
+        if head.chain_id != chain {
             let other = head.chain_id;
-            let next = format!(
-                "use a node on {chain}, or `--head {other}=URL` if the key signs on {other}"
-            );
             return Err(OctezError::new(
-                format!("the octez-node at {node} is on chain {other}, not on {chain}"),
-                next,
+                &format!("the octez-node at {node} is on chain {other}, not on {chain}"),
+                format!(
+                    "use a node on {chain}, or `--head {other}=URL` if the key signs on {other}"
+                ),
             ));
         }
-        let status: SyncStatus = self.get("/chains/main/is_bootstrapped").await?;
-        if !status.bootstrapped || status.sync_state != "synced" {
-            let SyncStatus {
-                bootstrapped,
-                sync_state,
-            } = status;
-            let what = format!(
-                "the octez-node at {node} is not synced (bootstrapped: {bootstrapped}, state: {sync_state})"
+
+        let SyncStatus {
+            bootstrapped,
+            sync_state,
+        } = self.get("/chains/main/is_bootstrapped").await?;
+        if !bootstrapped || sync_state != "synced" {
+            let diagnosis = format!(
+                "the octez-node at {node} is not synced (bootstrapped: {bootstrapped}, state: \
+                 {sync_state})"
             );
             return Err(OctezError::new(
-                what,
+                &diagnosis,
                 "wait until it is, or use another one",
             ));
         }
-        let made = SystemTime::from(head.timestamp);
-        let age = now().duration_since(made);
-        if age.clone().unwrap_or_else(|ahead| ahead.duration()) > AGE_MAX {
-            let what = format!(
-                "the head of the octez-node at {node} is from {}, more than {} seconds from this machine's clock",
+
+        let age = now().duration_since(SystemTime::from(head.timestamp));
+        let offset = age.clone().unwrap_or_else(|ahead| ahead.duration());
+        if offset > HEAD_AGE_MAX {
+            let diagnosis = format!(
+                "the head of the octez-node at {node} is from {}, more than {} seconds from \
+                 this machine's clock",
                 head.timestamp,
-                AGE_MAX.as_secs()
+                HEAD_AGE_MAX.as_secs()
             );
             return Err(OctezError {
-                by_hand: Some(*chain),
-                ..OctezError::new(what, "fix the clock or the node")
+                unavailable_chain: Some(chain),
+                ..OctezError::new(&diagnosis, "fix the clock or the node")
             });
         }
         Ok((head.level, age.unwrap_or_default()))
     }
 
-    /// Reads an address as people type it, and asks the node for its chain.
+    /// Interprets an address that an operator typed, and detects the chain unless it names one.
     pub async fn find(text: &str) -> Result<Self, ExitError> {
         let text = trim(text);
-        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
-        // Only a URL can have a chain, a password or a path.
-        let usual = Address::typed(text, PORT)
-            .ok()
-            .filter(|_| !text.contains(['=', '@']) && scheme != Some("https"));
-        let usual = usual.and_then(|address| format!("http://{address}").parse().ok());
-        // `http://host` means port 80, but people mostly mean the usual one.
-        let mut all = Vec::from_iter(
-            text.parse()
-                .ok()
-                .filter(|_| scheme.is_some() || usual.is_none()),
-        );
-        all.extend(usual);
-        all.dedup();
-        let mut error = text.parse::<Self>().err().unwrap_or_default();
-        for node in all {
-            if Self::chain(&node) != ChainId::MAINNET {
+        let mut last_error = text.parse::<Self>().err().unwrap_or_default();
+
+        for node in Self::candidates(text) {
+            if node.chain != ChainId::MAINNET {
                 return Ok(node);
             }
-            error = match node.get::<Header>("/chains/main/blocks/head/header").await {
+
+            let error = match node.header().await {
                 Ok(head) => {
                     return Ok(Self {
                         chain: head.chain_id,
                         ..node
                     });
                 }
-                Err(error) if error.by_hand.is_none() || node.name().starts_with("https") => {
-                    error.to_string()
-                }
-                Err(_silent) => node.silent().await,
+                Err(error) => error,
+            };
+            last_error = if error.unavailable_chain.is_none() || node.is_https() {
+                error.to_string()
+            } else {
+                node.explain_unreachable().await
             };
         }
-        Err(ExitError::failed(error))
+        Err(ExitError::failed(last_error))
     }
 
-    /// Says what to do if nothing answers at a typed address. octez chooses its access list by the address that it listens
-    /// on, so with `0.0.0.0` it would refuse its own baker.
-    async fn silent(&self) -> String {
-        let found = lookup_host(
-            Address::typed(&self.name(), 80)
-                .unwrap_or_default()
-                .to_string(),
-        )
-        .await;
-        let next = match found.ok().and_then(|mut all| all.next()) {
+    /// Returns the plausible readings of a typed address. Strictly, `http://host` means port 80,
+    /// but most people intend the default RPC port, so both are tried.
+    fn candidates(text: &str) -> Vec<Self> {
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
+        let is_plain = !text.contains(['=', '@']) && scheme != Some("https");
+        let with_default_port = match Address::typed(text, DEFAULT_PORT) {
+            Ok(address) if is_plain => format!("http://{address}").parse::<Self>().ok(),
+            Ok(_) | Err(_) => None,
+        };
+
+        let mut candidates = Vec::new();
+        if scheme.is_some() || with_default_port.is_none() {
+            candidates.extend(text.parse::<Self>().ok());
+        }
+        candidates.extend(with_default_port);
+        candidates.dedup();
+        candidates
+    }
+
+    /// Explains how to make octez-node reachable at an address that the operator just typed.
+    async fn explain_unreachable(&self) -> String {
+        let address = Address::typed(&self.name(), 80).unwrap_or_default();
+        let resolved = lookup_host(address.to_string())
+            .await
+            .ok()
+            .and_then(|mut addresses| addresses.next());
+
+        let fix = match resolved {
             None => "There is no such host.".to_owned(),
-            Some(at) if at.ip() == Ipv4Addr::LOCALHOST || at.ip() == Ipv6Addr::LOCALHOST => {
+            Some(address)
+                if address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST =>
+            {
                 "Start it.".to_owned()
             }
-            Some(at) => format!(
+            // Octez picks its access list by listening address, so suggesting `0.0.0.0` would lock
+            // out the local baker.
+            Some(address) => format!(
                 "If it runs there, keep its address, and add this one if it is private:\n  \
-                 --rpc-addr 127.0.0.1:{PORT} --rpc-addr {at}\nIts firewall must let your three machines in."
+                 --rpc-addr 127.0.0.1:{DEFAULT_PORT} --rpc-addr {address}\n\
+                 Its firewall must let your three machines in."
             ),
         };
-        format!("It does not answer at {}.\n{next}", self.name())
+        format!("It does not answer at {}.\n{fix}", self.name())
     }
 
-    /// Says what to do if nothing answers.
-    fn advice(&self) -> &'static str {
-        match Address::typed(&self.name(), 80).map(|address| address.port()) {
-            _ if self.name().starts_with("https") => {
-                "start it, or write http:// if that port has no TLS"
-            }
-            Ok(80) => "start it, or add its port, usually :8732",
-            Ok(_) | Err(_) => "start it, and let this machine through its firewall",
-        }
-    }
-
-    /// Returns the text for `octez_node` and `--head`. It may have a password.
+    /// Returns the value for `octez_node` and `--head`, which might contain a password.
     pub fn setting(&self) -> String {
         match self.chain {
             ChainId::MAINNET => self.node.to_string(),
@@ -292,76 +270,106 @@ impl OctezNode {
         !self.setting().ends_with(&self.name())
     }
 
-    /// Returns the address for messages. The rest of the URL may have a password or the key of an account.
+    /// Returns the URL's origin, for messages. The rest might contain a password or an API key.
     pub fn name(&self) -> String {
-        let url = reqwest::Url::parse(&self.node.to_string());
-        url.map_or_else(
-            |_wrong| String::new(),
-            |url| url.origin().ascii_serialization(),
-        )
+        reqwest::Url::parse(&self.node.to_string())
+            .map(|url| url.origin().ascii_serialization())
+            .unwrap_or_default()
+    }
+
+    fn is_https(&self) -> bool {
+        self.name().starts_with("https")
+    }
+
+    async fn header(&self) -> Result<Header, OctezError> {
+        self.get(&format!("{HEAD}/header")).await
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, OctezError> {
-        let node = self.name();
-        let unreachable = |error: reqwest::Error| {
-            let what = format!(
-                "no octez-node answers at {node}: {}",
-                describe(&error.without_url())
-            );
-            OctezError {
-                by_hand: Some(self.chain),
-                ..OctezError::new(what, self.advice())
-            }
-        };
-        let http = match self.http.get() {
-            Some(http) => http,
-            None => {
-                let http = http_client::for_url(&node, PATIENCE).map_err(unreachable)?;
-                self.http.get_or_init(|| http)
-            }
-        };
-        let answer = http
+        let response = self
+            .client()?
             .get(format!("{}{path}", self.node))
             .send()
             .await
-            .map_err(unreachable)?;
-        let status = answer.status();
+            .map_err(|error| self.connection_error(error))?;
+
+        let status = response.status();
         if status.is_redirection() {
-            let location = answer.headers().get(LOCATION);
-            let location =
-                location.and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
-            let other = location.map_or_else(
-                || "the address that it names".to_owned(),
-                |url| url.origin().ascii_serialization(),
-            );
-            return Err(OctezError::new(
-                format!("{node} only redirects to another address"),
-                format!("use {other}"),
-            ));
+            return Err(self.redirect_error(&response));
         }
-        let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
-        let understood = match body.collect().await {
+
+        let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES_MAX);
+        let parsed = match body.collect().await {
             Ok(body) if status.is_success() => {
                 serde_json::from_slice(&body.to_bytes()).map_err(|error| error.to_string())
             }
             Ok(_) => Err(status.to_string()),
             Err(error) => Err(describe(&*error)),
         };
-        understood.map_err(|what| {
+
+        parsed.map_err(|cause| {
             let path = path.split('?').next().unwrap_or_default();
-            let next = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
-            let what = format!("{node} does not answer {path} as an octez-node does: {what}");
+            let diagnosis = format!(
+                "{} does not answer {path} as an octez-node does: {cause}",
+                self.name()
+            );
+            let fix = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
             OctezError {
                 status: Some(status.as_u16()),
-                ..OctezError::new(what, next)
+                ..OctezError::new(&diagnosis, fix)
             }
         })
+    }
+
+    fn client(&self) -> Result<&reqwest::Client, OctezError> {
+        if let Some(client) = self.http.get() {
+            return Ok(client);
+        }
+
+        let client = http_client::for_url(&self.name(), REQUEST_TIMEOUT)
+            .map_err(|error| self.connection_error(error))?;
+        Ok(self.http.get_or_init(|| client))
+    }
+
+    fn connection_error(&self, error: reqwest::Error) -> OctezError {
+        let node = self.name();
+        let diagnosis = format!(
+            "no octez-node answers at {node}: {}",
+            describe(&error.without_url())
+        );
+
+        let fix = if self.is_https() {
+            "start it, or write http:// if that port has no TLS"
+        } else if Address::typed(&node, 80).is_ok_and(|address| address.port() == 80) {
+            "start it, or add its port, usually :8732"
+        } else {
+            "start it, and let this machine through its firewall"
+        };
+        OctezError {
+            unavailable_chain: Some(self.chain),
+            ..OctezError::new(&diagnosis, fix)
+        }
+    }
+
+    fn redirect_error(&self, response: &reqwest::Response) -> OctezError {
+        let target = response
+            .headers()
+            .get(LOCATION)
+            .and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
+        let fix = match target {
+            Some(url) => format!("use {}", url.origin().ascii_serialization()),
+            None => "use the address that it names".to_owned(),
+        };
+        OctezError::new(
+            &format!("{} only redirects to another address", self.name()),
+            fix,
+        )
     }
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "it may refuse an old head, and allows nothing"
+    reason = "the clock can reject a stale head, but never authorizes a signature"
 )]
 fn now() -> SystemTime {
     SystemTime::now()

@@ -1,5 +1,7 @@
-//! The metrics of the witness. Every enrolled key has its series, because Prometheus' `increase()` misses the
-//! first count of a new one.
+//! The chain monitor's metrics.
+//!
+//! Every enrolled key has its series from the start, because Prometheus's `increase()` ignores the
+//! first value of a new series.
 
 use std::fmt;
 
@@ -27,40 +29,55 @@ impl Missed {
 }
 
 #[derive(Debug)]
-struct WitnessMetrics(Witness, Cluster);
+struct WitnessMetrics {
+    witness: Witness,
+    cluster: Cluster,
+}
 
 impl Witness {
-    /// Adds the metrics of the witness.
     pub(crate) fn register(&self, metrics: &Metrics, cluster: Cluster) {
-        metrics.register_collector(WitnessMetrics(self.clone(), cluster));
+        metrics.register_collector(WitnessMetrics {
+            witness: self.clone(),
+            cluster,
+        });
     }
 }
 
 impl Collector for WitnessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self(witness, cluster) = self;
+        let Self { witness, cluster } = self;
         let Some(replica) = cluster.replica() else {
             return Ok(());
         };
+
         let records = witness.records();
-        let (levels, denounced) = (ByKey::<Gauge>::default(), ByKey::<Gauge>::default());
+        let levels = ByKey::<Gauge>::default();
+        let denounced = ByKey::<Gauge>::default();
         for (hash, key) in &replica.state().keys {
             witness.0.missed.count(*hash, 0);
+
             let finding = records.finding(*hash, key);
             let level = finding.map_or(0, |finding| finding.level.get());
             levels.get_or_create(&label(*hash)).set(level.into());
+
             let count = records.denunciations(*hash);
             denounced.get_or_create(&label(*hash)).set(count.into());
         }
+
         let mut encode = |name, help, metric: &dyn EncodeMetric| {
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
-        let help = "Level at which another signer was seen with this key, while that keeps it disabled; else 0";
+
+        let help = "Level at which another signer was seen with this key, while that keeps it \
+             disabled; else 0";
         encode("other_signer_level", help, &levels)?;
+
         let help = "Pending denunciations of the baker that this key signs for";
         encode("denunciations", help, &denounced)?;
+
         let help = "Attestations that the chain counts as missed; only the leader counts";
         encode("missed_attestations", help, &witness.0.missed.0)?;
+
         let help = "1 if this node leads and its octez-node would not show another signer";
         let blind = ConstGauge::new(i64::from(witness.blind().is_some()));
         encode("witness_blind", help, &blind)

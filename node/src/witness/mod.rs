@@ -1,14 +1,15 @@
-//! Watches the chain: looks for another signer with the same key, and counts what was signed and missed.
+//! The chain monitor, which detects other signers and counts signed and missed levels.
 //!
-//! Only the leader asks the octez-node. Its records reach the other nodes in the hellos, so every
-//! node shows them, and the next leader continues with them.
+//! Only the leader polls octez-node. Its records reach the other nodes in status messages, so every
+//! node can display them and the next leader can continue from them.
 //!
-//! **Invariant:** nothing here allows a signature. The only change of the agreed state is to disable a key,
-//! and that needs a signature of this key which the cluster has not made (`witness/rule.rs`). The chain shows it, or
-//! a node of another cluster does.
+//! **Invariant:** nothing here authorizes a signature. The only change to the replicated state is
+//! to disable a key, which requires a valid signature that this cluster can't have produced (see
+//! `rule`). That signature comes from the mempool or from a competing cluster's announcement.
 
 mod counting;
 mod metrics;
+mod poll;
 mod rule;
 mod watching;
 
@@ -20,14 +21,14 @@ use rules::state::State;
 use crate::hello::Records;
 pub use watching::Mempool;
 
-/// What this node knows from the chain. Cheap to clone.
+/// A shared handle to the chain monitor's state.
 #[derive(Clone, Debug, Default)]
 pub struct Witness(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     records: Mutex<Records>,
-    /// Why this node, as the leader, would not see another signer.
+    /// Why this node can't detect other signers, if it is the leader.
     blind: Mutex<Option<String>>,
     missed: metrics::Missed,
 }
@@ -38,7 +39,7 @@ impl Witness {
         self.0.records.lock().clone()
     }
 
-    /// Takes over what is newer in these records, and forgets the findings that an operator has handled.
+    /// Adopts any newer records, and drops findings for keys that an operator has since changed.
     pub(crate) fn merge(&self, other: Records, state: &State) {
         let mut own = self.0.records.lock();
         for (key, finding) in other.findings {
@@ -47,12 +48,14 @@ impl Witness {
                 own.findings.insert(key, finding);
             }
         }
+
         for (key, tally) in other.tallies {
             let known = own.tallies.get(&key);
             if known.is_none_or(|known| known.version < tally.version) {
                 own.tallies.insert(key, tally);
             }
         }
+
         // A node that is behind may not know the key yet.
         own.findings.retain(|hash, finding| {
             let key = state.keys.get(hash);
@@ -60,7 +63,7 @@ impl Witness {
         });
     }
 
-    /// Returns why this node, as the leader, would not see another signer.
+    /// Returns why this node can't detect other signers, if it is the leader.
     pub(crate) fn blind(&self) -> Option<String> {
         self.0.blind.lock().clone()
     }

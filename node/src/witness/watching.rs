@@ -1,8 +1,8 @@
-//! Looks into the mempool, and disables a key that another signer uses.
+//! Polls the mempool, and disables any key that another signer is using.
 //!
-//! Two bakers that are in sync sign the same bytes. So the other signer shows only where this cluster is
-//! silent: the leader looks at each interval while a key signs nothing, and once a minute while it signs.
-//! After an hour without a signature, the key is not in use, and once a minute is enough too.
+//! Two synchronized bakers sign identical bytes, so another signer is only visible at levels that
+//! this cluster doesn't sign. The leader therefore polls on every interval while a key is quiet,
+//! but only once a minute while it is signing or after it has been unused for an hour.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use rules::state::EnrolledKey;
+use status::Finding;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::Instant;
 
@@ -22,29 +23,30 @@ use crate::config::{INTERVALS_A_MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::Pending;
 use crate::sign::chain_head::ChainHead;
-use status::Finding;
 
-/// After this number of looks without its own last preattestation, the cluster would not see another one.
-const UNSEEN_MAX: u32 = 10;
+/// If this many polls fail to show our own preattestations, they wouldn't show anyone else's.
+const UNSEEN_POLLS_MAX: u32 = 10;
 
-/// After this number of intervals, every synced head is newer than the start of the watch.
-const HEAD_AGE_MAX: u32 = 3 * INTERVALS_A_MINUTE;
+/// After this many intervals, any synced head must be newer than the start of monitoring.
+const HEAD_SETTLED_INTERVALS: u32 = 3 * INTERVALS_A_MINUTE;
 
-/// The time of a block has whole seconds.
+/// After this many intervals without a signature, a key is considered unused.
+const UNUSED_INTERVALS: u32 = 60 * INTERVALS_A_MINUTE;
+
+/// Block timestamps are rounded to whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// A mempool: that of an octez-node, or that of the simulator. It is not trusted.
+/// An untrusted mempool, provided by octez-node or by the simulator.
 pub trait Mempool: Sync {
-    /// Returns its chain.
     fn chain(&self) -> ChainId;
 
-    /// Returns its level of the last minute without a request, if it follows the chain.
+    /// Returns a cached head level that is up to a minute old, or `None` if the node isn't synced.
     fn level(&self) -> Option<Level>;
 
     /// Returns the level of the head, and its age.
     fn head(&self) -> impl Future<Output = Result<(Level, Duration), String>> + Send;
 
-    /// Returns the preattestations that claim to be of this key.
+    /// Returns the preattestations that are attributed to this key.
     fn preattestations(
         &self,
         key: PublicKeyHash,
@@ -69,103 +71,103 @@ impl Mempool for (OctezNode, ChainHead) {
     }
 }
 
-/// What this node remembers of one generation of a key.
-struct Watched {
-    generation: u64,
-    /// When this node first saw it as the leader.
-    since: Instant,
-    /// A head that was made after that. An older one would make the old signer's last signatures look new.
-    head: Option<Level>,
-    /// The watermark at the last interval.
-    watermark: Option<LevelRound>,
-    /// The intervals since it last moved.
-    still: u32,
-    /// The intervals since the last of the looks that come once a minute.
-    intervals: u32,
-    /// How many of these looks in a row were in vain.
-    unseen: u32,
-    /// Why the last request failed.
-    error: Option<String>,
-}
-
 impl Witness {
-    /// Looks for other signers while this node leads. Runs until it is aborted.
+    /// Polls for other signers whenever this node is the leader, until aborted.
     pub async fn watch(self, cluster: Cluster, mempool: impl Mempool, times: Times) {
-        let mut watched = BTreeMap::<PublicKeyHash, Watched>::new();
-        let mut tick = cluster.ticker().interval(times.witness_interval);
+        let mut watches = BTreeMap::<PublicKeyHash, KeyWatch>::new();
+        let mut ticks = cluster.ticker().interval(times.witness_interval);
         loop {
-            tick.tick().await;
+            ticks.tick().await;
             let is_leader = cluster.view().borrow().is_leader;
             let Some(replica) = cluster.replica().filter(|_| is_leader) else {
                 *self.0.blind.lock() = None;
                 continue;
             };
-            update_keys(&mut watched, replica, mempool.chain());
-            find_heads(&mut watched, &mempool).await;
-            for (hash, one) in &mut watched {
-                // A head that was forged too high must not hide the other signer permanently.
-                if one.since.elapsed() > times.witness_interval.saturating_mul(HEAD_AGE_MAX) {
-                    one.head = one
-                        .head
-                        .map(|head| head.min(mempool.level().unwrap_or(head)));
-                }
-                if let Some(pending) = one.look(*hash, replica, &mempool).await {
-                    let proof = |key: &EnrolledKey| {
-                        let head = one.head.filter(|_| key.generation == one.generation)?;
-                        rule::find_proof(key, head, &pending).cloned()
-                    };
-                    self.judge((*hash, None), proof, &cluster, &times).await;
-                }
+
+            sync_watches(&mut watches, replica, mempool.chain());
+            fetch_start_heads(&mut watches, &mempool).await;
+
+            for (hash, watch) in &mut watches {
+                watch.correct_start_head(&mempool, &times);
+                let Some(pending) = watch.poll_if_due(*hash, replica, &mempool).await else {
+                    continue;
+                };
+
+                let find_proof = |key: &EnrolledKey| watch.find_proof(key, &pending);
+                self.disable_if_proven(*hash, None, find_proof, &cluster, &times)
+                    .await;
             }
-            let blind = watched.iter().find_map(|(hash, one)| one.blind(*hash));
-            let is_behind = !watched.is_empty() && mempool.level().is_none();
-            let blind =
-                blind.or_else(|| is_behind.then(|| "the octez-node is not synced".to_owned()));
-            let before = std::mem::replace(&mut *self.0.blind.lock(), blind.clone());
-            if let (None, Some(reason)) = (before, blind) {
-                tracing::warn!("another signer would not be seen: {reason}");
-            }
+
+            self.update_blind_reason(&watches, &mempool);
         }
     }
 
-    /// Disables the keys for which a node of another cluster shows a proof. Runs until it is aborted.
+    /// Disables keys whose use is proven by a competing cluster's announcement, until aborted.
     pub async fn read_cards(self, cluster: Cluster, times: Times) {
-        let mut tick = cluster.ticker().interval(times.heartbeat);
+        let mut ticks = cluster.ticker().interval(times.heartbeat);
         loop {
-            tick.tick().await;
+            ticks.tick().await;
             if !cluster.view().borrow().is_leader {
                 continue;
             }
+
             for (address, last) in cluster.proofs() {
-                let proof = |key: &EnrolledKey| {
-                    let (message, signature) = (proven(key, &last)?, last.signature.clone());
-                    Some(Pending { message, signature })
+                let find_proof = |key: &EnrolledKey| {
+                    Some(Pending {
+                        message: proven(key, &last)?,
+                        signature: last.signature.clone(),
+                    })
                 };
-                self.judge((last.key, Some(address)), proof, &cluster, &times)
+                self.disable_if_proven(last.key, Some(address), find_proof, &cluster, &times)
                     .await;
             }
         }
     }
 
-    /// Disables a key if `proof` finds a message that only another signer can have signed.
-    async fn judge(
+    fn update_blind_reason(
         &self,
-        (hash, shown_by): (PublicKeyHash, Option<Address>),
-        proof: impl Fn(&EnrolledKey) -> Option<Pending>,
+        watches: &BTreeMap<PublicKeyHash, KeyWatch>,
+        mempool: &impl Mempool,
+    ) {
+        let mut reason = watches
+            .iter()
+            .find_map(|(hash, watch)| watch.blind_reason(*hash));
+        if !watches.is_empty() && mempool.level().is_none() {
+            reason.get_or_insert_with(|| "the octez-node is not synced".to_owned());
+        }
+
+        let previous = std::mem::replace(&mut *self.0.blind.lock(), reason.clone());
+        if previous.is_none()
+            && let Some(reason) = reason
+        {
+            tracing::warn!("another signer would not be seen: {reason}");
+        }
+    }
+
+    /// Disables a key if `find_proof` returns a message that only another signer can have signed.
+    async fn disable_if_proven(
+        &self,
+        hash: PublicKeyHash,
+        shown_by: Option<Address>,
+        find_proof: impl Fn(&EnrolledKey) -> Option<Pending>,
         cluster: &Cluster,
         times: &Times,
     ) -> Option<()> {
         let replica = cluster.replica()?;
-        let proof = || {
+        let evaluate = || {
             let key = replica.state().keys.get(&hash).cloned()?;
-            Some((proof(&key)?, key.generation))
+            Some((find_proof(&key)?, key.generation))
         };
-        proof()?;
-        // A leader that was deposed, or has just been elected, may not know the last grants.
+
+        // A deposed or newly elected leader may not know the latest grants, and could mistake the
+        // cluster's own signature for proof. The first evaluation only saves a round trip in the
+        // common case. The one that counts follows a quorum's confirmation of our state.
+        evaluate()?;
         if !mutant::active(Mutant::OwnSignatureAccused) {
             replica.confirm(after(cluster.deadline())).await.ok()?;
         }
-        let (Pending { message, signature }, generation) = proof()?;
+        let (Pending { message, signature }, generation) = evaluate()?;
+
         let LevelRound { level, round } = message.level_round();
         let finding = Finding {
             chain: message.chain(),
@@ -183,10 +185,17 @@ impl Witness {
             signature: &signature,
         });
         tracing::error!(
-            key = %hash, %level, %round, bytes = finding.bytes, %signature, shown_by = finding.shown_by.as_deref(),
-            "another signer uses this key, so it is disabled here; `quorate cluster status` says how to continue"
+            key = %hash,
+            %level,
+            %round,
+            bytes = finding.bytes,
+            %signature,
+            shown_by = finding.shown_by.as_deref(),
+            "another signer uses this key, so it is disabled here; `quorate cluster status` \
+             says how to continue"
         );
-        // First, because the command may be committed although its reply is lost.
+
+        // Record the finding first, because the command can commit even if we never get a reply.
         self.0.records.lock().findings.insert(hash, finding);
         let disable = OperatorCommand::Disable {
             key: hash,
@@ -201,90 +210,158 @@ impl Witness {
     }
 }
 
-/// Starts to watch new keys and generations, and forgets the others.
-fn update_keys(watched: &mut BTreeMap<PublicKeyHash, Watched>, replica: &Replica, chain: ChainId) {
-    let mut before = std::mem::take(watched);
-    let state = replica.state();
-    let keys = state.keys.iter();
-    for (hash, key) in keys.filter(|(_, key)| rule::is_watched(key, chain)) {
-        let known = before.remove(hash);
-        let known = known.filter(|known| known.generation == key.generation);
-        let one = known.unwrap_or_else(|| Watched {
-            generation: key.generation,
-            since: Instant::now(),
-            head: None,
-            watermark: rule::watermark(key, chain).map(|watermark| watermark.level_round),
-            still: 0,
-            intervals: 0,
-            unseen: 0,
-            error: None,
-        });
-        watched.insert(*hash, one);
+/// Keeps one watch for each monitored key, and restarts it whenever an operator changes the key.
+fn sync_watches(
+    watches: &mut BTreeMap<PublicKeyHash, KeyWatch>,
+    replica: &Replica,
+    chain: ChainId,
+) {
+    let mut previous = std::mem::take(watches);
+    for (hash, key) in &replica.state().keys {
+        if !rule::is_watched(key, chain) {
+            continue;
+        }
+
+        let watch = previous
+            .remove(hash)
+            .filter(|watch| watch.generation == key.generation)
+            .unwrap_or_else(|| KeyWatch::new(key, chain));
+        watches.insert(*hash, watch);
     }
 }
 
-/// Asks for the head, if a key has none yet.
-async fn find_heads(watched: &mut BTreeMap<PublicKeyHash, Watched>, mempool: &impl Mempool) {
-    if watched.values().all(|one| one.head.is_some()) {
+async fn fetch_start_heads(
+    watches: &mut BTreeMap<PublicKeyHash, KeyWatch>,
+    mempool: &impl Mempool,
+) {
+    if watches.values().all(|watch| watch.start_head.is_some()) {
         return;
     }
+
     let head = mempool.head().await;
-    for one in watched.values_mut().filter(|one| one.head.is_none()) {
-        one.error = head.clone().err();
-        let age_max = one.since.elapsed().saturating_add(ROUNDING);
-        let new = head.as_ref().ok().filter(|(_, age)| *age <= age_max);
-        one.head = new.map(|(level, _)| *level);
+    for watch in watches
+        .values_mut()
+        .filter(|watch| watch.start_head.is_none())
+    {
+        watch.error = head.clone().err();
+
+        let age_max = watch.started_at.elapsed().saturating_add(ROUNDING);
+        if let Ok((level, age)) = &head
+            && *age <= age_max
+        {
+            watch.start_head = Some(*level);
+        }
     }
 }
 
-impl Watched {
-    /// Returns the key, unless it has changed.
-    fn key(&self, hash: PublicKeyHash, replica: &Replica) -> Option<EnrolledKey> {
-        let key = replica.state().keys.get(&hash).cloned();
-        key.filter(|key| key.generation == self.generation)
+/// The polling state for one generation of a key.
+struct KeyWatch {
+    generation: u64,
+    /// When this node, as the leader, first saw this generation.
+    started_at: Instant,
+    /// A head that was baked after `started_at`. With an older head, the previous signer's final
+    /// signatures would look new.
+    start_head: Option<Level>,
+    /// The preattestation watermark at the previous interval.
+    watermark: Option<LevelRound>,
+    quiet_intervals: u32,
+    intervals_since_slow_poll: u32,
+    /// How many polls in a row should have shown our own last preattestation but didn't.
+    unseen_polls: u32,
+    /// Why the last request failed.
+    error: Option<String>,
+}
+
+impl KeyWatch {
+    fn new(key: &EnrolledKey, chain: ChainId) -> Self {
+        Self {
+            generation: key.generation,
+            started_at: Instant::now(),
+            start_head: None,
+            watermark: rule::watermark(key, chain).map(|watermark| watermark.level_round),
+            quiet_intervals: 0,
+            intervals_since_slow_poll: 0,
+            unseen_polls: 0,
+            error: None,
+        }
     }
 
-    /// Returns the preattestations in the mempool, if it is time to ask for them.
-    async fn look(
+    /// Lowers a start head that was forged too high, which would otherwise hide a signer forever.
+    fn correct_start_head(&mut self, mempool: &impl Mempool, times: &Times) {
+        let settled_after = times
+            .witness_interval
+            .saturating_mul(HEAD_SETTLED_INTERVALS);
+        if self.started_at.elapsed() > settled_after
+            && let Some(head) = self.start_head
+            && let Some(current) = mempool.level()
+        {
+            self.start_head = Some(head.min(current));
+        }
+    }
+
+    /// Advances by one interval, and fetches the key's preattestations if it is time to.
+    async fn poll_if_due(
         &mut self,
         hash: PublicKeyHash,
         replica: &Replica,
         mempool: &impl Mempool,
     ) -> Option<Vec<Pending>> {
-        self.head?;
-        let key = self.key(hash, replica)?;
+        self.start_head?;
+        let key = replica.state().keys.get(&hash).cloned()?;
+        if key.generation != self.generation {
+            return None;
+        }
+
         let watermark = rule::watermark(&key, mempool.chain());
-        let now = watermark.map(|watermark| watermark.level_round);
-        let has_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
-        let signs = std::mem::replace(&mut self.watermark, now) != now && has_granted;
-        self.intervals = self.intervals.saturating_add(1);
-        self.still = if signs {
+        let current = watermark.map(|watermark| watermark.level_round);
+        let is_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
+        let is_signing = is_granted && current != self.watermark;
+        self.watermark = current;
+
+        self.intervals_since_slow_poll = self.intervals_since_slow_poll.saturating_add(1);
+        self.quiet_intervals = if is_signing {
             0
         } else {
-            self.still.saturating_add(1)
+            self.quiet_intervals.saturating_add(1)
         };
-        if signs || self.still > 60 * INTERVALS_A_MINUTE {
-            if self.intervals < INTERVALS_A_MINUTE {
+        if is_signing || self.quiet_intervals > UNUSED_INTERVALS {
+            if self.intervals_since_slow_poll < INTERVALS_A_MINUTE {
                 return None;
             }
-            self.intervals = 0;
+            self.intervals_since_slow_poll = 0;
         }
-        let answer = mempool.preattestations(hash).await;
-        self.error = answer.as_ref().err().cloned();
-        self.unseen = self.unseen.saturating_add(signs.into());
-        let pending = answer.ok()?;
-        let mut messages = pending.iter().map(|one| &one.message);
-        if messages.any(|message| rule::is_last_granted(&key, message)) {
-            self.unseen = 0;
+
+        let response = mempool.preattestations(hash).await;
+        self.error = response.as_ref().err().cloned();
+        if is_signing {
+            self.unseen_polls = self.unseen_polls.saturating_add(1);
+        }
+
+        let pending = response.ok()?;
+        if pending
+            .iter()
+            .any(|seen| rule::is_last_granted(&key, &seen.message))
+        {
+            self.unseen_polls = 0;
         }
         Some(pending)
     }
 
-    /// Returns why another signer of this key would not be seen.
-    fn blind(&self, hash: PublicKeyHash) -> Option<String> {
-        let unseen = (self.unseen >= UNSEEN_MAX).then(|| {
-            format!("the octez-node does not show the preattestations of {hash}; check that it runs with a mempool")
-        });
-        self.error.clone().or(unseen)
+    fn find_proof(&self, key: &EnrolledKey, pending: &[Pending]) -> Option<Pending> {
+        if key.generation != self.generation {
+            return None;
+        }
+        rule::find_proof(key, self.start_head?, pending).cloned()
+    }
+
+    /// Returns why another signer of this key would go unnoticed.
+    fn blind_reason(&self, hash: PublicKeyHash) -> Option<String> {
+        if self.error.is_none() && self.unseen_polls >= UNSEEN_POLLS_MAX {
+            return Some(format!(
+                "the octez-node does not show the preattestations of {hash}; check that it runs \
+                 with a mempool"
+            ));
+        }
+        self.error.clone()
     }
 }

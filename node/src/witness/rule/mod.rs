@@ -1,8 +1,9 @@
-//! Decides whether a preattestation proves that another signer has the key. These functions are pure.
+//! Pure functions that decide whether a preattestation proves the existence of another signer.
 //!
-//! A signature leaves the cluster only after a majority has stored its watermark, and watermarks never go
-//! down. So in a confirmed state, everything that this cluster has signed is at or below the watermark. A valid
-//! signature of anything else needs the secret key.
+//! A signature leaves the cluster only after a quorum has stored its watermark, and watermarks
+//! never decrease. In a state that a quorum has confirmed as current, everything that this cluster
+//! has signed is therefore at or below the watermark. A valid signature on anything else must come
+//! from another holder of the secret key.
 
 use rules::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;
@@ -10,13 +11,13 @@ use tezos::{ChainId, Kind, Level};
 
 use crate::octez_node::mempool::Pending;
 
-/// A signer that was stopped before the key was enabled may have signed the two levels after the head.
+/// A signer that was stopped in time may still have signed the two levels after the head.
 const ABOVE_HEAD: u32 = 3;
 
-/// `key enroll --head` leaves out 30 levels, of which the old signer may have signed the first three.
+/// `key enroll --head` skips 30 levels, and the previous signer may have signed the first three.
 const BELOW_FIRST_LEVEL: u32 = 27;
 
-/// The maximum number of signatures to verify in one answer. An honest one has two or three.
+/// Limits the CPU time that one response can consume. An honest one has two or three signatures.
 const VERIFIED_MAX: usize = 10;
 
 /// Returns whether the key may sign preattestations on `chain`.
@@ -32,30 +33,36 @@ pub(super) fn watermark(key: &EnrolledKey, chain: ChainId) -> Option<&HighWaterm
 
 /// Returns whether this is the last preattestation that the cluster has granted.
 pub(super) fn is_last_granted(key: &EnrolledKey, message: &ConsensusMessage) -> bool {
-    let watermark = watermark(key, message.chain());
-    watermark.is_some_and(|watermark| watermark.granted().0 == Some(message.digest()))
+    watermark(key, message.chain())
+        .is_some_and(|watermark| watermark.granted().0 == Some(message.digest()))
 }
 
-/// Returns a preattestation that only another signer can have signed, if `key` is from a confirmed state.
-/// `head` is a level that the chain had after the key was enabled.
+/// Returns a preattestation that only another signer can have produced.
+///
+/// The result is conclusive only if `key` comes from a confirmed state. `head` must be a level that
+/// the chain reached after the key was enabled.
 pub(super) fn find_proof<'a>(
     key: &EnrolledKey,
     head: Level,
     pending: &'a [Pending],
 ) -> Option<&'a Pending> {
-    let suspects = pending
+    pending
         .iter()
-        .filter(|one| is_recent(key, head, &one.message) && !key.may_have_signed(&one.message));
-    suspects.take(VERIFIED_MAX).find(|one| {
-        // octez accepts a high s for tz3 keys.
-        let signature = one.signature.clone().normalized();
-        let verified = key.public_key.verify(one.message.bytes(), &signature);
-        verified.is_ok()
-    })
+        .filter(|candidate| {
+            is_recent(key, head, &candidate.message) && !key.may_have_signed(&candidate.message)
+        })
+        .take(VERIFIED_MAX)
+        .find(|candidate| {
+            // Octez accepts high-s signatures for tz3 keys, so they count as evidence too.
+            let signature = candidate.signature.clone().normalized();
+            key.public_key
+                .verify(candidate.message.bytes(), &signature)
+                .is_ok()
+        })
 }
 
-/// Returns whether a message is too new to be from the time before the key came here. The first level
-/// counts too, because an octez-node may lie about its head.
+/// Returns whether a message is too new to predate the key's migration to this cluster. The first
+/// level provides a second bound, in case octez-node lies about its head.
 fn is_recent(key: &EnrolledKey, head: Level, message: &ConsensusMessage) -> bool {
     let level = message.level_round().level.get();
     let first_level = key.policy.chains.first_level(message.chain());

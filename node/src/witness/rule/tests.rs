@@ -1,3 +1,5 @@
+//! Tests which preattestations count as proof of another signer.
+
 use rules::command::Edit;
 use rules::state::{Chains, WatermarkState};
 use tezos::message::SignableMessage;
@@ -26,29 +28,26 @@ fn level(level: u32) -> Level {
 impl Baker {
     fn new(curve: Curve) -> Self {
         let secret = SecretKey::generate(curve).unwrap();
-        let (public, chains) = (secret.public_key(), [(CHAIN, level(130))].into());
-        let key = EnrolledKey::new(
-            public.clone(),
-            Edit::default().of_new_key(Chains::Listed(chains)),
-            0,
-        );
-        let key = EnrolledKey {
-            enabled: true,
-            ..key
-        };
+        let chains = Chains::Listed([(CHAIN, level(130))].into());
+        let policy = Edit::default().of_new_key(chains);
+
+        let mut key = EnrolledKey::new(secret.public_key().clone(), policy, 0);
+        key.enabled = true;
         Self { secret, key }
     }
 
     fn signs_on(&self, chain: ChainId, at: u32, round: u32, content: u64) -> Pending {
         let curve = self.key.public_key.curve();
         let at = LevelRound::new(level(at), Round::new(round).unwrap());
-        // A tz4 key signs another tag, and no slot.
+
+        // Preattestations for tz4 keys have a different tag and omit the slot.
         let tag: &[u8] = if curve == Curve::Bls12_381 {
             &[40]
         } else {
             &[20, 0, 0]
         };
-        let (level, round) = (at.level.get().to_be_bytes(), at.round.get().to_be_bytes());
+        let level = at.level.get().to_be_bytes();
+        let round = at.round.get().to_be_bytes();
         let payload = content.to_be_bytes().repeat(4);
         let bytes = [
             &[0x12],
@@ -60,6 +59,7 @@ impl Baker {
             &payload,
         ]
         .concat();
+
         let signature = self.secret.sign(&bytes);
         let Ok(SignableMessage::Consensus(message)) = SignableMessage::decode(curve, bytes) else {
             panic!("no preattestation")
@@ -82,8 +82,11 @@ impl Baker {
     }
 
     fn grant(&mut self, pending: &Pending) {
-        let (digest, signature) = (pending.message.digest(), None);
-        self.set_watermark(pending, WatermarkState::Granted { digest, signature });
+        let granted = WatermarkState::Granted {
+            digest: pending.message.digest(),
+            signature: None,
+        };
+        self.set_watermark(pending, granted);
     }
 
     fn is_proved_by(&self, head: u32, pending: Pending) -> bool {
@@ -92,7 +95,7 @@ impl Baker {
 }
 
 #[test]
-fn a_signature_in_the_silent_levels_is_a_proof_r24() {
+fn a_signature_in_the_observation_period_is_a_proof_r24() {
     for baker in CURVES.map(Baker::new) {
         assert!(baker.is_proved_by(100, baker.signs(103, 0, 0)));
         assert!(baker.is_proved_by(100, baker.signs(200, 0, 0)));
@@ -105,6 +108,7 @@ fn the_last_signatures_of_the_old_signer_prove_nothing_r24() {
     assert!(!baker.is_proved_by(110, baker.signs(112, 0, 0)));
     // The octez-node lies about its head.
     assert!(!baker.is_proved_by(10, baker.signs(102, 0, 0)));
+
     let imported = baker.signs(129, 1, 0);
     baker.set_watermark(&imported, WatermarkState::Closed);
     assert!(!baker.is_proved_by(10, imported));
@@ -117,6 +121,7 @@ fn only_what_the_cluster_cannot_have_granted_is_a_proof_r24() {
         let own = baker.signs(200, 1, 0);
         baker.grant(&own);
         assert!(is_last_granted(&baker.key, &own.message));
+
         for (at, round, content, is_proof) in [
             (200, 1, 0, false),
             (200, 0, 1, false),
@@ -137,21 +142,23 @@ fn only_what_the_cluster_cannot_have_granted_is_a_proof_r24() {
 #[test]
 fn an_invented_preattestation_proves_nothing_r24() {
     for curve in CURVES {
-        let (baker, stranger) = (Baker::new(curve), Baker::new(curve));
+        let baker = Baker::new(curve);
+        let stranger = Baker::new(curve);
         let later = baker.signs(201, 0, 0);
-        let with = |other: Pending| Pending {
+        let with_signature_of = |other: Pending| Pending {
             message: later.message.clone(),
             signature: other.signature,
         };
+
         let other_chain = baker.signs_on(ChainId(*b"test"), 201, 0, 0);
-        for invented in [
+        for forged in [
             stranger.signs(201, 0, 0),
-            with(baker.signs(100, 0, 0)),
-            with(other_chain.clone()),
+            with_signature_of(baker.signs(100, 0, 0)),
+            with_signature_of(other_chain.clone()),
             other_chain,
         ] {
-            let both = [invented.clone(), later.clone()];
-            assert!(!baker.is_proved_by(150, invented));
+            let both = [forged.clone(), later.clone()];
+            assert!(!baker.is_proved_by(150, forged));
             let found = find_proof(&baker.key, level(150), &both).unwrap();
             assert_eq!(found.signature, later.signature);
         }

@@ -1,0 +1,43 @@
+//! RPCs for upcoming protocol changes. Octez's default access list allows them.
+
+use serde::Deserialize;
+use tezos::Level;
+
+use super::{HEAD, OctezError, OctezNode};
+
+const PROTOCOL_HASH_LEN: usize = 51;
+
+#[derive(Deserialize)]
+struct CurrentPeriod {
+    voting_period: VotingPeriod,
+    /// The number of levels in the period after the head.
+    remaining: u32,
+}
+
+#[derive(Deserialize)]
+struct VotingPeriod {
+    kind: String,
+}
+
+impl OctezNode {
+    /// Returns the hash and first level of the protocol that is in its adoption period.
+    pub(crate) async fn adoption(
+        &self,
+        head: Level,
+    ) -> Result<Option<(String, Level)>, OctezError> {
+        let period: CurrentPeriod = self.get(&format!("{HEAD}/votes/current_period")).await?;
+        if period.voting_period.kind != "adoption" {
+            return Ok(None);
+        }
+
+        let hash: Option<String> = self.get(&format!("{HEAD}/votes/current_proposal")).await?;
+        let first_level =
+            Level::new(head.get().saturating_add(period.remaining)).and_then(Level::next);
+        Ok(hash.filter(|hash| is_plausible_hash(hash)).zip(first_level))
+    }
+}
+
+/// The hash is shown to the operator, so octez-node must not be able to put arbitrary text in it.
+fn is_plausible_hash(hash: &str) -> bool {
+    hash.len() <= PROTOCOL_HASH_LEN && hash.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}

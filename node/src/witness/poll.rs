@@ -1,0 +1,237 @@
+//! The RPCs that refresh a key's tally once a minute.
+//!
+//! Access lists and proxies can block any RPC, so a failure only leaves its own figure unknown.
+
+use std::collections::BTreeSet;
+
+use status::Baker;
+use tezos::{Level, PublicKeyHash};
+
+use crate::hello::tally::{Count, Tally};
+use crate::octez_node::OctezNode;
+use crate::octez_node::delegate::Position;
+
+/// A block is final once this many blocks follow it.
+const FINALITY_DEPTH: u32 = 2;
+
+/// The maximum number of block lookups per key and poll.
+const BLOCK_LOOKUPS_MAX: usize = 20;
+
+/// How long to wait before retrying an RPC that is expensive or usually blocked.
+const RETRY_MINUTES: u32 = 60;
+
+/// How often to refresh the delegate's registration and upcoming protocols.
+const REFRESH_MINUTES: u32 = 5;
+
+/// What the replicated state says about a key.
+pub(super) struct KeyActivity {
+    pub(super) hash: PublicKeyHash,
+    /// Whether the key is enabled and isn't a companion key.
+    pub(super) bakes: bool,
+    pub(super) first_level: Option<Level>,
+    /// Recently attested levels.
+    pub(super) attestations: Vec<Level>,
+    /// The levels of recently signed blocks.
+    pub(super) blocks: Vec<Level>,
+}
+
+/// The responses and retry timers that a leader keeps for one key during one cycle.
+#[derive(Default)]
+pub(super) struct CycleCache {
+    cycle: u32,
+    has_delegate: bool,
+    baking_rights: Option<BTreeSet<Level>>,
+    minutes_to_delegate_search: u32,
+    minutes_to_rights_retry: u32,
+    minutes_to_refresh: u32,
+}
+
+/// The context that all keys share during one poll.
+pub(super) struct Poll<'a> {
+    pub(super) node: &'a OctezNode,
+    /// The delegate that `node.toml` names.
+    pub(super) baker: Option<PublicKeyHash>,
+    pub(super) position: Position,
+    pub(super) now_s: u64,
+}
+
+impl Poll<'_> {
+    /// Updates a tally. Returns the number of newly missed attestations.
+    pub(super) async fn update(
+        &self,
+        tally: &mut Tally,
+        key: &KeyActivity,
+        cache: &mut CycleCache,
+    ) -> u32 {
+        // The observation period is missed on purpose, and the chain counts it slightly later.
+        let was_observing = tally
+            .head
+            .zip(key.first_level)
+            .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINALITY_DEPTH));
+        let is_current = tally.set_head(self.position.level, self.now_s);
+        if !is_current {
+            return 0;
+        }
+        let cycle = self.position.cycle;
+        tally.set_cycle(cycle, self.position.cycle_start());
+
+        // Include disabled keys, because a denunciation can follow the discovery of another signer.
+        if let Some(delegate) = tally.delegate
+            && let Ok(count) = self.node.denunciations(delegate).await
+        {
+            tally.denunciations = count;
+        }
+        if !key.bakes {
+            tally.missed = None;
+            return 0;
+        }
+
+        if cache.cycle != cycle {
+            *cache = CycleCache {
+                cycle,
+                ..CycleCache::default()
+            };
+        }
+        cache.minutes_to_delegate_search = cache.minutes_to_delegate_search.saturating_sub(1);
+        cache.minutes_to_rights_retry = cache.minutes_to_rights_retry.saturating_sub(1);
+        cache.minutes_to_refresh = cache.minutes_to_refresh.saturating_sub(1);
+
+        if !cache.has_delegate
+            && let Some(delegate) = self.find_delegate(key, cache).await
+        {
+            tally.delegate = Some(delegate);
+            cache.has_delegate = true;
+        }
+        self.count_blocks(tally, key, cache).await;
+
+        if cache.minutes_to_refresh == 0 || needs_early_refresh(tally) {
+            cache.minutes_to_refresh = REFRESH_MINUTES;
+            self.refresh_protocol(tally).await;
+            self.refresh_delegate(tally).await;
+        }
+
+        // The chain counts misses per delegate, so they only apply to the active key.
+        let is_active = tally
+            .baker
+            .as_ref()
+            .is_none_or(|baker| baker.signs_with(key.hash));
+        let Some(delegate) = tally.delegate.filter(|_| is_active) else {
+            tally.missed = None;
+            return 0;
+        };
+        let new = match self.node.missed_levels(delegate).await {
+            Ok(levels) => tally.set_missed(levels, self.now_s),
+            Err(_) => 0,
+        };
+        let unexpected = if was_observing { 0 } else { new };
+        tally.add_missing(unexpected);
+        unexpected
+    }
+
+    async fn refresh_protocol(&self, tally: &mut Tally) {
+        if let Ok(adoption) = self.node.adoption(self.position.level).await {
+            tally.adoption = adoption;
+        }
+    }
+
+    async fn refresh_delegate(&self, tally: &mut Tally) {
+        let Some(address) = tally.delegate else {
+            return;
+        };
+
+        let keys = match self.node.keys_of(address).await {
+            Ok(keys) => keys,
+            Err(_) => tally
+                .baker
+                .take()
+                .map(|baker| baker.keys)
+                .unwrap_or_default(),
+        };
+        let is_deactivated = self.node.is_deactivated(address).await.unwrap_or(false);
+        tally.baker = Some(Baker {
+            address,
+            keys,
+            is_deactivated,
+        });
+    }
+
+    /// Finds the delegate that a key signs for, trying the cheapest sources first.
+    async fn find_delegate(
+        &self,
+        key: &KeyActivity,
+        cache: &mut CycleCache,
+    ) -> Option<PublicKeyHash> {
+        if let Some(baker) = self.baker
+            && let Ok(keys) = self.node.keys_of(baker).await
+            && keys.iter().any(|registered| registered.hash == key.hash)
+        {
+            return Some(baker);
+        }
+
+        // This RPC only succeeds if the key is itself a delegate.
+        if self.node.missed_levels(key.hash).await.is_ok() {
+            return Some(key.hash);
+        }
+        if cache.minutes_to_delegate_search > 0 {
+            return None;
+        }
+
+        // An attestation is included in the following block, whose metadata names the delegate.
+        let block = key
+            .attestations
+            .iter()
+            .filter_map(|level| level.next())
+            .filter(|block| *block <= self.position.level)
+            .max()?;
+        cache.minutes_to_delegate_search = RETRY_MINUTES;
+        self.node.delegate_of(key.hash, block).await.ok()?
+    }
+
+    /// Checks who baked each newly final block that this key signed or had the right to bake.
+    async fn count_blocks(&self, tally: &mut Tally, key: &KeyActivity, cache: &mut CycleCache) {
+        if cache.baking_rights.is_none() && cache.minutes_to_rights_retry == 0 {
+            cache.baking_rights = self.node.baking_rights(key.hash, cache.cycle).await.ok();
+            cache.minutes_to_rights_retry = RETRY_MINUTES;
+        }
+
+        let rights = cache.baking_rights.as_ref();
+        if rights.is_none() {
+            tally.blocks_missed = None;
+        } else if tally.blocks_missed.is_none() {
+            // The rights have just become available, so recount the cycle against them.
+            tally.blocks = Count::from(self.position.cycle_start());
+            tally.blocks_missed = Some(0);
+        }
+
+        let uncounted =
+            tally.blocks.next..=self.position.level.get().saturating_sub(FINALITY_DEPTH);
+        let levels: BTreeSet<Level> = rights
+            .into_iter()
+            .flatten()
+            .chain(&key.blocks)
+            .copied()
+            .filter(|level| uncounted.contains(&level.get()))
+            .collect();
+
+        for level in levels.into_iter().take(BLOCK_LOOKUPS_MAX) {
+            let Ok(baker) = self.node.baker_of(level).await else {
+                // The block may have been pruned, so rely on our own record rather than get stuck.
+                tally.blocks.pass(level, key.blocks.contains(&level));
+                return;
+            };
+
+            tally.blocks.pass(level, baker == key.hash);
+            if baker != key.hash && rights.is_some_and(|rights| rights.contains(&level)) {
+                tally.blocks_missed = tally.blocks_missed.map(|count| count.saturating_add(1));
+            }
+        }
+    }
+}
+
+/// A deactivated delegate is refreshed on every poll, so the operator soon sees that a fix worked.
+fn needs_early_refresh(tally: &Tally) -> bool {
+    match &tally.baker {
+        Some(baker) => baker.is_deactivated || Some(baker.address) != tally.delegate,
+        None => tally.delegate.is_some(),
+    }
+}
