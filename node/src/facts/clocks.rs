@@ -1,4 +1,4 @@
-//! Finds nodes whose clock is wrong.
+//! Estimates the peers' clocks from their status messages, and detects clock skew.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,49 +8,56 @@ use raft_store::replica::system_clock;
 use crate::cluster::View;
 use crate::config::Times;
 
-/// Clocks may differ by this much. The alert has the same limit.
+/// The acceptable clock skew. The Prometheus alert uses the same limit.
 const TOLERANCE: Duration = Duration::from_secs(5);
 
-/// Returns the time of the leader's clock, which sets the times in the replicated state.
+/// Estimates the leader's clock, which is the source of the timestamps in the replicated state.
 pub(crate) fn leader_clock(view: &View) -> Duration {
     let now = system_clock()();
-    let leader = view
-        .leader
-        .and_then(|leader| clocks(view, now).remove(&leader));
-    leader.unwrap_or(now)
+    view.leader
+        .and_then(|leader| estimate_clocks(view, now).remove(&leader))
+        .unwrap_or(now)
 }
 
-/// Returns the responding nodes whose clock is wrong, and by how much.
-pub(super) fn off(view: &View, times: &Times) -> BTreeMap<u64, Duration> {
-    let mut clocks = clocks(view, system_clock()());
+/// Returns the skew of each responsive node whose clock is wrong.
+pub(super) fn skewed(view: &View, times: &Times) -> BTreeMap<u64, Duration> {
+    let mut clocks = estimate_clocks(view, system_clock()());
     clocks.retain(|id, _| {
-        let peer = view.peers.get(id);
-        peer.is_none_or(|peer| peer.liveness(times).is_responsive())
+        view.peers
+            .get(id)
+            .is_none_or(|peer| peer.liveness(times).is_responsive())
     });
-    wrong(&clocks)
+    outliers(&clocks)
 }
 
-/// Estimates the clock of each node. `now` is the clock of this one.
-fn clocks(view: &View, now: Duration) -> BTreeMap<u64, Duration> {
+/// Estimates what each node's clock shows when this node's shows `now`.
+fn estimate_clocks(view: &View, now: Duration) -> BTreeMap<u64, Duration> {
     let peers = view.peers.iter().filter_map(|(id, peer)| {
-        // The hello took about half a round trip.
-        let on_the_way = peer.last_trip().unwrap_or_default().checked_div(2)?;
+        let transit = peer.last_trip().unwrap_or_default().checked_div(2)?;
         let sent_at = peer.hello.as_ref()?.clock;
-        let clock = sent_at.checked_add(on_the_way)?.checked_add(peer.age()?)?;
+        let clock = sent_at.checked_add(transit)?.checked_add(peer.age()?)?;
         Some((*id, clock))
     });
     peers.chain(view.me.map(|me| (me, now))).collect()
 }
 
-/// Returns the nodes whose clock differs from all others, and by how much. Of two clocks, either can
-/// be wrong.
-fn wrong(clocks: &BTreeMap<u64, Duration>) -> BTreeMap<u64, Duration> {
-    let differences = clocks.iter().filter_map(|(id, clock)| {
-        let others = clocks.iter().filter(|(other, _)| *other != id);
-        let least = others.map(|(_, other)| other.abs_diff(*clock)).min()?;
-        Some((*id, least))
-    });
-    differences.filter(|(_, by)| *by > TOLERANCE).collect()
+/// Returns the clocks that disagree with all others, each with its distance from the nearest. If
+/// there are only two, both are returned, because either could be wrong.
+fn outliers(clocks: &BTreeMap<u64, Duration>) -> BTreeMap<u64, Duration> {
+    let mut outliers = BTreeMap::new();
+    for (id, clock) in clocks {
+        let skew = clocks
+            .iter()
+            .filter(|(other, _)| *other != id)
+            .map(|(_, other)| other.abs_diff(*clock))
+            .min();
+        if let Some(skew) = skew
+            && skew > TOLERANCE
+        {
+            outliers.insert(*id, skew);
+        }
+    }
+    outliers
 }
 
 #[cfg(test)]
@@ -65,9 +72,10 @@ mod tests {
     fn the_clock_that_differs_from_all_others_is_wrong() {
         let wrong = |clocks: &[u64]| {
             let clocks = clocks.iter().map(|at_s| Duration::from_secs(*at_s));
-            let wrong = wrong(&(1..).zip(clocks).collect());
-            let seconds = wrong.into_iter().map(|(id, by)| (id, by.as_secs()));
-            seconds.collect::<Vec<_>>()
+            outliers(&(1..).zip(clocks).collect())
+                .into_iter()
+                .map(|(id, skew)| (id, skew.as_secs()))
+                .collect::<Vec<_>>()
         };
         assert_eq!(wrong(&[5000, 5004, 5002]), []);
         assert_eq!(wrong(&[5000, 3500, 5002]), [(2, 1500)]);

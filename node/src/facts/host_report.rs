@@ -14,7 +14,8 @@ use super::Observer;
 pub struct HostReport {
     /// The cluster's problems, most serious first.
     pub problems: Vec<Problem>,
-    /// For each key, the seconds since this node last returned a consensus signature to the caller's IP address.
+    /// For each key, the seconds since this node last returned a consensus signature to the
+    /// caller's IP address.
     pub signed_s: BTreeMap<PublicKeyHash, u64>,
 }
 

@@ -1,6 +1,7 @@
-//! Collects what this node knows of its cluster, for the crate `status`. Nothing here judges.
+//! Collects what this node knows about its cluster. The `status` crate draws the conclusions.
 
 mod clocks;
+mod files;
 mod host_report;
 mod keys;
 mod membership;
@@ -9,23 +10,19 @@ mod records;
 mod roster;
 mod shared;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::disk;
 use raft_store::identity::ClusterState;
 use raft_store::replica::system_clock;
-use raft_store::state_machine::run_blocking;
 use rules::member::Member;
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use status::{Facts, NodeFacts, NodeReport, Role, Status};
 
 pub(crate) use self::clocks::leader_clock;
+pub(crate) use self::files::{load, store};
 pub use self::host_report::HostReport;
 pub(crate) use self::keys::signed;
 pub use self::membership::{Membership, SignedMembership};
@@ -38,7 +35,7 @@ use crate::peers::peer_table::PeerState;
 use crate::peers::tls_transport::silence;
 use crate::witness::Witness;
 
-/// The parts of a node that know something about the cluster.
+/// Gathers facts from the node's components, and exchanges diagnostics with its peers.
 #[derive(Debug)]
 pub(crate) struct Observer {
     pub(crate) config: Config,
@@ -57,30 +54,26 @@ impl Observer {
         keyring: Arc<Keyring>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
-        let notes = Mutex::new(notes::Notes::load(
-            &config.data_dir,
-            cluster.data_dir().fingerprint(),
-        ));
-        let (faults, witness) = (Faults::default(), Witness::default());
+        let notes = notes::Notes::load(&config.data_dir, cluster.data_dir().fingerprint());
         Arc::new(Self {
             config: config.clone(),
             cluster,
             keyring,
             metrics,
-            faults,
-            witness,
-            notes,
+            faults: Faults::default(),
+            witness: Witness::default(),
+            notes: Mutex::new(notes),
         })
     }
 
-    /// Exchanges notes and records with the other nodes, in the hellos. Runs until it is aborted.
+    /// Exchanges diagnostics and chain monitor records through status messages, until aborted.
     pub(crate) async fn share(self: Arc<Self>) {
         let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
-        for turn in 0.. {
+        for round in 0.. {
             let view = self.cluster.view().borrow().clone();
             self.follow_shared_keys(&view);
             self.share_note(&view);
-            self.share_records(&view, &mut findings, turn);
+            self.share_records(&view, &mut findings, round);
             self.cluster
                 .ticker()
                 .next(self.config.times.hello_interval)
@@ -93,50 +86,56 @@ impl Observer {
     }
 
     pub(crate) fn facts(&self) -> Facts {
-        let (times, mut view) = (&self.config.times, self.cluster.view().borrow().clone());
-        // A node that is left alone still has the last leader.
+        let times = &self.config.times;
+        let mut view = self.cluster.view().borrow().clone();
+        // An isolated node still remembers its last leader, which would be misleading here.
         view.leader = view.followed_leader(times);
+
         let identity = self.cluster.data_dir().identity();
         let joining = matches!(identity.cluster(), ClusterState::Joining(_));
         let mut members = view.members.clone();
-        let new = view
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.status == NodeStatus::Joining);
-        members.extend(new.map(|(id, node)| (*id, node.member.clone())));
+        for (id, node) in &view.nodes {
+            if node.status == NodeStatus::Joining {
+                members.insert(*id, node.member.clone());
+            }
+        }
+
         let enrolled = self.enrolled(leader_clock(&view).as_secs());
-        let enabled = || {
-            enrolled
-                .values()
-                .filter(|key| key.enabled)
-                .map(|key| key.hash)
-        };
+        let enabled: Vec<_> = enrolled
+            .values()
+            .filter(|key| key.enabled)
+            .map(|key| key.hash)
+            .collect();
+
+        // After a key is enabled, each node needs a moment to report whether it can use that key.
         let mut own = self.cluster.capabilities();
-        // Not all have reported yet whether they can sign with a key that was just enabled.
         let is_reporting = view
             .responding(&own, times)
             .values()
-            .any(|it| enabled().any(|key| !it.can_sign.contains_key(&key)));
+            .any(|node| enabled.iter().any(|key| !node.can_sign.contains_key(key)));
         let is_connecting = self.is_connecting(&view);
-        own.can_sign = enabled()
-            .map(|key| (key, own.can_sign.get(&key) == Some(&true)))
+        own.can_sign = enabled
+            .iter()
+            .map(|key| (*key, own.can_sign.get(key) == Some(&true)))
             .collect();
+
         let backup = self
             .cluster
             .replica()
             .and_then(|replica| replica.state().backup);
         let shared_keys = self.shared_keys(&view);
-        let nodes = Vec::from_iter(
-            members
-                .iter()
-                .map(|(id, member)| self.node(&view, *id, member)),
-        );
-        let signs_no_order = |key| {
-            shared_keys.contains(&key) || nodes.iter().any(|node| node.device_keys.contains(&key))
+        let nodes: Vec<_> = members
+            .iter()
+            .map(|(id, member)| self.node_report(&view, *id, member))
+            .collect();
+
+        // Neither a threshold key nor a hardware signer can sign a fencing order.
+        let cannot_fence = |key| {
+            shared_keys.contains(key) || nodes.iter().any(|node| node.device_keys.contains(key))
         };
-        let old_nodes = self.old_nodes(
-            enrolled.keys().copied().any(signs_no_order) && enabled().all(signs_no_order),
-        );
+        let old_nodes =
+            self.old_nodes(enrolled.keys().any(cannot_fence) && enabled.iter().all(cannot_fence));
+
         let as_joined = view.me.and_then(|me| view.members.get(&me));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -152,7 +151,7 @@ impl Observer {
             backup_age_s: backup
                 .map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
             old_nodes,
-            // Its members call a joining node before it knows them.
+            // A joining node would mistake its future peers for a competing cluster.
             rivals: if joining {
                 Vec::new()
             } else {
@@ -175,16 +174,27 @@ impl Observer {
         }
     }
 
-    fn node(&self, view: &View, id: u64, member: &Member) -> NodeReport {
-        let (own, peer) = (view.me == Some(id), view.peers.get(&id));
+    fn node_report(&self, view: &View, id: u64, member: &Member) -> NodeReport {
+        let is_self = view.me == Some(id);
+        let peer = view.peers.get(&id);
         let hello = peer.and_then(|peer| peer.hello.as_ref());
-        let is_heard = own
+
+        let is_reachable = is_self
             || peer.is_some_and(|peer| {
                 peer.liveness(&self.config.times).is_responsive() && !peer.has_ended()
             });
-        let capabilities = match own {
-            true => self.cluster.capabilities(),
-            false => peer.and_then(Capabilities::of).unwrap_or_default(),
+        let role = if !is_reachable {
+            Role::Unknown
+        } else if view.leader == Some(id) {
+            Role::Leader
+        } else {
+            Role::Follower
+        };
+
+        let capabilities = if is_self {
+            self.cluster.capabilities()
+        } else {
+            peer.and_then(Capabilities::of).unwrap_or_default()
         };
         let call_error = peer.and_then(|peer| peer.call_error.clone());
         let facts = NodeFacts {
@@ -200,10 +210,11 @@ impl Observer {
                 .filter(|to| !view.reaches(id, *to))
                 .collect(),
             disk: capabilities.disk,
-            clock_off_s: clocks::off(view, &self.config.times)
+            clock_off_s: clocks::skewed(view, &self.config.times)
                 .get(&id)
                 .map(Duration::as_secs),
         };
+
         NodeReport {
             id,
             name: self
@@ -211,31 +222,27 @@ impl Observer {
                 .map_or_else(|| format!("n{id}"), |name| name.to_string()),
             address: self.address_of(id, member),
             fingerprint: member.fingerprint,
-            role: match is_heard {
-                true if view.leader == Some(id) => Role::Leader,
-                true => Role::Follower,
-                false => Role::Unknown,
-            },
-            // Before the first membership, every member is joining.
+            role,
+            // Until the first membership entry is applied, every member counts as joining.
             status: view
                 .nodes
                 .get(&id)
                 .map_or(NodeStatus::Joining, |node| node.status),
             votes: view.voters.contains(&id),
-            version: if own {
+            version: if is_self {
                 Some(Version::own())
             } else {
-                hello.map(|it| it.version.clone())
+                hello.map(|hello| hello.version.clone())
             },
-            applied: if own {
+            applied: if is_self {
                 view.applied
             } else {
                 hello.and_then(|hello| hello.applied)
             },
-            boot: if own {
+            boot: if is_self {
                 Some(self.cluster.data_dir().boot().counter)
             } else {
-                hello.map(|it| it.boot.counter)
+                hello.map(|hello| hello.boot.counter)
             },
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
@@ -252,9 +259,10 @@ impl Observer {
             drill_failed: facts.note.drill.failed,
             draining: capabilities.draining,
             power: capabilities.power,
-            formats: match own {
-                true => (1..=rules::command::FORMAT).collect(),
-                false => hello.map(|hello| hello.formats.clone()).unwrap_or_default(),
+            formats: if is_self {
+                (1..=rules::command::FORMAT).collect()
+            } else {
+                hello.map(|hello| hello.formats.clone()).unwrap_or_default()
             },
             facts,
         }
@@ -268,7 +276,7 @@ impl Observer {
             .address
     }
 
-    /// Returns whether this node has just started, and not all others have accepted it yet.
+    /// Returns whether this node has just started and some peers have yet to accept it.
     fn is_connecting(&self, view: &View) -> bool {
         let times = &self.config.times;
         let knows_all =
@@ -276,7 +284,8 @@ impl Observer {
         let is_accepted = |id: &u64| {
             view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters
         };
-        // Waiting does not bring back a process that has ended.
+
+        // If a peer's process is known to have exited, waiting won't improve the status.
         let is_new = self.metrics.uptime() < times.hello_interval.saturating_mul(20)
             && !view.peers.values().any(PeerState::has_ended);
         view.cluster.is_some() && is_new && !(knows_all && view.voters.iter().all(is_accepted))
@@ -287,6 +296,7 @@ impl Observer {
         let ClusterState::Bound(binding) = self.cluster.data_dir().cluster() else {
             return Vec::new();
         };
+
         let is_new = view.leader.is_none() && view.applied.is_none();
         let is_missing = |id: &u64| {
             *id != binding.me
@@ -296,6 +306,7 @@ impl Observer {
                     .and_then(PeerState::trusted_hello)
                     .is_none()
         };
+
         binding
             .members
             .iter()
@@ -309,19 +320,10 @@ pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns `None` for a time that was not measured yet.
+/// Returns `None` for zero, which means that nothing has been measured yet.
 fn microseconds(time: Duration) -> Option<u64> {
-    (!time.is_zero()).then(|| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
-}
-
-/// Reads a file that decides nothing about signatures. The node works without it.
-pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let read = crate::input::foreign(&std::fs::read(path).ok()?);
-    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file"))
-        .ok()
-}
-
-pub(crate) fn store(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
-    let bytes = serde_json::to_vec(value)?;
-    run_blocking(|| disk::write_atomically(path, &[&bytes]))
+    if time.is_zero() {
+        return None;
+    }
+    Some(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }

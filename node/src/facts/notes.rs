@@ -1,4 +1,4 @@
-//! Writes the note of this node, and reads those of the others.
+//! Publishes this node's diagnostics ([`Note`]) in its status messages, and reads its peers'.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -16,60 +16,70 @@ use super::{Observer, load, microseconds, milliseconds, store};
 use crate::cluster::View;
 use crate::input::foreign;
 
-/// The file with the names of the other nodes, so that a dead one keeps its name.
-const FILE: &str = "names.json";
-/// The file with the key of this node, and its last drill.
-const DRILL: &str = "drill.json";
+/// Stores the members' names, so that an unreachable node keeps its name across our restarts.
+const NAMES_FILE: &str = "names.json";
+/// Stores the drill history, together with the fingerprint of the node that it belongs to.
+const DRILL_FILE: &str = "drill.json";
 
-/// A client that has sent no health check for so long is forgotten.
-const SILENCE: Duration = Duration::from_secs(60);
+/// How long a client is remembered after its last health check.
+const CLIENT_EXPIRY: Duration = Duration::from_secs(60);
+/// How long after a scrape Prometheus is still assumed to be monitoring this node.
+const SCRAPE_EXPIRY: Duration = Duration::from_secs(600);
+
+// These limits keep status messages small.
 const CLIENTS_MAX: usize = 16;
-
-/// Prometheus counts as set up for so long after it has read the metrics.
-const SCRAPED: Duration = Duration::from_secs(600);
-/// The number of errors of keystores in a note.
-const ERRORS_MAX: usize = 10;
-/// The number of keys in each of its lists.
+const KEYSTORE_ERRORS_MAX: usize = 10;
 const KEYS_MAX: usize = 32;
 
-/// The longest round trip without a warning. Up to 300 ms, the tests cover it, and the load balancers connect in time.
+/// The round-trip time that triggers a warning. It leaves a margin above the supported 300 ms.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
-/// What this node has noted.
+/// The diagnostic state that no other component owns.
 #[derive(Debug)]
 pub(crate) struct Notes {
     names: BTreeMap<Fingerprint, NodeName>,
-    checks: BTreeMap<IpAddr, (u32, Instant)>,
-    /// When Prometheus has last read the metrics.
+    checks: BTreeMap<IpAddr, HealthChecks>,
+    /// When Prometheus last scraped the metrics.
     pub(crate) scraped_at: Option<Instant>,
     drill: DrillHistory,
 }
 
+#[derive(Debug)]
+struct HealthChecks {
+    count: u32,
+    last_at: Instant,
+}
+
 impl Notes {
     pub(super) fn load(dir: &Path, own: Fingerprint) -> Self {
-        let drill = load(&dir.join(DRILL))
-            .and_then(|(node, drill): (Fingerprint, _)| (own == node).then_some(drill))
-            .unwrap_or_default();
+        // A node that was reinitialized in the same directory hasn't passed a drill yet.
+        let drill = match load::<(Fingerprint, DrillHistory)>(&dir.join(DRILL_FILE)) {
+            Some((node, drill)) if node == own => drill,
+            Some(_) | None => DrillHistory::default(),
+        };
+
         Self {
-            names: load(&dir.join(FILE)).unwrap_or_default(),
+            names: load(&dir.join(NAMES_FILE)).unwrap_or_default(),
             checks: BTreeMap::new(),
             scraped_at: None,
             drill,
         }
     }
 
-    /// Counts a health check.
-    pub(crate) fn checked_by(&mut self, client: IpAddr) {
-        let before = self.checks.remove(&client).map_or(0, |(count, _)| count);
+    pub(crate) fn record_health_check(&mut self, client: IpAddr) {
+        let previous = self.checks.remove(&client).map_or(0, |checks| checks.count);
         if self.checks.len() < CLIENTS_MAX {
-            self.checks
-                .insert(client, (before.saturating_add(1), Instant::now()));
+            let checks = HealthChecks {
+                count: previous.saturating_add(1),
+                last_at: Instant::now(),
+            };
+            self.checks.insert(client, checks);
         }
     }
 }
 
 impl Observer {
-    /// Notes the result of a drill that has just ended.
+    /// Records the result of a drill that has just finished.
     pub(crate) fn note_drill(&self, failed: bool) -> std::io::Result<()> {
         let passed_at_s = if failed {
             self.notes.lock().drill.passed_at_s
@@ -80,75 +90,34 @@ impl Observer {
             passed_at_s,
             failed,
         };
-        store(
-            &self.config.data_dir.join(DRILL),
-            &(self.cluster.data_dir().fingerprint(), drill),
-        )?;
+
+        let path = self.config.data_dir.join(DRILL_FILE);
+        store(&path, &(self.cluster.data_dir().fingerprint(), drill))?;
         self.notes.lock().drill = drill;
         Ok(())
     }
 
-    pub(super) fn own_faults(&self) -> Vec<Fault> {
-        let keystores = self
-            .keyring
-            .errors()
-            .into_iter()
-            .take(ERRORS_MAX)
-            .map(|error| Fault::Keystore { error });
-        self.faults.all().into_iter().chain(keystores).collect()
-    }
+    /// Publishes this node's diagnostics, and remembers the names that its peers have published.
+    pub(super) fn share_note(&self, view: &View) {
+        // A listener stays open when its address is removed from the host, but a new bind fails.
+        let is_address_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
+            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable);
+        self.faults
+            .set("address", is_address_gone.then_some(Fault::AddressGone));
 
-    fn own_note(&self, view: &View) -> Note {
-        let (faults, extra_bakers) = (self.own_faults(), self.extra_bakers());
-        let whole =
-            (!self.shared_keys(view).is_empty()).then(|| self.keyring.whole_keys().take(KEYS_MAX));
-        let shared = self
-            .keyring
-            .records()
-            .0
-            .into_iter()
-            .map(|(key, record)| (key, record.splits.newest));
-        let (mut notes, recent) = (self.notes.lock(), self.metrics.recent.lock());
-        notes.checks.retain(|_, (_, at)| at.elapsed() < SILENCE);
-        let peers = || {
-            view.peers
-                .iter()
-                .filter(|(_, peer)| peer.last_trip().is_some())
-        };
-        Note {
-            name: self.config.name.clone(),
-            checks: notes
-                .checks
-                .iter()
-                .map(|(client, (count, _))| (*client, *count))
-                .collect(),
-            settings: self.config.common_settings(),
-            is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SCRAPED),
-            ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
-            drill: notes.drill,
-            faults,
-            shared: shared.take(KEYS_MAX).collect(),
-            whole_keys: whole.into_iter().flatten().collect(),
-            extra_bakers,
-            retired: self.keyring.retired(),
-            unsigned: recent.unsigned(),
-            speed: recent.speed(),
-            fsync_us: microseconds(view.last_fsync),
-            trips_ms: peers()
-                .map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt())))
-                .collect(),
-            far: peers()
-                .filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX))
-                .map(|(id, _)| *id)
-                .collect(),
-        }
+        let note = self.own_note(view);
+        self.cluster
+            .publish(|extensions| extensions.note = Some(note));
+
+        self.store_names(view);
     }
 
     pub(super) fn note_of(&self, view: &View, id: u64) -> Option<Note> {
         if view.me == Some(id) {
-            // As the others get it, so that all nodes show the same.
+            // Sanitize our own note the way that peers do, so that every node shows the same text.
             return foreign(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();
         }
+
         let peer = view.peers.get(&id)?;
         let mut note = peer.extensions.note.clone()?;
         for unsigned in &mut note.unsigned {
@@ -157,40 +126,103 @@ impl Observer {
         Some(note)
     }
 
-    /// Returns the name of a node. Until its first hello, that is the stored one.
-    pub(super) fn name_of(&self, note: &Note, key: Fingerprint) -> Option<NodeName> {
-        match *note == Note::default() {
-            true => self.notes.lock().names.get(&key).cloned(),
-            false => note.name.clone(),
+    /// Returns a node's name, using the stored one until its first status message arrives.
+    pub(super) fn name_of(&self, note: &Note, fingerprint: Fingerprint) -> Option<NodeName> {
+        if *note == Note::default() {
+            return self.notes.lock().names.get(&fingerprint).cloned();
+        }
+        note.name.clone()
+    }
+
+    pub(super) fn own_faults(&self) -> Vec<Fault> {
+        let keystores = self
+            .keyring
+            .errors()
+            .into_iter()
+            .take(KEYSTORE_ERRORS_MAX)
+            .map(|error| Fault::Keystore { error });
+        self.faults.all().into_iter().chain(keystores).collect()
+    }
+
+    fn own_note(&self, view: &View) -> Note {
+        let faults = self.own_faults();
+        let extra_bakers = self.extra_bakers();
+        let whole_keys = if self.shared_keys(view).is_empty() {
+            Vec::new()
+        } else {
+            self.keyring.whole_keys().take(KEYS_MAX).collect()
+        };
+        let shared = self
+            .keyring
+            .records()
+            .0
+            .into_iter()
+            .take(KEYS_MAX)
+            .map(|(key, record)| (key, record.splits.newest))
+            .collect();
+
+        let mut notes = self.notes.lock();
+        let recent = self.metrics.recent.lock();
+        notes
+            .checks
+            .retain(|_, checks| checks.last_at.elapsed() < CLIENT_EXPIRY);
+
+        let measured_peers = view
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.last_trip().is_some());
+        Note {
+            name: self.config.name.clone(),
+            checks: notes
+                .checks
+                .iter()
+                .map(|(client, checks)| (*client, checks.count))
+                .collect(),
+            settings: self.config.common_settings(),
+            is_scraped: notes
+                .scraped_at
+                .is_some_and(|at| at.elapsed() < SCRAPE_EXPIRY),
+            ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
+            drill: notes.drill,
+            faults,
+            shared,
+            whole_keys,
+            extra_bakers,
+            retired: self.keyring.retired(),
+            unsigned: recent.unsigned(),
+            speed: recent.speed(),
+            fsync_us: microseconds(view.last_fsync),
+            trips_ms: measured_peers
+                .clone()
+                .map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt())))
+                .collect(),
+            far: measured_peers
+                .filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX))
+                .map(|(id, _)| *id)
+                .collect(),
         }
     }
 
-    /// Puts this node's note into its hellos, and stores the names in those of the others.
-    pub(super) fn share_note(&self, view: &View) {
-        let is_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
-            .is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);
-        self.faults
-            .set("address", is_gone.then_some(Fault::AddressGone));
-        let note = self.own_note(view);
-        self.cluster
-            .publish(|extensions| extensions.note = Some(note));
-        let names = view.members.iter().filter_map(|(id, member)| {
-            Some((
-                member.fingerprint,
-                self.name_of(
-                    &self.note_of(view, *id).unwrap_or_default(),
-                    member.fingerprint,
-                )?,
-            ))
-        });
-        let names: BTreeMap<_, _> = names.collect();
-        if !view.members.is_empty()
-            && std::mem::replace(&mut self.notes.lock().names, names.clone()) != names
-        {
-            let stored = store(&self.config.data_dir.join(FILE), &names);
-            stored.unwrap_or_else(
-                |error| tracing::warn!(%error, "cannot store the names of the nodes"),
-            );
+    fn store_names(&self, view: &View) {
+        // The member list is empty during startup, which must not erase the stored names.
+        if view.members.is_empty() {
+            return;
+        }
+
+        let mut names = BTreeMap::new();
+        for (id, member) in &view.members {
+            let note = self.note_of(view, *id).unwrap_or_default();
+            if let Some(name) = self.name_of(&note, member.fingerprint) {
+                names.insert(member.fingerprint, name);
+            }
+        }
+
+        let previous = std::mem::replace(&mut self.notes.lock().names, names.clone());
+        if previous == names {
+            return;
+        }
+        if let Err(error) = store(&self.config.data_dir.join(NAMES_FILE), &names) {
+            tracing::warn!(%error, "cannot store the names of the nodes");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Shares the records of the witness in the hellos, and keeps its findings on disk.
+//! Exchanges the chain monitor's records with peers, and persists its proofs of other signers.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{Observer, store};
 use crate::cluster::{View, rotating_batch};
 use crate::hello::{Records, WitnessReport};
 
-/// The file with the findings, so that a restart does not end their alert.
+/// Stores the proofs of other signers, so that a restart doesn't resolve their alert.
 pub(super) const FILE: &str = "other-signers.json";
 
 impl Observer {
@@ -17,6 +17,7 @@ impl Observer {
         if view.me != Some(id) {
             return view.peers.get(&id)?.trusted_extensions()?.witness.clone();
         }
+
         let blind = match self.config.octez_node {
             Some(_) => self.witness.blind(),
             None => Some("the leader has no `octez_node` in node.toml".to_owned()),
@@ -28,7 +29,7 @@ impl Observer {
         })
     }
 
-    /// Returns why the leader would not see another signer.
+    /// Returns why the leader can't detect other signers.
     pub(super) fn not_watched(&self, view: &View) -> Option<String> {
         let leader = view.leader?;
         match self.report_of(view, leader) {
@@ -37,16 +38,17 @@ impl Observer {
         }
     }
 
-    /// Exchanges the records with the other nodes. `stored` are the findings on disk.
+    /// Merges the peers' records into ours and publishes the next batch. `stored` mirrors the file.
     pub(super) fn share_records(
         &self,
         view: &View,
         stored: &mut BTreeMap<PublicKeyHash, Finding>,
-        turn: usize,
+        round: usize,
     ) {
         let Some((replica, me)) = self.cluster.replica().zip(view.me) else {
             return;
         };
+
         let on_disk = Records {
             findings: stored.clone(),
             ..Records::default()
@@ -55,13 +57,14 @@ impl Observer {
         for records in reports.map(|report| report.records).chain([on_disk]) {
             self.witness.merge(records, &replica.state());
         }
+
         let Records { findings, tallies } = self.witness.records();
         let records = Records {
-            findings: rotating_batch(findings.iter(), turn)
-                .map(|(key, one)| (*key, one.clone()))
+            findings: rotating_batch(findings.iter(), round)
+                .map(|(key, finding)| (*key, finding.clone()))
                 .collect(),
-            tallies: rotating_batch(tallies.iter(), turn)
-                .map(|(key, one)| (*key, one.clone()))
+            tallies: rotating_batch(tallies.iter(), round)
+                .map(|(key, tally)| (*key, tally.clone()))
                 .collect(),
         };
         let report = WitnessReport {
@@ -70,6 +73,7 @@ impl Observer {
         };
         self.cluster
             .publish(|extensions| extensions.witness = Some(report));
+
         if findings != *stored {
             if let Err(error) = store(&self.config.data_dir.join(FILE), &findings) {
                 tracing::warn!(%error, "cannot store why keys were disabled");

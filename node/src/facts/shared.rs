@@ -1,7 +1,7 @@
-//! Collects what the members know of shared keys.
+//! Collects what the members know about threshold keys.
 //!
-//! A node stores only what the whole key has signed. Anything else counts while the member that says it is in the
-//! cluster, so a hacked node leaves nothing behind.
+//! A node persists only statements that the full key has signed. Any other claim counts only while
+//! its sender is a member, so a compromised node has no influence after it is removed.
 
 use std::collections::BTreeSet;
 
@@ -20,26 +20,31 @@ impl Observer {
     }
 
     pub(super) fn shared_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
-        // Version 0.6.0 has nothing in its notes.
-        let peers = view.members.keys().filter_map(|id| view.peers.get(id));
-        let held = peers.flat_map(|peer| peer.extensions.shares.keys().copied());
-        let noted = self
+        // Version 0.6.0 reports its shares, but doesn't list threshold keys in its diagnostics.
+        let held = view
+            .members
+            .keys()
+            .filter_map(|id| view.peers.get(id))
+            .flat_map(|peer| peer.extensions.shares.keys().copied());
+        let reported = self
             .notes_of_peers(view)
             .flat_map(|note| note.shared.into_keys());
-        let all = self
-            .keyring
+
+        self.keyring
             .records()
             .0
             .into_keys()
             .chain(held)
-            .chain(noted);
-        all.filter(|key| key.curve() == Curve::Bls12_381).collect()
+            .chain(reported)
+            .filter(|key| key.curve() == Curve::Bls12_381)
+            .collect()
     }
 
     /// Stores the newest splits that the other members know.
     pub(super) fn follow_shared_keys(&self, view: &View) {
-        let shared = self.notes_of_peers(view).flat_map(|note| note.shared);
-        let splits: Vec<_> = shared
+        let splits: Vec<_> = self
+            .notes_of_peers(view)
+            .flat_map(|note| note.shared)
             .filter_map(|(key, split)| Some((key, split?)))
             .collect();
         if let Some(replica) = self.cluster.replica() {
@@ -47,48 +52,50 @@ impl Observer {
         }
     }
 
+    /// Returns the keys whose share trusts a client that the key's policy doesn't authorize.
     pub(super) fn extra_bakers(&self) -> Vec<(PublicKeyHash, PublicKey)> {
-        let extra = self.keyring.holdings().into_keys().filter_map(|key| {
-            let authorized = self
-                .cluster
-                .replica()?
-                .state()
-                .keys
-                .get(&key)?
-                .policy
-                .authorized_keys
-                .clone();
-            let (fitting, extra): (Vec<_>, _) = self
-                .keyring
-                .bakers(&key)
-                .into_iter()
-                .partition(|it| authorized.contains(it));
-            // Otherwise it cannot sign at all, which is another problem.
-            Some((
-                key,
-                extra.into_iter().next().filter(|_| !fitting.is_empty())?,
-            ))
-        });
-        extra.collect()
+        self.keyring
+            .holdings()
+            .into_keys()
+            .filter_map(|key| Some((key, self.extra_baker(key)?)))
+            .collect()
     }
 
-    /// Neither a share nor a device signs an order to stop.
-    pub(super) fn old_nodes(&self, cannot_order: bool) -> Vec<OldNode> {
-        let lost = self
+    fn extra_baker(&self, key: PublicKeyHash) -> Option<PublicKey> {
+        let replica = self.cluster.replica()?;
+        let authorized = replica
+            .state()
+            .keys
+            .get(&key)?
+            .policy
+            .authorized_keys
+            .clone();
+        let trusted = self.keyring.bakers(&key);
+
+        // A share that trusts no authorized key can't sign at all, which is reported separately.
+        if !trusted.iter().any(|client| authorized.contains(client)) {
+            return None;
+        }
+        trusted
+            .into_iter()
+            .find(|client| !authorized.contains(client))
+    }
+
+    /// Returns the old nodes that could return, marking those that will never get a fencing order.
+    pub(super) fn old_nodes(&self, cannot_fence: bool) -> Vec<OldNode> {
+        let lost_clusters = self
             .cluster
             .replica()
             .map(|replica| replica.state().lost_clusters.clone())
             .unwrap_or_default();
-        let is_signed = |id: &str| {
-            lost.iter()
-                .any(|(cluster, it)| hex::encode(cluster) == id && !it.orders.is_empty())
-        };
-        let nodes = self.cluster.old_nodes().into_iter();
+
+        let mut nodes = self.cluster.old_nodes();
+        for node in &mut nodes {
+            let has_order = lost_clusters
+                .iter()
+                .any(|(id, lost)| hex::encode(id) == node.cluster_id && !lost.orders.is_empty());
+            node.has_no_order = cannot_fence && !has_order;
+        }
         nodes
-            .map(|node| OldNode {
-                has_no_order: cannot_order && !is_signed(&node.cluster_id),
-                ..node
-            })
-            .collect()
     }
 }

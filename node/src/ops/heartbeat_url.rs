@@ -1,5 +1,7 @@
-//! Requests a URL once a minute while all is well. The service behind it tells the baker when that stops, so
-//! it also reports a cluster that is off.
+//! Sends a monitoring ping once a minute while the cluster is healthy.
+//!
+//! The receiving service alerts the operator when the pings stop, which works even if the whole
+//! cluster is down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,63 +13,71 @@ use crate::config::HeartbeatUrl;
 use crate::facts::{Observer, milliseconds};
 use crate::http_client::{self, describe};
 
-/// The time limit for a request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends the heartbeats while this node leads. Runs until it is aborted.
+/// Sends pings whenever this node is the leader, until aborted.
 pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
-    let (times, mut phone) = (&observer.config.times, AlertState::default());
-    let mut sent: Option<Instant> = None;
-    let mut was_well = true;
+    let times = &observer.config.times;
+    let mut alerts = AlertState::default();
+    let mut sent_at: Option<Instant> = None;
+    let mut is_paused = false;
+
     loop {
         sleep(times.witness_interval).await;
-        let silence =
-            phone.pause_reason(&observer.status(), milliseconds(observer.metrics.uptime()));
+
+        // Followers track problems too, so that a new leader knows how long they have lasted.
+        let pause_reason =
+            alerts.pause_reason(&observer.status(), milliseconds(observer.metrics.uptime()));
         if !observer.cluster.view().borrow().is_leader {
             observer.faults.set_source("heartbeat_url", None);
             continue;
         }
-        match (std::mem::replace(&mut was_well, silence.is_none()), silence) {
-            (true, Some(problem)) => tracing::warn!("heartbeats stop: {problem}"),
-            (false, None) => tracing::info!("the heartbeats continue"),
-            (true, None) | (false, Some(_)) => {}
+
+        match &pause_reason {
+            Some(problem) if !is_paused => tracing::warn!("heartbeats stop: {problem}"),
+            None if is_paused => tracing::info!("the heartbeats continue"),
+            Some(_) | None => {}
         }
-        if was_well && sent.is_none_or(|at| at.elapsed() >= times.minute()) {
-            sent = Some(Instant::now());
-            observer
-                .faults
-                .set_source("heartbeat_url", request(&url).await.err());
+        is_paused = pause_reason.is_some();
+
+        if !is_paused && sent_at.is_none_or(|at| at.elapsed() >= times.minute()) {
+            sent_at = Some(Instant::now());
+            let error = request(&url).await.err();
+            observer.faults.set_source("heartbeat_url", error);
         }
     }
 }
 
-/// Sends one heartbeat.
+/// Sends one monitoring ping.
 pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
     url.check()?;
-    let failed = |error: reqwest::Error| {
+
+    let unreachable = |error: reqwest::Error| {
         format!("{url} does not answer: {}", describe(&error.without_url()))
     };
-    let http = http_client::for_url(url.secret().as_str(), PATIENCE).map_err(failed)?;
-    let mut answer = http
+    let http = http_client::for_url(url.secret().as_str(), REQUEST_TIMEOUT).map_err(unreachable)?;
+    let mut response = http
         .get(url.secret().clone())
         .send()
         .await
-        .map_err(failed)?;
-    if !answer.status().is_success() {
-        return Err(format!("{url} answers {}", answer.status()));
+        .map_err(unreachable)?;
+    if !response.status().is_success() {
+        return Err(format!("{url} answers {}", response.status()));
     }
-    // Healthchecks.io says with 200 that it has thrown a heartbeat away.
-    match answer
+
+    // Healthchecks.io responds with 200 even when it discards a ping, and explains in the body.
+    let body = response
         .chunk()
         .await
-        .map_err(failed)?
-        .as_deref()
-        .and_then(|body| body.strip_prefix(b"OK ("))
-    {
-        Some(why) if why.starts_with(b"not found") => Err(format!(
+        .map_err(unreachable)?
+        .unwrap_or_default();
+    if body.starts_with(b"OK (not found") {
+        return Err(format!(
             "{url} answers \"OK (not found)\", so it has no check with this URL"
-        )),
-        Some(_) => Err(format!("{url} answers that it has ignored the heartbeat")),
-        None => Ok(()),
+        ));
     }
+    if body.starts_with(b"OK (") {
+        return Err(format!("{url} answers that it has ignored the heartbeat"));
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The lines that name the nodes in a load balancer and in Prometheus. They must change when the nodes do.
+//! Generates the node lists for HAProxy, nginx and Prometheus, using `deploy/` as the templates.
 
 use std::net::SocketAddr;
 
@@ -7,91 +7,96 @@ use crate::facts::{Roster, Server, milliseconds};
 
 const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../../deploy/nginx.conf");
-/// The first node in these files.
-const EXAMPLE: &str = "10.0.0.1:6732";
-/// An address of the load balancer itself that may stand for this node.
-const EXAMPLE_STANDS_FOR: &str = "127.0.0.101";
+/// The first node's address in the templates.
+const EXAMPLE_NODE: &str = "10.0.0.1:6732";
+/// The loopback address that represents the first node in the nginx template.
+const EXAMPLE_ALIAS: &str = "127.0.0.101";
 
-/// Returns the new lines, with the ports of this node.
+/// Returns instructions for updating the node lists, assuming that all nodes use this node's ports.
 pub fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
     new_lines(hosts, config.signer.listen, config.ops_listen)
 }
 
-/// Returns a new configuration of HAProxy, with this first line.
+/// Returns a complete HAProxy configuration that starts with `title` as a comment.
 pub fn haproxy(title: &str, roster: &Roster) -> String {
-    let limit = |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
-    let file = HAPROXY.replace(
-        &limit(milliseconds(Times::default().deadline)),
-        &limit(roster.deadline_ms),
-    );
-    with_servers(
-        &format!("# {title}\n{}", file.split_once('\n').unwrap_or_default().1),
-        &roster.nodes,
-    )
+    let timeout =
+        |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
+    let default_timeout = timeout(milliseconds(Times::default().deadline));
+    let template = HAPROXY.replace(&default_timeout, &timeout(roster.deadline_ms));
+
+    let (_, body) = template.split_once('\n').unwrap_or_default();
+    with_servers(&format!("# {title}\n{body}"), &roster.nodes)
 }
 
-/// Returns a configuration of HAProxy with these nodes instead of the earlier ones. All other lines stay.
+/// Replaces the servers of `backend quorate` in an HAProxy configuration, keeping all other lines.
 pub fn with_servers(file: &str, servers: &[Server]) -> String {
-    let (mut lines, mut is_ours, mut end) = (Vec::new(), false, None);
+    let mut lines = Vec::new();
+    let mut in_backend = false;
+    let mut backend_end = None;
     for line in file.lines() {
         if line.starts_with(char::is_alphabetic) {
-            is_ours = line.trim() == "backend quorate";
+            in_backend = line.trim() == "backend quorate";
         }
-        if !(is_ours && line.trim().starts_with("server ")) {
+        if !(in_backend && line.trim().starts_with("server ")) {
             lines.push(format!("{line}\n"));
         }
-        if is_ours {
-            end = Some(lines.len());
+        if in_backend {
+            backend_end = Some(lines.len());
         }
     }
-    let new = servers.iter().map(|it| {
+
+    let server_lines = servers.iter().map(|server| {
         format!(
             "    server {} {} check port {}\n",
-            it.name, it.signer, it.ops_port
+            server.name, server.signer, server.ops_port
         )
     });
-    lines.insert(end.unwrap_or(lines.len()), new.collect());
+    lines.insert(backend_end.unwrap_or(lines.len()), server_lines.collect());
     lines.concat()
 }
 
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
-    let (signer, ops) = (signer.port(), ops.port());
-    let from = |file: &str, start: &str| -> Vec<String> {
-        let first = file
+    let mut lines = vec![
+        "now write the new nodes into your load balancer and Prometheus, instead of the old \
+         ones"
+            .to_owned(),
+    ];
+
+    for (heading, template, prefix) in [
+        ("HAProxy, in `backend quorate`:", HAPROXY, "server"),
+        ("or nginx, in `map`:", NGINX, EXAMPLE_ALIAS),
+        ("and in `upstream quorate`:", NGINX, "server"),
+        ("and in the second `server`:", NGINX, "listen"),
+    ] {
+        lines.push(heading.to_owned());
+
+        // Repeat each of the template's lines for its first node, once per actual node.
+        let examples = template
             .lines()
-            .filter(|line| line.trim().starts_with(start))
-            .filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
-        let of_nodes = first.flat_map(|line| {
-            (101..).zip(hosts).map(move |(stands_for, (name, host))| {
-                line.replace(" n1 ", &format!(" {name} "))
-                    .replace(EXAMPLE_STANDS_FOR, &format!("127.0.0.{stands_for}"))
-                    .replace(EXAMPLE, &format!("{host}:{signer}"))
-                    .replace("port 7201", &format!("port {ops}"))
-            })
-        });
-        of_nodes.collect()
-    };
-    let targets = hosts.iter().map(|(_, host)| format!("\"{host}:{ops}\""));
-    let targets: Vec<String> = targets.collect();
-    let prometheus = format!(
+            .filter(|line| line.trim().starts_with(prefix))
+            .filter(|line| line.contains(EXAMPLE_NODE) || line.contains(EXAMPLE_ALIAS));
+        for example in examples {
+            for (alias, (name, host)) in (101..).zip(hosts) {
+                let line = example
+                    .replace(" n1 ", &format!(" {name} "))
+                    .replace(EXAMPLE_ALIAS, &format!("127.0.0.{alias}"))
+                    .replace(EXAMPLE_NODE, &format!("{host}:{}", signer.port()))
+                    .replace("port 7201", &format!("port {}", ops.port()));
+                lines.push(line);
+            }
+        }
+    }
+
+    let targets: Vec<_> = hosts
+        .iter()
+        .map(|(_, host)| format!("\"{host}:{}\"", ops.port()))
+        .collect();
+    lines.push("Prometheus, in `scrape_configs`:".to_owned());
+    lines.push(format!(
         "      static_configs: [{{ targets: [{}] }}]",
         targets.join(", ")
-    );
-    let title = |text: &str| vec![text.to_owned()];
-    [
-        title("now write the new nodes into your load balancer and Prometheus, instead of the old ones"),
-        title("HAProxy, in `backend quorate`:"),
-        from(HAPROXY, "server"),
-        title("or nginx, in `map`:"),
-        from(NGINX, EXAMPLE_STANDS_FOR),
-        title("and in `upstream quorate`:"),
-        from(NGINX, "server"),
-        title("and in the second `server`:"),
-        from(NGINX, "listen"),
-        title("Prometheus, in `scrape_configs`:"),
-        vec![prometheus],
-    ]
-    .concat()
+    ));
+    lines
 }
 
 #[cfg(test)]
@@ -102,7 +107,8 @@ mod tests {
     fn only_the_servers_of_quorate_are_replaced() {
         let file = |line| {
             format!(
-                "backend quorate\n    retries 9\n{line}backend mine\n    server a b:1 check port 2\n"
+                "backend quorate\n    retries 9\n\
+                 {line}backend mine\n    server a b:1 check port 2\n"
             )
         };
         let server = Server {
@@ -117,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_are_like_those_of_the_examples() {
+    fn generated_lines_match_the_templates() {
         let port = |port| SocketAddr::from(([0, 0, 0, 0], port));
         let hosts = [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")]
             .map(|(name, host)| (name.to_owned(), host));

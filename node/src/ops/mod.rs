@@ -1,4 +1,4 @@
-//! The port for health, metrics and status. It is read-only.
+//! The read-only ops port, which serves the status page, health checks and metrics.
 
 pub mod health;
 pub mod heartbeat_url;
@@ -28,14 +28,13 @@ use crate::http::{Handler, serve};
 use crate::metrics::Metrics;
 use crate::request::reply;
 
-/// The maximum number of connections.
 pub(crate) const CONNECTIONS_MAX: usize = 32;
 
-/// The routes of the port.
+/// The request handler for the ops port.
 pub(crate) struct Ops {
     monitor: Monitor,
     metrics: Arc<Metrics>,
-    /// The tests of the probes have none.
+    /// `None` only in tests of the health probes, which run without a cluster.
     observer: Option<Arc<Observer>>,
 }
 
@@ -52,7 +51,50 @@ impl Ops {
         })
     }
 
-    fn metrics(&self) -> Response<Full<Bytes>> {
+    /// Returns `None` for an unknown path.
+    fn route(&self, request: &Request<Incoming>) -> Option<Response<Full<Bytes>>> {
+        let health = self.monitor.health();
+        let observer = self.observer.as_deref();
+        let caller = request
+            .extensions()
+            .get::<SocketAddr>()
+            .map(|address| address.ip().to_canonical());
+
+        let response = match request.uri().path() {
+            "/" => html(status::page(&observer?.status())),
+            "/haproxy.cfg" => haproxy(observer?),
+            "/nodes" => reply::json(StatusCode::OK, &json!(observer?.roster())),
+            "/membership" => membership(observer?, request.uri().query()),
+            "/baker-host" => reply::json(StatusCode::OK, &json!(observer?.host_report(caller))),
+            "/baking" => baking(observer?),
+            "/livez" => health_response(self.monitor.is_alive(), &health, &[]),
+            "/readyz" => {
+                if let Some((observer, client)) = observer.zip(caller) {
+                    observer.notes.lock().record_health_check(client);
+                }
+                health_response(health.is_ready(), &health, &health.failed)
+            }
+            "/leader" => health_response(health.leads, &health, &[]),
+            "/metrics" => self.metrics(request),
+            "/status" => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
+            path => {
+                let name = path.strip_prefix("/readyz/")?;
+                let check = Check::ALL.into_iter().find(|check| check.name() == name)?;
+                health_response(!health.failed.contains(&check), &health, &[])
+            }
+        };
+        Some(response)
+    }
+
+    fn metrics(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+        // A manual request doesn't show that alerting is set up, so only Prometheus counts.
+        let is_prometheus = request
+            .headers()
+            .contains_key("x-prometheus-scrape-timeout-seconds");
+        if is_prometheus && let Some(observer) = &self.observer {
+            observer.notes.lock().scraped_at = Some(Instant::now());
+        }
+
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
         // Some collectors read files, and a second scrape waits for the first.
         match run_blocking(|| self.metrics.text()) {
@@ -64,59 +106,13 @@ impl Ops {
 
 impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let health = self.monitor.health();
-        let caller = request
-            .extensions()
-            .get::<SocketAddr>()
-            .map(|address| address.ip().to_canonical());
-        let response = match (request.uri().path(), &self.observer) {
-            ("/", Some(observer)) => html(status::page(&observer.status())),
-            ("/haproxy.cfg", Some(observer)) => haproxy(observer),
-            ("/nodes", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.roster())),
-            ("/membership", Some(observer)) => membership(observer, request.uri().query()),
-            ("/baker-host", Some(observer)) => {
-                reply::json(StatusCode::OK, &json!(observer.host_report(caller)))
-            }
-            ("/baking", Some(observer)) => match observer.status().not_baking {
-                None => reply::json(StatusCode::OK, &json!({ "status": "ok" })),
-                Some(reason) => {
-                    let body = json!({ "status": "unavailable", "reason": reason });
-                    reply::json(StatusCode::SERVICE_UNAVAILABLE, &body)
-                }
-            },
-            ("/livez", _) => health_response(self.monitor.is_alive(), &health, &[]),
-            ("/readyz", observer) => {
-                if let Some((observer, client)) = observer.as_ref().zip(caller) {
-                    observer.notes.lock().checked_by(client);
-                }
-                health_response(health.is_ready(), &health, &health.failed)
-            }
-            ("/leader", _) => health_response(health.leads, &health, &[]),
-            ("/metrics", observer) => {
-                if let Some(observer) = observer
-                    && request
-                        .headers()
-                        .contains_key("x-prometheus-scrape-timeout-seconds")
-                {
-                    observer.notes.lock().scraped_at = Some(Instant::now());
-                }
-                self.metrics()
-            }
-            ("/status", _) => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
-            (path, _) => {
-                let name = path.strip_prefix("/readyz/");
-                let check = Check::ALL
-                    .into_iter()
-                    .find(|check| Some(check.name()) == name);
-                match check {
-                    Some(check) => health_response(!health.failed.contains(&check), &health, &[]),
-                    None => return reply::empty(StatusCode::NOT_FOUND),
-                }
-            }
+        let Some(response) = self.route(&request) else {
+            return reply::empty(StatusCode::NOT_FOUND);
         };
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return response;
         }
+
         let mut response = reply::empty(StatusCode::METHOD_NOT_ALLOWED);
         let allowed = HeaderValue::from_static("GET, HEAD");
         response.headers_mut().insert(header::ALLOW, allowed);
@@ -142,23 +138,28 @@ fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>>
     }
 }
 
-fn haproxy(observer: &Observer) -> Response<Full<Bytes>> {
-    let (roster, title) = (
-        observer.roster(),
-        "HAProxy in front of your Quorate nodes. Fetch this file again when they change.",
-    );
-    // That for HTTPS would need certificates.
-    match roster.nodes.is_empty() || roster.https {
-        true => reply::empty(StatusCode::NOT_FOUND),
-        false => reply::text(
-            StatusCode::OK,
-            "text/plain; charset=utf-8",
-            load_balancers::haproxy(title, &roster),
-        ),
-    }
+fn baking(observer: &Observer) -> Response<Full<Bytes>> {
+    let Some(reason) = observer.status().not_baking else {
+        return reply::json(StatusCode::OK, &json!({ "status": "ok" }));
+    };
+
+    let body = json!({ "status": "unavailable", "reason": reason });
+    reply::json(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
-/// Returns a page that may load nothing from elsewhere.
+fn haproxy(observer: &Observer) -> Response<Full<Bytes>> {
+    // A configuration for HTTPS would need the operator's certificates.
+    let roster = observer.roster();
+    if roster.nodes.is_empty() || roster.https {
+        return reply::empty(StatusCode::NOT_FOUND);
+    }
+
+    let title = "HAProxy in front of your Quorate nodes. Fetch this file again when they change.";
+    let config = load_balancers::haproxy(title, &roster);
+    reply::text(StatusCode::OK, "text/plain; charset=utf-8", config)
+}
+
+/// Serves HTML with a content security policy that forbids scripts and external resources.
 fn html(page: String) -> Response<Full<Bytes>> {
     let mut response = reply::text(StatusCode::OK, "text/html; charset=utf-8", page);
     let policy = HeaderValue::from_static("default-src 'none'; style-src 'unsafe-inline'");
@@ -181,6 +182,7 @@ fn health_response(passes: bool, health: &Health, failed: &[Check]) -> Response<
     } else {
         json!({ "status": text, "role": role, "failed": failed })
     };
+
     let mut response = reply::json(status, &body);
     let headers = response.headers_mut();
     headers.insert("x-signer-role", HeaderValue::from_static(role));
@@ -190,7 +192,7 @@ fn health_response(passes: bool, health: &Health, failed: &[Check]) -> Response<
     response
 }
 
-/// Returns the status for scripts.
+/// Builds the body of `GET /status`. Scripts depend on its fields.
 fn status(facts: &Facts, health: &Health) -> Value {
     let view = &facts.view;
     let peers = view.peers.iter().map(|(id, peer)| {
@@ -200,6 +202,7 @@ fn status(facts: &Facts, health: &Health) -> Value {
         });
         (id.to_string(), status)
     });
+
     json!({
         "version": env!("CARGO_PKG_VERSION"),
         "node": view.me,

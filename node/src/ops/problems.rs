@@ -1,16 +1,16 @@
-//! The list of problems, and the bakers of each key, as metrics.
+//! Exports the problem list and the progress of redundant bakers as metrics.
 
 use std::fmt;
 use std::sync::Weak;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use status::Code;
+use status::{Code, Status};
 
 use super::health::family;
 use crate::facts::Observer;
 
-/// Weak, because the observer has the metrics.
+/// Holds a weak reference to avoid a cycle, since the observer owns the metrics registry.
 #[derive(Debug)]
 pub(crate) struct ProblemMetric(pub(crate) Weak<Observer>);
 
@@ -21,35 +21,40 @@ impl Collector for ProblemMetric {
             .upgrade()
             .map(|observer| observer.status())
             .unwrap_or_default();
-        // The alert says to start a baker, and a shared key must have only one.
-        let levels = status
-            .enrolled
-            .values()
-            .filter(|key| key.enabled && !status.shared_keys.contains(&key.hash))
-            .flat_map(|key| {
-                key.bakers.iter().map(|(baker, level)| {
-                    (
-                        vec![("key", key.hash.to_string()), ("baker", baker.to_string())],
-                        level.get(),
-                    )
-                })
-            });
-        family(
-            &mut encoder,
-            "baker_level",
-            "Last level that a baker got, if its key has several authorized keys",
-            levels,
-        )?;
-        let problems = status.problems();
-        let has = |code: &Code| i64::from(problems.iter().any(|problem| problem.code == *code));
-        let samples = Code::ALL
-            .iter()
-            .map(|code| (vec![("code", code.name().to_owned())], has(code)));
-        family(
-            &mut encoder,
-            "problem",
-            "1 while `quorate cluster status` lists a problem with this code",
-            samples,
-        )
+
+        encode_baker_levels(&mut encoder, &status)?;
+        encode_problems(&mut encoder, &status)
     }
+}
+
+fn encode_baker_levels(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt::Result {
+    // The alert on this metric advises restarting the lagging baker. That would be unsafe for a
+    // threshold key, which must have only one.
+    let samples = status
+        .enrolled
+        .values()
+        .filter(|key| key.enabled && !status.shared_keys.contains(&key.hash))
+        .flat_map(|key| {
+            key.bakers.iter().map(|(baker, level)| {
+                let labels = vec![("key", key.hash.to_string()), ("baker", baker.to_string())];
+                (labels, level.get())
+            })
+        });
+
+    let help = "Last level that a baker got, if its key has several authorized keys";
+    family(encoder, "baker_level", help, samples)
+}
+
+fn encode_problems(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt::Result {
+    let problems = status.problems();
+    let samples = Code::ALL.iter().map(|code| {
+        let is_present = problems.iter().any(|problem| problem.code == *code);
+        (
+            vec![("code", code.name().to_owned())],
+            i64::from(is_present),
+        )
+    });
+
+    let help = "1 while `quorate cluster status` lists a problem with this code";
+    family(encoder, "problem", help, samples)
 }

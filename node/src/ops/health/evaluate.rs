@@ -1,52 +1,49 @@
-//! Derives the health of a node from facts.
+//! The readiness checks behind `/readyz` and `/leader`.
 
 use rules::member::DiskHealth;
+use status::Verdict;
 use tokio::time::Instant;
 
 use super::facts::Facts;
 use crate::config::Times;
-use status::Verdict;
 
-/// The health of a node.
+/// The result of one evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// The role of the node in its cluster.
     pub role: NodeRole,
-    /// The leader, if a majority follows it.
+    /// The leader, if a quorum follows it.
     pub leader: Option<u64>,
-    /// The checks that fail. The node is ready if there are none.
+    /// The failing checks. The node is ready if there are none.
     pub failed: Vec<Check>,
-    /// Whether it is ready and leads, and a majority has acknowledged it a moment ago.
+    /// Whether this node is ready, and a quorum has recently acknowledged it as the leader.
     pub leads: bool,
-    /// How many voters may fail while the others keep signing, if this node reaches a majority.
+    /// How many voters can fail while the rest keep signing, or `None` without a quorum.
     pub may_fail: Option<usize>,
 }
 
-/// The role of a node in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeRole {
-    /// It is in no cluster yet.
+    /// The node isn't in a cluster yet.
     Unformed,
-    /// It knows no leader that a majority follows.
+    /// The node knows of no leader that a quorum follows.
     Leaderless,
-    /// It forwards requests to the leader.
     Follower,
-    /// It decides and signs.
     Leader,
 }
 
 /// A condition for readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
-    /// The node is a voter of a cluster.
+    /// The node is a voting member of a cluster.
     Voter,
-    /// It is not shutting down.
+    /// The node isn't shutting down.
     Serving,
-    /// The disk is not full, and the node stores and applies entries in time.
+    /// The disk isn't full, and the node stores and applies entries on time.
     Store,
-    /// There is a leader, or there was one until a moment ago. One election does not fail this.
+    /// A leader was reachable within the grace period, which is long enough for an election.
     Leader,
-    /// A leader can sign with some enabled key. If there is none, no other cluster is waiting for the requests.
+    /// If this node leads, it can sign with an enabled key. If no key is enabled, the node isn't
+    /// diverting requests from another cluster that could sign them.
     Keys,
 }
 
@@ -59,7 +56,6 @@ impl Health {
 }
 
 impl Check {
-    /// All checks.
     pub const ALL: [Self; 5] = [
         Self::Voter,
         Self::Serving,
@@ -92,63 +88,65 @@ impl NodeRole {
     }
 }
 
-/// Evaluates facts, and remembers when there last was a leader.
+/// Runs the checks, remembering when a leader was last reachable.
 #[derive(Debug)]
 pub struct HealthEvaluator {
     times: Times,
-    last_led: Option<Instant>,
+    leader_seen_at: Option<Instant>,
 }
 
 impl HealthEvaluator {
-    /// Creates an evaluator for these times.
     pub fn new(times: &Times) -> Self {
         Self {
             times: times.clone(),
-            last_led: None,
+            leader_seen_at: None,
         }
     }
 
-    /// Returns the health for the facts of this moment.
     pub fn evaluate(&mut self, facts: &Facts, now: Instant) -> Health {
-        let leader = facts.view.followed_leader(&self.times);
-        let role = role(facts.view.me, leader);
-        // A follower must also be able to forward.
-        if leader.is_some_and(|leader| !facts.view.unreachable.contains(&leader)) {
-            self.last_led = Some(now);
+        let view = &facts.view;
+        let leader = view.followed_leader(&self.times);
+        let role = role(view.me, leader);
+
+        // Hearing from the leader isn't enough, because a follower must be able to forward to it.
+        if leader.is_some_and(|leader| !view.unreachable.contains(&leader)) {
+            self.leader_seen_at = Some(now);
         }
-        let can_sign = !facts.capabilities.keys_as_leader().is_empty()
-            || facts.capabilities.can_sign.is_empty();
-        let is_in_the_way = facts.keys_enabled() == 0
-            && facts
-                .rivals
-                .iter()
-                .any(|it| it.verdict == Verdict::Elsewhere);
+
         let passes = |check: &Check| match check {
-            Check::Voter => facts
-                .view
-                .me
-                .is_some_and(|me| facts.view.voters.contains(&me)),
+            Check::Voter => view.me.is_some_and(|me| view.voters.contains(&me)),
             Check::Serving => !facts.capabilities.draining && !facts.has_retired,
-            Check::Store => facts.capabilities.disk != DiskHealth::Full && !facts.view.is_stuck(),
+            Check::Store => facts.capabilities.disk != DiskHealth::Full && !view.is_stuck(),
             Check::Leader => self
-                .last_led
+                .leader_seen_at
                 .is_some_and(|at| now.saturating_duration_since(at) < self.times.no_leader_grace),
-            Check::Keys => (role != NodeRole::Leader || can_sign) && !is_in_the_way,
+            Check::Keys => passes_key_check(facts, role),
         };
         let failed: Vec<Check> = Check::ALL
             .into_iter()
             .filter(|check| !passes(check))
             .collect();
-        // The time of grace counts for readiness only.
+
+        // The grace period only extends readiness. A deposed leader fails `/leader` immediately.
         let leads = role == NodeRole::Leader && failed.is_empty();
         Health {
             role,
             leader,
             failed,
             leads,
-            may_fail: facts.view.may_fail(&facts.capabilities, &self.times),
+            may_fail: view.may_fail(&facts.capabilities, &self.times),
         }
     }
+}
+
+fn passes_key_check(facts: &Facts, role: NodeRole) -> bool {
+    if facts.keys_enabled() == 0 {
+        return facts
+            .rivals
+            .iter()
+            .all(|rival| rival.verdict != Verdict::Elsewhere);
+    }
+    role != NodeRole::Leader || !facts.capabilities.keys_as_leader().is_empty()
 }
 
 fn role(me: Option<u64>, leader: Option<u64>) -> NodeRole {

@@ -1,20 +1,18 @@
-//! What health, metrics and `/status` are derived from.
+//! The input of the health checks, the cluster metrics and `/status`.
 
 use std::sync::Arc;
 
-use crate::cluster::{Capabilities, Cluster, View};
 use status::Rival;
 
-/// What a node knows of itself and of its cluster now.
+use crate::cluster::{Capabilities, Cluster, View};
+
+/// A snapshot of the node's state that is cheap enough to take several times a second.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// The cluster, as the node sees it.
     pub view: View,
-    /// What the node can do.
     pub capabilities: Capabilities,
-    /// The nodes of other clusters that say they have a key.
     pub rivals: Vec<Rival>,
-    /// Whether the node can never sign again.
+    /// Whether the node has permanently stopped signing.
     pub has_retired: bool,
 }
 
@@ -22,7 +20,7 @@ pub struct Facts {
 pub type Source = Arc<dyn Fn() -> Facts + Send + Sync>;
 
 impl Facts {
-    /// Returns the source of the facts of this node.
+    /// Returns a source that reads from a running node.
     #[must_use]
     pub fn source(cluster: &Cluster) -> Source {
         let cluster = cluster.clone();
@@ -37,14 +35,16 @@ impl Facts {
         })
     }
 
-    /// Returns the number of enrolled keys that are enabled.
     pub(super) fn keys_enabled(&self) -> usize {
         self.capabilities.can_sign.len()
     }
 
     /// Returns the number of enabled keys that the node can sign with.
     pub(super) fn keys_usable(&self) -> usize {
-        let can_sign = self.capabilities.can_sign.values();
-        can_sign.filter(|can_sign| **can_sign).count()
+        self.capabilities
+            .can_sign
+            .values()
+            .filter(|can_sign| **can_sign)
+            .count()
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics that are read at each scrape: Raft, health, and the high watermark of each key.
+//! Gauges for Raft, health and the high watermarks, computed on each scrape.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use raft_store::replica::{Replica, system_clock};
 use rules::member::DiskHealth;
+use status::OldNode;
 use tezos::{LevelRound, PublicKeyHash};
 
 use super::{Check, Facts, Health, Monitor};
 use crate::cluster::View;
 use crate::peers::peer_table::PeerState;
-use status::OldNode;
 
 /// Metrics of one node and of its replicated state.
 #[derive(Debug)]
@@ -24,7 +24,6 @@ pub struct ClusterMetrics {
 }
 
 impl ClusterMetrics {
-    /// Creates the metrics. They are read from here at each scrape.
     pub const fn new(replica: Replica, monitor: Monitor) -> Self {
         Self { replica, monitor }
     }
@@ -41,19 +40,20 @@ impl ClusterMetrics {
     fn encode_watermarks(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let state = self.replica.state();
         let samples = |number: fn(&LevelRound) -> u32| {
-            let watermarks = state.keys.iter().flat_map(|(hash, key)| {
-                let watermarks = key.watermarks.iter();
-                watermarks.map(move |(chain_and_kind, watermark)| (hash, chain_and_kind, watermark))
-            });
-            watermarks.map(move |(hash, (chain, kind), watermark)| {
-                let labels = vec![
-                    ("key", short(hash)),
-                    ("chain", chain.to_string()),
-                    ("kind", kind.name().to_owned()),
-                ];
-                (labels, number(&watermark.level_round))
-            })
+            state
+                .keys
+                .iter()
+                .flat_map(|(hash, key)| key.watermarks.iter().map(move |entry| (hash, entry)))
+                .map(move |(hash, ((chain, kind), watermark))| {
+                    let labels = vec![
+                        ("key", key_label(hash)),
+                        ("chain", chain.to_string()),
+                        ("kind", kind.name().to_owned()),
+                    ];
+                    (labels, number(&watermark.level_round))
+                })
         };
+
         let help = "High watermark of a key, chain and kind: its level";
         family(
             encoder,
@@ -61,6 +61,7 @@ impl ClusterMetrics {
             help,
             samples(|at| at.level.get()),
         )?;
+
         let help = "High watermark of a key, chain and kind: its round";
         family(
             encoder,
@@ -77,19 +78,23 @@ impl Collector for ClusterMetrics {
         encode_raft(&mut encoder, &facts.view, &self.monitor.health())?;
         encode_clocks(&mut encoder, &facts.view)?;
         encode_health(&mut encoder, &facts, &self.monitor.health())?;
+
         let help = "Nodes of a lost cluster that may still sign with the keys of this one";
         let old_nodes = count(OldNode::all(&self.replica.state()).len());
         gauge(&mut encoder, "old_nodes", help, old_nodes)?;
+
         let help = "Enabled keys for which another cluster with a majority says that it signs too";
         let rivals = facts.rivals.iter().filter(|rival| rival.is_dangerous());
         gauge(&mut encoder, "rivals", help, count(rivals.count()))?;
+
         self.encode_backup(&mut encoder)?;
         self.encode_watermarks(&mut encoder)
     }
 }
 
 fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health) -> fmt::Result {
-    let [voters, silent] = [&view.voters, &view.silent].map(|nodes| count(nodes.len()));
+    let voters = count(view.voters.len());
+    let silent = count(view.silent.len());
     for (name, help, value) in [
         (
             "raft_is_leader",
@@ -121,9 +126,11 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
     ] {
         gauge(encoder, name, help, value)?;
     }
+
     let help = "How long the last fsync of the log took";
     let fsync = view.last_fsync.as_secs_f64();
     gauge(encoder, "raft_last_fsync_seconds", help, fsync)?;
+
     if let Some(age) = view.quorum_ack_at.map(|at| at.elapsed()) {
         let help = "Leader only: time since a majority last acknowledged it";
         gauge(
@@ -133,29 +140,32 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
             age.as_secs_f64(),
         )?;
     }
+
     let help = "Time since the last hello from this peer, -1 if there was none";
     let age = |peer: &PeerState| peer.age().map_or(-1.0, |age| age.as_secs_f64());
     family(
         encoder,
         "raft_peer_hello_age_seconds",
         help,
-        of_peers(view, age),
+        per_peer(view, age),
     )?;
+
     let help = "Time from the last hello to this peer until its reply, -1 if there was none";
     let round_trip = |peer: &PeerState| peer.last_trip().map_or(-1.0, |time| time.as_secs_f64());
     family(
         encoder,
         "raft_peer_round_trip_seconds",
         help,
-        of_peers(view, round_trip),
+        per_peer(view, round_trip),
     )?;
+
     let help = "1 if this node does not trust the peer";
     let untrusted = |peer: &PeerState| u64::from(peer.untrusted_because.is_some());
     family(
         encoder,
         "raft_peer_untrusted",
         help,
-        of_peers(view, untrusted),
+        per_peer(view, untrusted),
     )
 }
 
@@ -170,13 +180,11 @@ fn encode_clocks(encoder: &mut DescriptorEncoder<'_>, view: &View) -> fmt::Resul
 }
 
 /// Estimates how far the clock of a peer is ahead of `now`, in seconds. It assumes that the last
-/// hello took half a round trip.
+/// status message took half a round trip.
 fn clock_offset(peer: &PeerState, now: Duration) -> Option<f64> {
     let sent_at = peer.hello.as_ref()?.clock;
-    let on_the_way = peer.last_trip().unwrap_or_default().div_f64(2.0);
-    let theirs = sent_at
-        .saturating_add(on_the_way)
-        .saturating_add(peer.age()?);
+    let transit = peer.last_trip().unwrap_or_default().div_f64(2.0);
+    let theirs = sent_at.saturating_add(transit).saturating_add(peer.age()?);
     Some(theirs.as_secs_f64() - now.as_secs_f64())
 }
 
@@ -222,10 +230,12 @@ fn encode_health(
     ] {
         gauge(encoder, name, help, value)?;
     }
-    let help =
-        "Nodes that may fail while the others keep signing, -1 if this node reaches no majority";
+
+    let help = "Nodes that may fail while the others keep signing, -1 if this node reaches no \
+         majority";
     let may_fail = health.may_fail.and_then(|nodes| i64::try_from(nodes).ok());
     gauge(encoder, "nodes_may_fail", help, may_fail.unwrap_or(-1))?;
+
     let checks = Check::ALL.into_iter().map(|check| {
         let passes = u64::from(!health.failed.contains(&check));
         (vec![("name", check.name().to_owned())], passes)
@@ -235,13 +245,13 @@ fn encode_health(
 
 type Labels = Vec<(&'static str, String)>;
 
-fn of_peers<V>(view: &View, value: impl Fn(&PeerState) -> V) -> impl Iterator<Item = (Labels, V)> {
+fn per_peer<V>(view: &View, value: impl Fn(&PeerState) -> V) -> impl Iterator<Item = (Labels, V)> {
     let peers = view.peers.iter();
     peers.map(move |(id, peer)| (vec![("peer", id.to_string())], value(peer)))
 }
 
 /// Returns the first 12 characters of a key: enough to tell keys apart in a graph.
-fn short(key: &PublicKeyHash) -> String {
+fn key_label(key: &PublicKeyHash) -> String {
     key.to_string().chars().take(12).collect()
 }
 

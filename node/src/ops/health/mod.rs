@@ -1,7 +1,7 @@
-//! Whether this node is alive, ready, and the leader, for load balancers, orchestrators and people.
+//! Liveness, readiness and leadership probes for load balancers and orchestrators.
 //!
-//! A follower that can forward is ready. So every node stays in the pool of a load balancer, which
-//! notices no election. Health is evaluated in the background, so that a probe costs nothing.
+//! A follower counts as ready if it can forward requests, so every node stays in the load
+//! balancer's pool during an election. Health is evaluated in the background to keep probes cheap.
 
 mod evaluate;
 mod facts;
@@ -26,11 +26,11 @@ pub use facts::{Facts, Source};
 pub use metrics::ClusterMetrics;
 pub(super) use metrics::family;
 
-/// The time between two evaluations. As a multiple of the default heartbeat interval, it adds no wake-ups.
+/// The evaluation interval. As a multiple of the default heartbeat interval, it adds no wake-ups.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// After this time without a tick, the runtime counts as stuck and the node should be restarted. So
-/// it must be much longer than any delay that passes without a restart.
+/// How long evaluations can stall before the liveness probe fails. That triggers a restart, so the
+/// limit must far exceed any delay that would resolve by itself.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// Evaluates health in the background, until the last clone is dropped.
@@ -42,7 +42,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Starts to evaluate the facts from `source`.
+    /// Starts evaluating the facts from `source`.
     pub fn start(source: Source, times: &Times, ticker: Ticker) -> Self {
         let mut evaluator = HealthEvaluator::new(times);
         let facts = Arc::clone(&source);
@@ -50,6 +50,7 @@ impl Monitor {
             let now = Instant::now();
             (evaluator.evaluate(&facts(), now), now)
         };
+
         let (sender, latest) = watch::channel(evaluate());
         runtime::spawn(async move {
             let mut ticks = ticker.interval(INTERVAL);
@@ -60,15 +61,15 @@ impl Monitor {
                 }
             }
         });
+
         Self { source, latest }
     }
 
-    /// Returns the current facts.
     pub fn facts(&self) -> Facts {
         (self.source)()
     }
 
-    /// Returns the latest health.
+    /// Returns the result of the most recent evaluation.
     pub fn health(&self) -> Health {
         self.latest.borrow().0.clone()
     }

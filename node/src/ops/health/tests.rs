@@ -1,4 +1,4 @@
-//! Tests how the health of a node is evaluated, and what load balancers get.
+//! Tests the readiness checks and the HTTP responses of the ops port.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -109,12 +109,12 @@ fn each_condition_of_readiness_has_a_check() {
         (follower(), |facts| facts.view.peers.clear(), Check::Leader),
         (
             follower(),
-            |facts| of_leader(facts).hello_at = ago(2_000),
+            |facts| leader_peer(facts).hello_at = ago(2_000),
             Check::Leader,
         ),
         (
             follower(),
-            |facts| of_leader(facts).untrusted_because = Some("a clone".to_owned()),
+            |facts| leader_peer(facts).untrusted_because = Some("a clone".to_owned()),
             Check::Leader,
         ),
         (
@@ -123,38 +123,40 @@ fn each_condition_of_readiness_has_a_check() {
             Check::Keys,
         ),
     ];
-    for (mut facts, change, missed) in rows {
+
+    for (mut facts, change, expected) in rows {
         change(&mut facts);
         let health = health(&facts);
-        assert_eq!(health.failed, [missed], "{facts:?}");
-        assert_eq!(health.leader.is_none(), missed == Check::Leader);
+        assert_eq!(health.failed, [expected], "{facts:?}");
+        assert_eq!(health.leader.is_none(), expected == Check::Leader);
         assert!(!health.leads, "{facts:?}");
     }
+
     let mut nothing_enrolled = leader();
     nothing_enrolled.capabilities.can_sign.clear();
     assert!(health(&nothing_enrolled).is_ready());
     assert_eq!(health(&Facts::default()).role, NodeRole::Unformed);
 }
 
-fn of_leader(facts: &mut Facts) -> &mut PeerState {
+fn leader_peer(facts: &mut Facts) -> &mut PeerState {
     facts.view.peers.get_mut(&2).unwrap()
 }
 
 #[test]
-fn readiness_survives_an_election_but_no_lost_majority() {
+fn readiness_survives_an_election_but_not_quorum_loss() {
     let mut evaluator = HealthEvaluator::new(&Times::default());
     let start = Instant::now();
-    let mut none = follower();
-    none.view.leader = None;
+    let mut leaderless = follower();
+    leaderless.view.leader = None;
     assert!(evaluator.evaluate(&follower(), start).is_ready());
     assert!(
         evaluator
-            .evaluate(&none, start + Duration::from_millis(2_900))
+            .evaluate(&leaderless, start + Duration::from_millis(2_900))
             .is_ready()
     );
     assert!(
         !evaluator
-            .evaluate(&none, start + Duration::from_millis(3_100))
+            .evaluate(&leaderless, start + Duration::from_millis(3_100))
             .is_ready()
     );
     assert!(
@@ -162,6 +164,7 @@ fn readiness_survives_an_election_but_no_lost_majority() {
             .evaluate(&leader(), start + Duration::from_millis(3_200))
             .is_ready()
     );
+
     // The grace period applies to elections only.
     let mut draining = leader();
     draining.capabilities.draining = true;
@@ -188,10 +191,12 @@ async fn probe(facts: Facts) -> Probe {
     let shared = Arc::clone(&facts);
     let source: Source = Arc::new(move || shared.lock().unwrap().clone());
     let monitor = Monitor::start(source, &Times::default(), Ticker::start());
+
     let metrics = Arc::new(Metrics::default());
     let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), None);
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(serve_ops(listener, ops, stopped));
+
     Probe {
         port,
         metrics,
@@ -206,13 +211,13 @@ impl Probe {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
         let request = format!("{method} {path} HTTP/1.0\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     /// Returns the value of each series of the counters and histograms.
-    async fn counted(&self) -> BTreeMap<String, String> {
+    async fn counters(&self) -> BTreeMap<String, String> {
         let text = self.send("GET", "/metrics").await;
         let lines = text.lines().filter_map(|line| line.rsplit_once(' '));
         lines
@@ -241,12 +246,12 @@ async fn probes_return_200_or_503() {
         "/readyz/leader",
         "/readyz/keys",
     ] {
-        let answer = probe.send("GET", path).await;
-        assert!(answer.starts_with("HTTP/1.0 200 OK\r\n"), "{answer}");
-        assert!(answer.contains("x-signer-role: leader\r\n"), "{answer}");
+        let response = probe.send("GET", path).await;
+        assert!(response.starts_with("HTTP/1.0 200 OK\r\n"), "{response}");
+        assert!(response.contains("x-signer-role: leader\r\n"), "{response}");
         assert!(
-            answer.ends_with("\r\n\r\n{\"role\":\"leader\",\"status\":\"ok\"}\n"),
-            "{answer}"
+            response.ends_with("\r\n\r\n{\"role\":\"leader\",\"status\":\"ok\"}\n"),
+            "{response}"
         );
         let head = probe.send("HEAD", path).await;
         assert!(
@@ -254,6 +259,7 @@ async fn probes_return_200_or_503() {
             "{head}"
         );
     }
+
     probe.facts.lock().unwrap().capabilities.draining = true;
     probe
         .monitor
@@ -262,9 +268,9 @@ async fn probes_return_200_or_503() {
         .await
         .unwrap();
     for path in ["/readyz", "/leader", "/readyz/serving"] {
-        let answer = probe.send("GET", path).await;
-        assert!(answer.starts_with("HTTP/1.0 503 "), "{answer}");
-        assert!(answer.contains("retry-after: 1\r\n"), "{answer}");
+        let response = probe.send("GET", path).await;
+        assert!(response.starts_with("HTTP/1.0 503 "), "{response}");
+        assert!(response.contains("retry-after: 1\r\n"), "{response}");
     }
     assert!(
         probe
@@ -275,7 +281,7 @@ async fn probes_return_200_or_503() {
     assert_eq!(
         probe.status("GET", "/livez").await,
         "200",
-        "it never looks at anything else"
+        "liveness must not depend on readiness"
     );
     assert_eq!(probe.status("GET", "/readyz/leader").await, "200");
     drop(probe.stop);
@@ -293,12 +299,12 @@ async fn the_health_port_is_read_only() {
             "/status",
             "/readyz/keys",
         ] {
-            let answer = probe.send(method, path).await;
+            let response = probe.send(method, path).await;
             assert!(
-                answer.starts_with("HTTP/1.0 405 "),
-                "{method} {path}: {answer}"
+                response.starts_with("HTTP/1.0 405 "),
+                "{method} {path}: {response}"
             );
-            assert!(answer.contains("allow: GET, HEAD\r\n"), "{answer}");
+            assert!(response.contains("allow: GET, HEAD\r\n"), "{response}");
         }
     }
     for path in [
@@ -310,11 +316,13 @@ async fn the_health_port_is_read_only() {
     ] {
         assert_eq!(probe.status("GET", path).await, "404", "{path}");
     }
+
     let status = probe.send("GET", "/status").await;
     assert!(
         status.contains("\"role\":\"follower\"") && status.contains("\"ready\":true"),
         "{status}"
     );
+
     let metrics = probe.send("GET", "/metrics").await;
     assert!(
         metrics.contains("\r\ncontent-type: application/openmetrics-text"),
@@ -327,7 +335,7 @@ async fn the_health_port_is_read_only() {
 #[tokio::test]
 async fn every_series_exists_before_its_first_count() {
     let probe = probe(leader()).await;
-    let before = probe.counted().await;
+    let before = probe.counters().await;
     let conflict = r#"quorate_refusals_total{reason="conflict"}"#;
     assert_eq!(before.get(conflict).map(String::as_str), Some("0"));
     let not_zero = before
@@ -358,6 +366,7 @@ async fn every_series_exists_before_its_first_count() {
             .chain(["operation", "possession", "unread"]);
         replies.extend(kinds.map(|kind| (kind, reply.clone())));
     }
+
     for (kind, reply) in replies {
         for via in [Via::Here, Via::Peer, Via::Leader] {
             probe.metrics.count_reply(kind, &reply, via, Duration::ZERO);
@@ -366,10 +375,11 @@ async fn every_series_exists_before_its_first_count() {
     for stage in [Stage::Commit, Stage::Sign, Stage::Release] {
         probe.metrics.time(stage, async {}).await;
     }
-    let after = probe.counted().await;
+
+    let after = probe.counters().await;
     assert!(after.keys().eq(before.keys()), "{before:#?}\n{after:#?}");
-    let never = after
+    let uncounted = after
         .iter()
         .find(|(series, value)| series.contains("_refusals_") && *value == "0");
-    assert_eq!(never, None);
+    assert_eq!(uncounted, None);
 }
