@@ -81,7 +81,7 @@ impl Before {
 /// The leader goes each time, because the others then also elect the next one.
 #[tokio::test]
 async fn a_dead_peer_costs_one_line_and_its_return_another() {
-    let (gone, back) = ("the peer does not answer", "the peer answers now");
+    let (gone, back) = ("the peer is unreachable", "the peer is reachable again");
     let settings = "log.level = \"info\"";
     let mut world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
 

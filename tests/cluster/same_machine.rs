@@ -76,7 +76,7 @@ async fn a_machine_gets_a_new_node_and_keeps_the_old_data() {
         .await;
     let (code, text) = run(&node.process, &["init", "--again"]);
     assert!(
-        code == Some(74) && text.contains("stop that first"),
+        code == Some(74) && text.contains("stop that process first"),
         "{text}"
     );
     node.process.kill().unwrap();

@@ -132,6 +132,6 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
         disk::remove(&database).unwrap();
         copy(&backup, &database);
         let log = refusal(&mut world, 1, reader).await;
-        assert!(log.contains("and the guard has"), "{log}");
+        assert!(log.contains("the guard has"), "{log}");
     }
 }

@@ -31,7 +31,7 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
     write(&keys);
     let (done, said) = world.said(2, &apply).await;
     assert!(
-        !done && said.contains("1025 keys are more than the maximum, 1024"),
+        !done && said.contains("1025 keys exceed the maximum of 1024"),
         "{said}"
     );
     assert!(said.contains("nothing was changed"), "{said}");

@@ -194,7 +194,7 @@ async fn each_node_shows_both_bakers_and_no_false_alarm() {
         b.ask(Block, (1, 0), 1)
             .await
             .conflict()
-            .ends_with("went to your other baker; nothing to do")
+            .ends_with("went to your other baker; no action is needed")
     );
     for id in 1..=3 {
         shows(&world, id, "/", "2 of 2 bakers ask").await;

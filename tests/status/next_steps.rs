@@ -138,7 +138,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
         .insist(&[follower], &key, &message(1))
         .await
         .signature();
-    let client = "10.0.0.7 (reported by the balancer";
+    let client = "10.0.0.7 (reported by the load balancer";
     let text = refused_behind_balancer(&world, follower, &key, &message(2)).await;
     for part in [hash.as_str(), client] {
         assert!(text.contains(part), "{part:?} is missing: {text}");

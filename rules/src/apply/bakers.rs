@@ -6,7 +6,7 @@
 //! *consent*: its own request for the same preattestation.
 //!
 //! A baker is identified by the authorized key that signs its requests. These checks only add
-//! refusals, and none of them affects a baker that is the only one sending requests.
+//! refusals, and none of them affects a baker unless another one has received a signature.
 //!
 //! **Invariant:** once a baker has received an attestation, the key signs no preattestation for a
 //! later round of that level unless that baker requests it, or an operator removes the baker.

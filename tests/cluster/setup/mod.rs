@@ -140,7 +140,7 @@ fn only_the_question_with_the_mistake_comes_again() {
         Address of your octez-node: «http://10.0.0.10:8732/»
           Mainnet, level 8012341
         Address of your baker (tz...): «tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx»
-          public key hash has a wrong checksum: it was mistyped or cut. Copy it again.
+          public key hash has the wrong checksum, so it was probably mistyped or truncated. Copy it again.
         Address of your baker (tz...): «$OTHER»
           There is no baker with this address. Copy it again.
         Address of your baker (tz...): « \"$BAKER\" »
@@ -171,22 +171,23 @@ fn only_the_question_with_the_mistake_comes_again() {
 
     let parts: Vec<_> = line.split([' ', '-']).collect();
     let firewall = "
-        quorate: 10.0.0.9 does not answer on port 7101: Connection refused.
-        Is Quorate running there? Does its firewall let this machine in? On 10.0.0.9:
+        quorate: 10.0.0.9 is unreachable on port 7101: Connection refused.
+        Check that Quorate is running there and that its firewall allows connections from this machine.
+        To open the port, run this on 10.0.0.9:
             ufw allow proto tcp from 10.0.0.2 to any port 7101";
     site.run(2, &line.replace(parts[1], "10.0.0.9"))
         .ends(1, firewall);
     site.run(2, &line.replace(parts[3], "PFAJ7")).ends(
         64,
-        "quorate: the code has a typing error in part 2 of 4. Copy the whole line again.",
+        "quorate: the code has a typo in group 2 of 4. Copy the whole line again.",
     );
     site.run(2, &parts[..4].join(" "))
-        .ends(64, "quorate: the code has 4 parts of 5 characters, and its end is missing. Copy the whole line again.");
+        .ends(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole line again.");
     assert!(!site.path(2, "node.toml").exists());
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
     site.run(4, &line).ends(
         1,
-        "quorate: 10.0.0.4 does not answer on port 7101: ... from 10.0.0.1 to any port 7101",
+        "quorate: 10.0.0.4 is unreachable on port 7101: ... from 10.0.0.1 to any port 7101",
     );
 
     join_both(&site, &parts.join(" ").to_lowercase());
@@ -367,7 +368,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     let stays = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
     assert!(
         stays.contains(&format!(
-            "n2 votes, but cannot sign with {locked}: it cannot leave this HSM"
+            "n2 votes, but cannot sign with {locked}: the key cannot leave this HSM"
         )),
         "{stays}"
     );

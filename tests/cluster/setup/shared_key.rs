@@ -171,7 +171,7 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     );
     let slip = password.replacen('-', "-X", 1);
     let typed = format!(
-        "password of the key: «{slip}» ... typing error in part 2 of 4 password of the key: «password: {password}» ..."
+        "password of the key: «{slip}» ... typo in group 2 of 4 password of the key: «password: {password}» ..."
     );
     site.run(5, &format!("{} >made", command("## Replace a node")))
         .ends(0, &typed);

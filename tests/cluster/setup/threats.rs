@@ -16,7 +16,7 @@ async fn a_machine_with_the_line_gets_nothing_without_a_yes_r32() {
     join_both(&site, &line);
     site.run(4, &line).ends(
         1,
-        "quorate: all places are taken, by n2 at 10.0.0.2 and n3 at 10.0.0.3. ...",
+        "quorate: this invitation has already been claimed by n2 at 10.0.0.2 and n3 at 10.0.0.3. ...",
     );
 
     // Not even the operator of n1 can send a key to a node that is no member.

@@ -359,10 +359,10 @@ async fn a_voter_is_no_problem_and_an_operation_moves_no_leader() {
         ("key generate ed25519", "stores nothing"),
         ("key import", "stores nothing"),
         ("key delete KEY --yes", "is in a device"),
-        ("key prove-possession KEY", "tools of that device"),
+        ("key prove-possession KEY", "device's own tools"),
         (
             "key edit KEY --signatures deterministic --yes",
-            "cannot repeat",
+            "does not sign deterministically",
         ),
     ] {
         let (is_ok, said) = world
@@ -418,7 +418,7 @@ async fn check_fails_if_others_can_ask_the_signer() {
     assert!(
         !is_ok
             && said.contains(&format!(
-                "1. The signer at http://127.0.0.1:{port} is open to other machines"
+                "1. The signer at http://127.0.0.1:{port} is open to other hosts"
             ))
     );
 }

@@ -170,7 +170,7 @@ async fn refuses_strangers_and_operations(world: &mut World, key: &PublicKey) {
     let drain = [&[3], [7; 32].as_slice(), &[9], &[0; 63]].concat();
     let refused = ask(world, key, &drain).await;
     assert!(
-        matches!(&refused, Outcome::Refused(403, text) if text.contains("is shared")),
+        matches!(&refused, Outcome::Refused(403, text) if text.contains("is a threshold key")),
         "{refused:?}"
     );
 }

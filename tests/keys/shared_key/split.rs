@@ -115,8 +115,11 @@ fn a_poor_password_causes_a_warning_and_opens_the_key_again() {
     for (contents, warning) in [
         (b"a".as_slice(), "fewer than 12"),
         (b"aaaaaaaaaaaaaaaab", "too few different"),
-        (b"offline for years ", "a space at its end"),
-        ("offline for years\u{a0}".as_bytes(), "no editor shows"),
+        (b"offline for years ", "a trailing space"),
+        (
+            "offline for years\u{a0}".as_bytes(),
+            "an invisible character",
+        ),
         (b"\"offline for years\"", "quotes around it"),
         (
             b"# the password of whole.key\noffline for years",
@@ -171,7 +174,7 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
         "wrong password for this share: it has no typing error",
     );
     computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
-    computer.refuses(import, "typing error in part 3 of 4");
+    computer.refuses(import, "typo in group 3 of 4");
     // Its secret alone looks like a whole key.
     computer.write("typed", password(0));
     computer.write(

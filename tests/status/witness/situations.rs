@@ -298,7 +298,9 @@ async fn refusals_are_named_while_other_things_are_signed() {
     scene.baker(Baker::HasNewProtocol);
     let unknown = scene.has(Code::UnknownMessage, Cost::Now).await;
     assert!(
-        unknown.next.contains("new protocol? install a new version"),
+        unknown
+            .next
+            .contains("protocol has changed, upgrade Quorate"),
         "{unknown}"
     );
     scene.baker(Baker::Works);

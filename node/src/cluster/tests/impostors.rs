@@ -94,7 +94,7 @@ async fn a_message_with_another_nodes_id_is_refused_r22() {
     // Under its own ID, the sender gets as far as the check of its empty log.
     let valid = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     let reason = valid.await;
-    assert!(reason.contains("that of another node at"), "{reason}");
+    assert!(reason.contains("another node's log reaches"), "{reason}");
 
     let wrong = impostor.rejection_reason(RequestKind::Raft, impostor.boot, pre_vote_request(2));
     assert_eq!(
@@ -122,7 +122,8 @@ async fn a_boot_without_a_hello_is_refused_r22() {
         assert_eq!(
             impostor.rejection_reason(kind, other, body).await,
             format!(
-                "node 3 has sent no hello since its boot {}; send one first",
+                "node 3 has not sent a status message since it started (boot {}), so it is not \
+                 trusted yet",
                 other.counter
             )
         );
@@ -155,7 +156,7 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     // The trusted boot stays trusted.
     let valid = impostor.call(RequestKind::Raft, impostor.boot, pre_vote_request(3));
     if let Err(error) = valid.await {
-        assert!(!error.to_string().contains("hello"), "{error}");
+        assert!(!error.to_string().contains("status message"), "{error}");
     }
 }
 

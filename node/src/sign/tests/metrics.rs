@@ -55,7 +55,7 @@ async fn every_reply_is_counted_by_its_result_r45() {
 
     assert!(
         scrape(follower).contains("quorate_refusals_total{reason=\"conflict\"} 0\n"),
-        "the leader total them"
+        "the leader counted them"
     );
 }
 
