@@ -99,7 +99,7 @@ pub fn fingerprint_of(spki: &[u8]) -> Fingerprint {
 pub struct ClusterBinding {
     /// A hash of the cluster's founding members.
     pub cluster_id: [u8; 16],
-    /// The founding members, by node ID.
+    /// The members when this node founded or joined the cluster, by node ID.
     pub members: BTreeMap<u64, Member>,
     /// This node's ID.
     pub me: u64,
