@@ -17,9 +17,9 @@ use tokio::sync::watch;
 #[derive(Debug, Clone)]
 pub struct Admission<K: Ord + Copy> {
     max: usize,
-    max_for_one: usize,
+    max_per_key: usize,
     /// The number for each key or address.
-    of_one: Arc<Mutex<BTreeMap<K, usize>>>,
+    per_key: Arc<Mutex<BTreeMap<K, usize>>>,
     /// The number in total. Changes only while `of_one` is locked.
     in_progress: watch::Sender<usize>,
 }
@@ -28,7 +28,7 @@ pub struct Admission<K: Ord + Copy> {
 #[derive(Debug)]
 pub struct Admitted<K: Ord + Copy> {
     admission: Admission<K>,
-    of: K,
+    key: K,
 }
 
 /// A limit is reached.
@@ -42,32 +42,32 @@ pub struct AdmissionError {
 
 impl<K: Ord + Copy> Admission<K> {
     /// Allows `max` at the same time, and `max_for_one` of them for one key or address.
-    pub fn new(max: usize, max_for_one: usize) -> Self {
+    pub fn new(max: usize, max_per_key: usize) -> Self {
         Self {
             max,
-            max_for_one,
-            of_one: Arc::default(),
+            max_per_key,
+            per_key: Arc::default(),
             in_progress: watch::Sender::new(0),
         }
     }
 
     /// Starts a request or connection of `one`.
-    pub fn admit(&self, one: K) -> Result<Admitted<K>, AdmissionError> {
+    pub fn admit(&self, key: K) -> Result<Admitted<K>, AdmissionError> {
         let full = |limit, for_one| Err(AdmissionError { limit, for_one });
-        let mut of_one = self.of_one.lock();
+        let mut per_key = self.per_key.lock();
         if *self.in_progress.borrow() >= self.max {
             return full(self.max, false);
         }
-        let count = of_one.get(&one).copied().unwrap_or(0);
-        if count >= self.max_for_one {
-            return full(self.max_for_one, true);
+        let count = per_key.get(&key).copied().unwrap_or(0);
+        if count >= self.max_per_key {
+            return full(self.max_per_key, true);
         }
-        of_one.insert(one, count.saturating_add(1));
+        per_key.insert(key, count.saturating_add(1));
         self.in_progress
-            .send_modify(|all| *all = all.saturating_add(1));
+            .send_modify(|total| *total = total.saturating_add(1));
         Ok(Admitted {
             admission: self.clone(),
-            of: one,
+            key,
         })
     }
 
@@ -79,14 +79,14 @@ impl<K: Ord + Copy> Admission<K> {
 
 impl<K: Ord + Copy> Drop for Admitted<K> {
     fn drop(&mut self) {
-        let mut of_one = self.admission.of_one.lock();
-        if let Some(count) = of_one.get_mut(&self.of) {
+        let mut per_key = self.admission.per_key.lock();
+        if let Some(count) = per_key.get_mut(&self.key) {
             *count = count.saturating_sub(1);
             if *count == 0 {
-                of_one.remove(&self.of);
+                per_key.remove(&self.key);
             }
         }
         let in_progress = &self.admission.in_progress;
-        in_progress.send_modify(|all| *all = all.saturating_sub(1));
+        in_progress.send_modify(|total| *total = total.saturating_sub(1));
     }
 }

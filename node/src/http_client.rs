@@ -10,8 +10,8 @@ use rustls::{ClientConfig, RootCertStore};
 pub fn builder() -> reqwest::ClientBuilder {
     let builder = https_builder();
     // Otherwise no client could be built on a machine without certificate authorities.
-    let trusts_nobody = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
-    builder.tls_backend_preconfigured(trusts_nobody.with_no_client_auth())
+    let no_roots = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+    builder.tls_backend_preconfigured(no_roots.with_no_client_auth())
 }
 
 /// Returns a builder for a client that trusts the certificate authorities of the system.
@@ -22,12 +22,12 @@ pub fn https_builder() -> reqwest::ClientBuilder {
 }
 
 /// Returns a client for this URL that follows no redirect.
-pub(crate) fn for_url(url: &str, limit: Duration) -> reqwest::Result<reqwest::Client> {
+pub(crate) fn for_url(url: &str, timeout: Duration) -> reqwest::Result<reqwest::Client> {
     let builder = match url.starts_with("https:") {
         true => https_builder(),
         false => builder(),
     };
-    builder.timeout(limit).redirect(Policy::none()).build()
+    builder.timeout(timeout).redirect(Policy::none()).build()
 }
 
 /// Returns the text of an error with its causes. The text of reqwest leaves out the TLS error.

@@ -50,7 +50,7 @@ fn sources(path: &Path) -> Vec<(PathBuf, String)> {
 }
 
 #[test]
-fn a_folder_imports_only_those_below_it() {
+fn modules_import_only_from_lower_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     for (path, code) in sources(&root)
         .into_iter()
@@ -89,14 +89,14 @@ fn a_folder_imports_only_those_below_it() {
 }
 
 #[test]
-fn the_pure_crates_know_no_disk_network_clock_or_runtime() {
+fn pure_crates_use_no_disk_network_clock_or_runtime() {
     for name in ["rules", "status"] {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(name);
         let manifest: toml::Table = fs::read_to_string(root.join("Cargo.toml"))
             .unwrap()
             .parse()
             .unwrap();
-        for used in manifest
+        for dependency in manifest
             .get("dependencies")
             .unwrap()
             .as_table()
@@ -104,8 +104,8 @@ fn the_pure_crates_know_no_disk_network_clock_or_runtime() {
             .keys()
         {
             assert!(
-                ["hex", "maud", "rules", "serde", "tezos", "thiserror"].contains(&&**used),
-                "{name} uses {used}"
+                ["hex", "maud", "rules", "serde", "tezos", "thiserror"].contains(&&**dependency),
+                "{name} uses {dependency}"
             );
         }
         for (path, code) in sources(&root.join("src")) {

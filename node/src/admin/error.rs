@@ -48,7 +48,7 @@ impl From<ExitError> for ApiError {
 
 impl From<CommitError> for ApiError {
     fn from(unavailable: CommitError) -> Self {
-        let next = match &unavailable {
+        let advice = match &unavailable {
             CommitError::NotLeader { .. } => {
                 "nothing was changed; check `quorate cluster status` and try again"
             }
@@ -59,7 +59,7 @@ impl From<CommitError> for ApiError {
                 "see the log of this node, and run the command on another node"
             }
         };
-        Self::new(StatusCode::BAD_GATEWAY, format!("{unavailable}; {next}"))
+        Self::new(StatusCode::BAD_GATEWAY, format!("{unavailable}; {advice}"))
     }
 }
 
@@ -87,7 +87,7 @@ impl From<Refusal> for ApiError {
         reason = "most refusals say enough without advice"
     )]
     fn from(refusal: Refusal) -> Self {
-        let next = match &refusal {
+        let advice = match &refusal {
             Refusal::UnknownKey => "; enroll it with `quorate key enroll`",
             Refusal::Generation { .. } => {
                 "; the key has changed since: check it with `quorate key list`, then run the command again"
@@ -108,6 +108,6 @@ impl From<Refusal> for ApiError {
             }
             _ => "",
         };
-        Self::new(StatusCode::CONFLICT, format!("refused: {refusal}{next}"))
+        Self::new(StatusCode::CONFLICT, format!("refused: {refusal}{advice}"))
     }
 }

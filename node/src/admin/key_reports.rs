@@ -7,7 +7,7 @@ use super::types::{KeyPolicyReport, KeyReport, KeyReports};
 use crate::facts::{leader_clock, signed};
 
 /// How long after its last signature a key counts as active on a chain.
-const ACTIVE_S: u64 = 3600;
+const ACTIVE_WINDOW_S: u64 = 3600;
 
 pub(super) fn of(admin: &Admin) -> KeyReports {
     let loaded: BTreeMap<_, _> = admin
@@ -34,7 +34,7 @@ pub(super) fn of(admin: &Admin) -> KeyReports {
             .flat_map(|(state, key)| signed(state, (hash, key), now_s));
         KeyReport {
             active_chains: signed
-                .filter(|(.., age_s)| *age_s < ACTIVE_S)
+                .filter(|(.., age_s)| *age_s < ACTIVE_WINDOW_S)
                 .map(|(chain, ..)| chain)
                 .collect(),
             public_key_hash: hash,

@@ -12,7 +12,7 @@ use super::Admin;
 use crate::keys::KeyStatus;
 
 /// The time limit for a peer. It only reads its memory.
-const WITHIN: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether one node can sign.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -37,7 +37,7 @@ pub(super) async fn query_all_nodes(admin: &Admin, keys: &[PublicKeyHash]) -> Ve
                     let state = admin.cluster.replica().map(|replica| replica.state());
                     Ok(admin.keyring.status(keys, state.as_deref()))
                 }
-                false => admin.cluster.key_status(node, keys, WITHIN).await,
+                false => admin.cluster.key_status(node, keys, PEER_TIMEOUT).await,
             };
             let (keys, error) = match response {
                 Ok(keys) => (keys, None),
@@ -103,14 +103,14 @@ mod tests {
             }],
             error: None,
         };
-        let silent = NodeKeyStatus {
+        let unreachable = NodeKeyStatus {
             node: 3,
             keys: Vec::new(),
             error: Some("no response".to_owned()),
         };
-        let files = [held(1, Some(true)), held(2, None), silent.clone()];
+        let files = [held(1, Some(true)), held(2, None), unreachable.clone()];
         assert_eq!(check_no_token_has(key, &files), Ok(()));
-        let token = [held(1, Some(true)), held(2, Some(false)), silent];
+        let token = [held(1, Some(true)), held(2, Some(false)), unreachable];
         let refused = check_no_token_has(key, &token).unwrap_err();
         assert!(refused.contains("node 2 has"), "{refused}");
         assert!(refused.contains("--signatures recorded"), "{refused}");

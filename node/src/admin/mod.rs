@@ -5,10 +5,10 @@
 
 mod checks;
 mod error;
-mod inviting;
+mod invitations;
+mod key_delivery;
 mod key_reports;
 mod key_status;
-mod sending;
 mod serve;
 mod types;
 mod watermarks;
@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-pub(crate) use inviting::complete_invitations;
+pub(crate) use invitations::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic};
 pub(crate) use serve::{bind, serve};
 pub use types::{
@@ -39,7 +39,7 @@ pub(crate) struct Admin {
     keyring: Arc<Keyring>,
     config: Config,
     observer: Arc<Observer>,
-    invitation: Mutex<inviting::Open>,
+    invitation: Mutex<invitations::InvitationState>,
     inbox: tokio::sync::Mutex<Inbox>,
 }
 
@@ -50,7 +50,9 @@ impl Admin {
             cluster: observer.cluster.clone(),
             keyring: Arc::clone(&observer.keyring),
             config: observer.config.clone(),
-            invitation: Mutex::new(inviting::Open::load(observer.cluster.data_dir())),
+            invitation: Mutex::new(invitations::InvitationState::load(
+                observer.cluster.data_dir(),
+            )),
             inbox: tokio::sync::Mutex::default(),
             observer,
         });

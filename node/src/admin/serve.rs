@@ -68,7 +68,7 @@ pub(crate) async fn serve(
         .route("/keys", get(keys))
         .route("/watermarks", get(watermarks))
         .route("/keys/reload", post(reload))
-        .route("/keys/files", post(files_open))
+        .route("/keys/files", post(can_open_key_files))
         .route("/keys/status", post(key_statuses))
         .route("/keys/shares", post(shares))
         .route("/keys/prove", post(prove))
@@ -118,7 +118,7 @@ async fn note_drill(
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
     // Another node may just have changed a key. Without a majority, old keys are better than none.
     if let Some(replica) = admin.cluster.replica()
-        && admin.is_up_to_date(admin.cluster.deadline()).await
+        && admin.catch_up(admin.cluster.deadline()).await
     {
         // The default signature mode shouldn't depend on how soon after a bootstrap a key is enrolled.
         admin
@@ -132,9 +132,7 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
 
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
     // Without a majority, this node's watermarks still help a recovery.
-    let confirmed = admin
-        .is_up_to_date(admin.config.times.operator_deadline)
-        .await;
+    let confirmed = admin.catch_up(admin.config.times.operator_deadline).await;
     admin
         .export(confirmed)
         .map(Json)
@@ -255,7 +253,10 @@ async fn reload(
     }))
 }
 
-async fn files_open(State(admin): State<Arc<Admin>>, Json(keystores): Json<String>) -> Json<bool> {
+async fn can_open_key_files(
+    State(admin): State<Arc<Admin>>,
+    Json(keystores): Json<String>,
+) -> Json<bool> {
     Json(
         keystores == format!("{:?}", admin.config.keystores)
             && run_blocking(|| admin.keyring.check_files()).is_ok(),
@@ -339,7 +340,7 @@ impl Admin {
 
     /// Waits until this node has applied everything that was committed before, or for `within`. A node that
     /// has just started does not reach the leader yet, so it tries again.
-    pub(super) async fn is_up_to_date(&self, within: Duration) -> bool {
+    pub(super) async fn catch_up(&self, within: Duration) -> bool {
         self.cluster.catch_up(after(within)).await.is_ok()
     }
 }

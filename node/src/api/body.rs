@@ -9,26 +9,26 @@ use tokio::time::timeout;
 
 use super::error::RequestError;
 use crate::config::Limits;
-use crate::http::Announced;
+use crate::http::DeclaredSize;
 
 /// Reads the whole body. One that is too large by its headers or the size of a chunk is not read.
 pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Bytes, RequestError> {
     let bytes_max = limits.body_bytes_max;
-    let announced = usize::try_from(request.body().size_hint().lower()).unwrap_or(usize::MAX);
-    if announced > bytes_max {
+    let declared_size = usize::try_from(request.body().size_hint().lower()).unwrap_or(usize::MAX);
+    if declared_size > bytes_max {
         discard(request, limits);
-        return Err(RequestError::TooLarge(bytes_max));
+        return Err(RequestError::BodyTooLarge(bytes_max));
     }
-    let chunks = request.extensions().get::<Announced>().cloned();
+    let chunks = request.extensions().get::<DeclaredSize>().cloned();
     let mut body = request.into_body();
     let read = tokio::select! {
         biased;
         read = timeout(limits.body_time, collect(&mut body, bytes_max)) => {
-            read.unwrap_or(Err(RequestError::Slow(limits.body_time)))
+            read.unwrap_or(Err(RequestError::BodyTimeout(limits.body_time)))
         }
-        Some(_) = async { chunks?.above(bytes_max).await } => Err(RequestError::TooLarge(bytes_max)),
+        Some(_) = async { chunks?.exceeds(bytes_max).await } => Err(RequestError::BodyTooLarge(bytes_max)),
     };
-    if let Err(RequestError::TooLarge(_)) = read {
+    if let Err(RequestError::BodyTooLarge(_)) = read {
         drain(body, limits);
     }
     read
@@ -37,10 +37,10 @@ pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Byte
 async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, RequestError> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| RequestError::Broken(error.to_string()))?;
+        let frame = frame.map_err(|error| RequestError::UnreadableBody(error.to_string()))?;
         bytes.extend_from_slice(frame.data_ref().unwrap_or(&Bytes::new()));
         if bytes.len() > bytes_max {
-            return Err(RequestError::TooLarge(bytes_max));
+            return Err(RequestError::BodyTooLarge(bytes_max));
         }
     }
     Ok(bytes.freeze())

@@ -45,7 +45,7 @@ pub(crate) enum RequestError {
     Malformed(String),
     /// 403: the configuration disables this route.
     #[error("{text} Set `{setting} = true` under `[signer]` in node.toml to allow it")]
-    Off {
+    Disabled {
         /// The text of octez-signer.
         text: &'static str,
         /// The setting that enables it.
@@ -62,16 +62,16 @@ pub(crate) enum RequestError {
         "the request body is longer than {0} bytes; send one message to sign, or raise \
          `signer.limits.body_bytes_max` in node.toml"
     )]
-    TooLarge(usize),
+    BodyTooLarge(usize),
     /// 408: the body did not arrive within this time.
     #[error(
         "the request body took longer than {} ms; check the network between the baker and this node",
         .0.as_millis()
     )]
-    Slow(Duration),
+    BodyTimeout(Duration),
     /// 400: the connection was closed, or the encoding of the body is wrong.
     #[error("Failed to parse the request body: {0}")]
-    Broken(String),
+    UnreadableBody(String),
 }
 
 impl RequestError {
@@ -82,10 +82,10 @@ impl RequestError {
             Self::Head => StatusCode::NOT_IMPLEMENTED,
             Self::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
-            Self::Malformed(_) | Self::Broken(_) => StatusCode::BAD_REQUEST,
-            Self::Off { .. } | Self::TestMessage => StatusCode::FORBIDDEN,
-            Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::Slow(_) => StatusCode::REQUEST_TIMEOUT,
+            Self::Malformed(_) | Self::UnreadableBody(_) => StatusCode::BAD_REQUEST,
+            Self::Disabled { .. } | Self::TestMessage => StatusCode::FORBIDDEN,
+            Self::BodyTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::BodyTimeout(_) => StatusCode::REQUEST_TIMEOUT,
         };
         let mut response = trace(status, &self.to_string());
         let headers = response.headers_mut();
@@ -93,7 +93,10 @@ impl RequestError {
             headers.insert(header::ALLOW, HeaderValue::from_static(allowed));
         }
         // The rest of the body may still come on this connection, so it is closed.
-        if matches!(self, Self::TooLarge(_) | Self::Slow(_) | Self::Broken(_)) {
+        if matches!(
+            self,
+            Self::BodyTooLarge(_) | Self::BodyTimeout(_) | Self::UnreadableBody(_)
+        ) {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response

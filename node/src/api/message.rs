@@ -7,7 +7,7 @@ use serde_json::error::Category;
 /// # Errors
 /// Returns an error that says what is wrong, and where. It never repeats the message, because errors may be
 /// logged.
-pub(crate) fn read(body: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn parse(body: &[u8]) -> Result<Vec<u8>, String> {
     let text: String = serde_json::from_slice(body).map_err(|error| describe(&error, body))?;
     if text.is_empty() {
         // The text of octez-signer.
@@ -51,13 +51,13 @@ mod tests {
 
     #[test]
     fn digits_of_either_case_are_read() {
-        assert_eq!(read(b"\"11fFaB\""), Ok(vec![0x11, 0xff, 0xab]));
-        assert_eq!(read(b" \"00\"\n"), Ok(vec![0]));
-        assert_eq!(read(br#""1\u0031""#), Ok(vec![0x11]));
+        assert_eq!(parse(b"\"11fFaB\""), Ok(vec![0x11, 0xff, 0xab]));
+        assert_eq!(parse(b" \"00\"\n"), Ok(vec![0]));
+        assert_eq!(parse(br#""1\u0031""#), Ok(vec![0x11]));
     }
 
     #[test]
-    fn a_wrong_body_is_refused_with_its_position() {
+    fn an_invalid_body_is_rejected_with_the_error_position() {
         for (body, expected) in [
             (
                 &b""[..],
@@ -114,7 +114,7 @@ mod tests {
                 "expected one JSON string of hexadecimal digits, found something else at line 1 column 2",
             ),
         ] {
-            let error = read(body).unwrap_err();
+            let error = parse(body).unwrap_err();
             assert_eq!(error, expected, "{}", body.escape_ascii());
             assert!(!error.contains("11"), "a refusal repeats the payload");
         }

@@ -8,16 +8,16 @@ const JSON: &str = "application/json";
 /// Returns whether a body of this content type can be read. A missing one counts as JSON, but not from
 /// a browser: any web page can send a body without a type to a signer on its reader's machine. A
 /// browser names the page in `Origin`, and asks for permission before it sends JSON.
-pub(crate) fn reads(headers: &HeaderMap) -> bool {
+pub(crate) fn has_json_body(headers: &HeaderMap) -> bool {
     match headers.get(header::CONTENT_TYPE) {
-        Some(value) => essence(value).is_some_and(is_json),
+        Some(value) => media_type(value).is_some_and(is_json),
         None => !headers.contains_key(header::ORIGIN),
     }
 }
 
 /// Returns whether the client accepts JSON. A missing header means yes. Weights do not matter, except for
 /// zero, which means no. (Octez sends `q=1000`, which is not valid in HTTP.)
-pub(crate) fn accepted(headers: &HeaderMap) -> bool {
+pub(crate) fn accepts_json(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT).iter();
     let accepts_json = values
         .filter_map(|value| value.to_str().ok())
@@ -32,12 +32,12 @@ pub(crate) fn accepted(headers: &HeaderMap) -> bool {
     accepts_json || !headers.contains_key(header::ACCEPT)
 }
 
-fn essence(value: &HeaderValue) -> Option<&str> {
+fn media_type(value: &HeaderValue) -> Option<&str> {
     value.to_str().ok()?.split(';').next().map(str::trim)
 }
 
-fn is_json(essence: &str) -> bool {
-    essence.eq_ignore_ascii_case(JSON)
+fn is_json(media_type: &str) -> bool {
+    media_type.eq_ignore_ascii_case(JSON)
 }
 
 fn is_zero_weight(parameter: &str) -> bool {
@@ -70,7 +70,7 @@ mod tests {
             (&[""], false),
         ] {
             assert_eq!(
-                reads(&headers(header::CONTENT_TYPE, values)),
+                has_json_body(&headers(header::CONTENT_TYPE, values)),
                 expected,
                 "{values:?}"
             );
@@ -81,9 +81,9 @@ mod tests {
     fn a_web_page_cannot_omit_the_content_type() {
         for origin in ["https://example.org", "null"] {
             let mut headers = headers(header::ORIGIN, &[origin]);
-            assert!(!reads(&headers), "{origin}");
+            assert!(!has_json_body(&headers), "{origin}");
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-            assert!(reads(&headers), "{origin}");
+            assert!(has_json_body(&headers), "{origin}");
         }
     }
 
@@ -101,7 +101,7 @@ mod tests {
             (&["application/bson, application/octet-stream"], false),
         ] {
             assert_eq!(
-                accepted(&headers(header::ACCEPT, values)),
+                accepts_json(&headers(header::ACCEPT, values)),
                 expected,
                 "{values:?}"
             );

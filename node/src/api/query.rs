@@ -23,11 +23,11 @@ impl Query {
     pub(crate) const NONE: &'static [&'static str] = &[];
 
     /// Parses a query string. `known` lists the allowed parameters.
-    pub(crate) fn read(text: Option<&str>, known: &[&str]) -> Result<Self, String> {
+    pub(crate) fn parse(text: Option<&str>, known: &[&str]) -> Result<Self, String> {
         let mut query = Self::default();
         for (name, value) in parse(text.unwrap_or_default().as_bytes()) {
             if !known.contains(&&*name) {
-                let name = shortened(&name);
+                let name = truncated(&name);
                 let known = match known {
                     [] => "none".to_owned(),
                     known => known.join(" and "),
@@ -56,11 +56,11 @@ impl Query {
 fn version(text: &str) -> Result<u8, String> {
     let number: Option<u64> = text.parse().ok();
     let number = number.map(|number| u8::try_from(number).unwrap_or(u8::MAX));
-    number.ok_or_else(|| format!("version {:?} is not a number", shortened(text)))
+    number.ok_or_else(|| format!("version {:?} is not a number", truncated(text)))
 }
 
 /// Returns the start of a text, to keep the response short.
-fn shortened(text: &str) -> String {
+fn truncated(text: &str) -> String {
     text.chars().take(40).collect()
 }
 
@@ -69,20 +69,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_of_octez_is_parsed() {
-        let query = Query::read(Some("authentication=edsig%31&version=3"), Query::SIGN).unwrap();
+    fn octez_queries_are_parsed() {
+        let query = Query::parse(Some("authentication=edsig%31&version=3"), Query::SIGN).unwrap();
         assert_eq!(query.authentication.as_deref(), Some("edsig1"));
         assert_eq!(query.version, Some(3));
         for (text, version) in [("version=4", 4), ("version=1000", 255)] {
-            let query = Query::read(Some(text), Query::SIGN).unwrap();
+            let query = Query::parse(Some(text), Query::SIGN).unwrap();
             assert_eq!(query.version, Some(version), "a later release of Octez");
         }
-        assert_eq!(Query::read(None, Query::NONE), Ok(Query::default()));
-        assert_eq!(Query::read(Some(""), Query::SIGN), Ok(Query::default()));
+        assert_eq!(Query::parse(None, Query::NONE), Ok(Query::default()));
+        assert_eq!(Query::parse(Some(""), Query::SIGN), Ok(Query::default()));
     }
 
     #[test]
-    fn a_wrong_query_is_refused() {
+    fn invalid_queries_are_rejected() {
         for (text, known, expected) in [
             (
                 "versoin=3",
@@ -122,7 +122,7 @@ mod tests {
             ("version", Query::SIGN, r#"parameter "version" is empty"#),
             ("version=-1", Query::SIGN, r#"version "-1" is not a number"#),
         ] {
-            let error = Query::read(Some(text), known).unwrap_err();
+            let error = Query::parse(Some(text), known).unwrap_err();
             assert_eq!(error, expected, "{text}");
         }
     }

@@ -28,9 +28,9 @@ impl Route {
         match (backwards.next(), backwards.next()) {
             (Some("authorized_keys"), _) => Ok(Self::AuthorizedKeys),
             (Some("known_keys"), _) => Ok(Self::KnownKeys),
-            (Some(key), Some(after @ "keys")) => argument(after, key).map(Self::Key),
+            (Some(key), Some(after @ "keys")) => parse_key(after, key).map(Self::Key),
             (Some(key), Some(after @ "bls_prove_possession")) => {
-                argument(after, key).map(Self::ProvePossession)
+                parse_key(after, key).map(Self::ProvePossession)
             }
             _ => Err(RequestError::NoRoute {
                 base_path: base_path.to_owned(),
@@ -48,7 +48,7 @@ impl Route {
 }
 
 /// Parses the key in a path, with the error text of octez-signer.
-fn argument(after: &str, text: &str) -> Result<PublicKeyHash, RequestError> {
+fn parse_key(after: &str, text: &str) -> Result<PublicKeyHash, RequestError> {
     text.parse().map_err(|error| {
         let shown: String = text.chars().take(60).collect();
         RequestError::Malformed(format!(
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_no_routes() {
+    fn unknown_paths_match_no_route() {
         for path in [
             "",
             "/",

@@ -60,7 +60,7 @@ impl SignerService {
     }
 
     async fn try_respond(&self, request: Request<Body>) -> Result<HttpResponse, RequestError> {
-        let (route, query) = match self.read_head(&request) {
+        let (route, query) = match self.parse_head(&request) {
             Ok(head) => head,
             Err(error) => {
                 body::discard(request, &self.config.limits);
@@ -70,7 +70,7 @@ impl SignerService {
         match route {
             Route::AuthorizedKeys => Ok(self.authorized_keys()),
             Route::KnownKeys if self.config.allow_list_known_keys => Ok(self.known_keys()),
-            Route::KnownKeys => Err(RequestError::Off {
+            Route::KnownKeys => Err(RequestError::Disabled {
                 text: "List known keys request not allowed.",
                 setting: "allow_list_known_keys",
             }),
@@ -81,7 +81,7 @@ impl SignerService {
             Route::ProvePossession(key) if self.config.allow_to_prove_possession => {
                 self.prove(key, query, ClientAddress::of(&request)).await
             }
-            Route::ProvePossession(_) => Err(RequestError::Off {
+            Route::ProvePossession(_) => Err(RequestError::Disabled {
                 text: "Request to prove possession is not allowed.",
                 setting: "allow_to_prove_possession",
             }),
@@ -90,7 +90,7 @@ impl SignerService {
 
     /// Checks everything but the body, in the order of octez-signer: path, argument, method, content types,
     /// query.
-    fn read_head(&self, request: &Request<Body>) -> Result<(Route, Query), RequestError> {
+    fn parse_head(&self, request: &Request<Body>) -> Result<(Route, Query), RequestError> {
         if request.method() == Method::HEAD {
             return Err(RequestError::Head);
         }
@@ -100,10 +100,10 @@ impl SignerService {
             return Err(RequestError::Method { allowed });
         }
         let is_post = request.method() == Method::POST;
-        if is_post && !negotiation::reads(request.headers()) {
+        if is_post && !negotiation::has_json_body(request.headers()) {
             return Err(RequestError::ContentType);
         }
-        if !negotiation::accepted(request.headers()) {
+        if !negotiation::accepts_json(request.headers()) {
             return Err(RequestError::NotAcceptable);
         }
         let known = match route {
@@ -111,7 +111,7 @@ impl SignerService {
             Route::ProvePossession(_) => Query::PROVE,
             Route::Key(_) | Route::KnownKeys | Route::AuthorizedKeys => Query::NONE,
         };
-        let query = Query::read(request.uri().query(), known).map_err(|error| {
+        let query = Query::parse(request.uri().query(), known).map_err(|error| {
             RequestError::Malformed(format!("Failed to parse the query string: {error}"))
         })?;
         Ok((route, query))
@@ -125,7 +125,7 @@ impl SignerService {
     ) -> Result<HttpResponse, RequestError> {
         let client = ClientAddress::of(&request);
         let body = body::read(request, &self.config.limits).await?;
-        let bytes = message::read(&body).map_err(|error| {
+        let bytes = message::parse(&body).map_err(|error| {
             RequestError::Malformed(format!("Failed to parse the request body: {error}"))
         })?;
         let is_test = bytes.starts_with(&[0x03]) && bytes.len() <= OPERATION_HEAD_BYTES;

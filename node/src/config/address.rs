@@ -35,22 +35,24 @@ pub(super) fn peers_address(
         Ok(_) => format!("{address:?} is not the address of a machine"),
         Err(_) => format!("{address:?} is not host:port"),
     };
-    let right = with_brackets(&address, "7101").unwrap_or_else(|| "HOST:7101".to_owned());
-    let text =
-        format!("{wrong}; write address = \"{right}\", under which other nodes can reach this one");
+    let suggestion = with_brackets(&address, "7101").unwrap_or_else(|| "HOST:7101".to_owned());
+    let text = format!(
+        "{wrong}; write address = \"{suggestion}\", under which other nodes can reach this one"
+    );
     checker.error("peers.address", text);
     Address::default()
 }
 
 /// Reads an address to listen on, for a setting that may be optional.
 pub(super) fn listen<'de, T: From<SocketAddr>, D: Deserializer<'de>>(
-    from: D,
+    deserializer: D,
 ) -> Result<T, D::Error> {
-    let text = String::deserialize(from)?;
+    let text = String::deserialize(deserializer)?;
     let address: SocketAddr = text.parse().map_err(|_not_an_address| {
-        let right = with_brackets(&text, "PORT").unwrap_or_else(|| "127.0.0.1:6732".to_owned());
+        let suggestion =
+            with_brackets(&text, "PORT").unwrap_or_else(|| "127.0.0.1:6732".to_owned());
         D::Error::custom(format!(
-            "{text:?} is not an address and a port; write one such as \"{right}\""
+            "{text:?} is not an address and a port; write one such as \"{suggestion}\""
         ))
     })?;
     Ok(address.into())

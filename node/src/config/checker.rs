@@ -85,8 +85,8 @@ impl<'a> Checker<'a> {
         let dir = file.parent().unwrap_or_else(|| Path::new(""));
         let mut wrong = Vec::new();
         tidy(&mut checker.settings, dir, &mut wrong);
-        for (place, text) in wrong {
-            checker.error_at(Some(place), "", text);
+        for (span, text) in wrong {
+            checker.error_at(Some(span), "", text);
         }
         checker.finish()?;
         Ok(checker)
@@ -103,7 +103,7 @@ impl<'a> Checker<'a> {
                 Ok(file) => return Ok(file),
                 Err(error) => error,
             };
-            let text = match setting_for_the_node(error.message()) {
+            let text = match misplaced_top_level_setting(error.message()) {
                 Some(name) => {
                     format!(
                         "{name} is a setting of the whole node; write it above the first [table] of the file"
@@ -123,19 +123,19 @@ impl<'a> Checker<'a> {
     /// of its table.
     pub(super) fn error(&mut self, field: &str, text: impl Into<String>) {
         let mut tables = std::iter::successors(Some(field), |path| Some(path.rsplit_once('.')?.0));
-        let place = tables.find_map(|path| self.find(path)).map(Spanned::span);
-        self.error_at(place, field, text.into());
+        let span = tables.find_map(|path| self.find(path)).map(Spanned::span);
+        self.error_at(span, field, text.into());
     }
 
     /// Adds an error about a missing setting, unless the file has it with another error.
-    pub(super) fn missing(&mut self, field: &str, write: &str) {
+    pub(super) fn require(&mut self, field: &str, write: &str) {
         if !self.is_set(field) {
             self.error(field, format!("is missing; {write}"));
         }
     }
 
-    fn error_at(&mut self, place: Option<Range<usize>>, field: &str, text: String) {
-        let before = place.and_then(|place| self.text.as_bytes().get(..place.start));
+    fn error_at(&mut self, span: Option<Range<usize>>, field: &str, text: String) {
+        let before = span.and_then(|span| self.text.as_bytes().get(..span.start));
         let line_feeds = |text: &[u8]| text.iter().filter(|byte| **byte == b'\n').count();
         self.errors.push(Diagnostic {
             line: before.map_or(0, |before| line_feeds(before).saturating_add(1)),
@@ -203,7 +203,7 @@ fn advice(error: &str) -> &'static str {
 
 /// Returns the name of a setting without a table that stands in one. TOML has no end of a table, so this happens to
 /// each such line at the end of a file.
-fn setting_for_the_node(error: &str) -> Option<&str> {
+fn misplaced_top_level_setting(error: &str) -> Option<&str> {
     let (name, _) = error.strip_prefix("unknown field `")?.split_once('`')?;
     // The error for an unknown setting lists all others.
     let known = toml::from_str::<File>("\"\" = 0").err()?.to_string();
@@ -211,7 +211,7 @@ fn setting_for_the_node(error: &str) -> Option<&str> {
 }
 
 /// Settings whose texts are names in an HSM, or values for its library. They may have any characters.
-const AS_WRITTEN: [&str; 6] = [
+const VERBATIM_SETTINGS: [&str; 6] = [
     "environment",
     "label",
     "sealing_key",
@@ -224,7 +224,7 @@ const AS_WRITTEN: [&str; 6] = [
 /// `~`. A path that exists as it is written stays.
 fn tidy(value: &mut DeValue<'_>, dir: &Path, wrong: &mut Vec<(Range<usize>, String)>) {
     let mut tidy_one = |value: &mut Spanned<DeValue<'_>>| {
-        let place = value.span();
+        let span = value.span();
         let DeValue::String(text) = value.get_mut() else {
             return tidy(value.get_mut(), dir, wrong);
         };
@@ -236,13 +236,13 @@ fn tidy(value: &mut DeValue<'_>, dir: &Path, wrong: &mut Vec<(Range<usize>, Stri
             Ok(meant) if meant == Path::new(&**text) || dir.join(&**text).exists() => {}
             Ok(meant) => *text = meant.to_string_lossy().into_owned().into(),
             Err(_) if dir.join(&**text).exists() => {}
-            Err(error) => wrong.push((place, error)),
+            Err(error) => wrong.push((span, error)),
         }
     };
     match value {
         DeValue::Table(table) => table
             .iter_mut()
-            .filter(|(name, _)| !AS_WRITTEN.contains(&&**name.get_ref()))
+            .filter(|(name, _)| !VERBATIM_SETTINGS.contains(&&**name.get_ref()))
             .for_each(|(_, value)| tidy_one(value)),
         DeValue::Array(array) => array.iter_mut().for_each(tidy_one),
         DeValue::String(_)
@@ -287,14 +287,16 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
 }
 
 /// Reads a number between `MIN` and `MAX`.
-pub(super) fn number<'de, const MIN: u64, const MAX: u64, T, D>(from: D) -> Result<T, D::Error>
+pub(super) fn number<'de, const MIN: u64, const MAX: u64, T, D>(
+    deserializer: D,
+) -> Result<T, D::Error>
 where
     T: TryFrom<u64>,
     D: Deserializer<'de>,
 {
-    let number = u64::deserialize(from)?;
+    let number = u64::deserialize(deserializer)?;
     match T::try_from(number) {
-        Ok(fitting) if (MIN..=MAX).contains(&number) => Ok(fitting),
+        Ok(value) if (MIN..=MAX).contains(&number) => Ok(value),
         _ => Err(D::Error::custom(format!(
             "{number} is not between {MIN} and {MAX}; fix it, or remove the line"
         ))),

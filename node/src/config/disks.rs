@@ -26,21 +26,21 @@ impl Config {
 
     fn check_disk(&self, field: &str, path: &Path) -> Result<(), DataDirError> {
         durability::check_mounted(path)?;
-        let Err(doubt) = durability::check(path) else {
+        let Err(risk) = durability::check(path) else {
             return Ok(());
         };
-        if !doubt.is_certain && self.data_dir_survives_reboots {
+        if !risk.is_certain && self.data_dir_survives_reboots {
             return Ok(());
         }
         let mut advice = format!("set `{field}` to a place on another disk");
-        if let Some(remedy) = doubt.remedy {
+        if let Some(remedy) = risk.remedy {
             advice = format!("{remedy}, or {advice}");
         }
-        if doubt.has_old_files && DataDir::owner(path).is_some() {
+        if risk.has_old_files && DataDir::owner(path).is_some() {
             advice.push_str(". The disk has only old files of this node, so then ");
             advice.push_str(CREATE_AGAIN);
         }
-        if !doubt.is_certain {
+        if !risk.is_certain {
             advice.push_str(
                 ". If you know that every reboot keeps the newest files, set \
                  `data_dir_survives_reboots = true`",
@@ -48,7 +48,7 @@ impl Config {
         }
         let reason = format!(
             "{}, so files here can be missing or old after a power cut; {advice}",
-            doubt.reason
+            risk.reason
         );
         let path = path.to_owned();
         Err(DataDirError::UnsuitableFilesystem { path, reason })

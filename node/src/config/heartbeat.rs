@@ -57,13 +57,13 @@ impl From<HeartbeatUrl> for String {
 }
 
 impl fmt::Display for HeartbeatUrl {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0.origin().ascii_serialization())
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.origin().ascii_serialization())
     }
 }
 
 impl fmt::Debug for HeartbeatUrl {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "HeartbeatUrl({self})")
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "HeartbeatUrl({self})")
     }
 }

@@ -37,7 +37,9 @@ impl Default for Log {
 impl Log {
     /// Returns what to log.
     pub fn targets(&self) -> Targets {
-        self.level.clone().unwrap_or_else(|_wrong| default_level())
+        self.level
+            .clone()
+            .unwrap_or_else(|_invalid| default_level())
     }
 }
 
@@ -48,12 +50,12 @@ fn default_level() -> Targets {
 }
 
 /// The modules whose names may stand alone, which logs everything in them.
-const MODULES: [&str; 6] = ["client", "hsm", "node", "openraft", "raft_store", "tezos"];
+const KNOWN_CRATES: [&str; 6] = ["client", "hsm", "node", "openraft", "raft_store", "tezos"];
 
 /// Reads a level such as `info`, or levels of modules. [`Targets`] takes an unknown word for a module, and
 /// then logs nothing else.
-fn filter<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Targets, String>, D::Error> {
-    let text = String::deserialize(from)?;
+fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<Targets, String>, D::Error> {
+    let text = String::deserialize(deserializer)?;
     let level = |word: &str| match word.to_lowercase().as_str() {
         // This would parse as "error".
         "" => None,
@@ -72,7 +74,7 @@ fn filter<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Targets, String>,
         }
         None => level(part).or_else(|| {
             let name = part.split("::").next()?;
-            (MODULES.contains(&name) && is_module(part)).then(|| part.to_owned())
+            (KNOWN_CRATES.contains(&name) && is_module(part)).then(|| part.to_owned())
         }),
     };
     let parts: Option<Vec<String>> = text.split(',').map(str::trim).map(part).collect();

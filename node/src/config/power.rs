@@ -24,20 +24,20 @@ pub enum PowerSource {
 /// The full form of the setting, `{ ups = "ups@localhost" }`.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Full {
+enum TableForm {
     Ups(Ups),
     System,
     File(PathBuf),
 }
 
 impl<'de> Deserialize<'de> for PowerSource {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct AnyForm;
-        impl<'de> Visitor<'de> for AnyForm {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct PowerSourceVisitor;
+        impl<'de> Visitor<'de> for PowerSourceVisitor {
             type Value = PowerSource;
 
-            fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-                out.write_str("the power supply of this machine")
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("the power supply of this machine")
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<PowerSource, E> {
@@ -55,15 +55,15 @@ impl<'de> Deserialize<'de> for PowerSource {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<PowerSource, A::Error> {
-                let full = Full::deserialize(MapAccessDeserializer::new(map))?;
-                Ok(match full {
-                    Full::Ups(ups) => PowerSource::Ups(ups),
-                    Full::System => PowerSource::System,
-                    Full::File(path) => PowerSource::File(path),
+                let table = TableForm::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(match table {
+                    TableForm::Ups(ups) => PowerSource::Ups(ups),
+                    TableForm::System => PowerSource::System,
+                    TableForm::File(path) => PowerSource::File(path),
                 })
             }
         }
-        from.deserialize_any(AnyForm)
+        deserializer.deserialize_any(PowerSourceVisitor)
     }
 }
 
@@ -77,18 +77,18 @@ pub struct Ups {
 }
 
 /// The port of `upsd`.
-const PORT: u16 = 3493;
+const UPSD_PORT: u16 = 3493;
 
 impl<'de> Deserialize<'de> for Ups {
     /// Reads `name@host` or `name@host:port`, like the commands of NUT.
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
         let plain = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_graphic());
         match text.split_once('@') {
             Some((name, host)) if plain(name) => {
                 let address = match host.contains(':') {
                     true => host.to_owned(),
-                    false => format!("{host}:{PORT}"),
+                    false => format!("{host}:{UPSD_PORT}"),
                 };
                 let name = name.to_owned();
                 match address
@@ -97,10 +97,10 @@ impl<'de> Deserialize<'de> for Ups {
                 {
                     true => Ok(Self { name, address }),
                     false => {
-                        let right = with_brackets(host, &PORT.to_string())
+                        let suggestion = with_brackets(host, &UPSD_PORT.to_string())
                             .unwrap_or_else(|| "HOST:PORT".to_owned());
                         Err(D::Error::custom(format!(
-                            "{address:?} is not host:port; write \"{name}@{right}\""
+                            "{address:?} is not host:port; write \"{name}@{suggestion}\""
                         )))
                     }
                 }

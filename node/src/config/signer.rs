@@ -131,8 +131,8 @@ impl SignerApi {
 }
 
 /// Reads the prefix of every path, and removes its outer slashes.
-fn base_path<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    let text = String::deserialize(from)?;
+fn base_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let text = String::deserialize(deserializer)?;
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '~');
     let segments_fit = |segment: &str| {
         !segment.is_empty() && segment != "." && segment != ".." && segment.chars().all(plain)
@@ -147,6 +147,6 @@ fn base_path<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     }
 }
 
-fn milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
-    number::<1, 600_000, _, _>(from).map(Duration::from_millis)
+fn milliseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    number::<1, 600_000, _, _>(deserializer).map(Duration::from_millis)
 }

@@ -1,6 +1,6 @@
 //! Notices chunks that announce more than a body may have.
 //!
-//! hyper does not pass on the size of a chunk, and waits for its bytes. So [`Chunks`] follows the
+//! hyper does not pass on the size of a chunk, and waits for its bytes. So [`ChunkObserver`] follows the
 //! requests on their way to hyper. It changes no byte, and hyper alone decides what a request is.
 
 use std::io;
@@ -12,55 +12,55 @@ use tokio::sync::watch;
 
 /// How many bytes the chunks of the request that hyper waits for have announced. An extension of each request.
 #[derive(Clone, Debug)]
-pub struct Announced(watch::Receiver<usize>);
+pub struct DeclaredSize(watch::Receiver<usize>);
 
-impl Announced {
+impl DeclaredSize {
     /// Waits until more than `bytes_max` are announced. Returns `None` if the connection ends before.
-    pub async fn above(mut self, bytes_max: usize) -> Option<usize> {
-        let above = self.0.wait_for(|bytes| *bytes > bytes_max).await;
-        above.ok().map(|bytes| *bytes)
+    pub async fn exceeds(mut self, bytes_max: usize) -> Option<usize> {
+        let exceeds = self.0.wait_for(|bytes| *bytes > bytes_max).await;
+        exceeds.ok().map(|bytes| *bytes)
     }
 }
 
 /// The reading half of a connection.
 #[derive(Debug)]
-pub(super) struct Chunks<S> {
+pub(super) struct ChunkObserver<S> {
     stream: S,
-    position: Position,
-    announced: watch::Sender<usize>,
+    parser: FramingParser,
+    declared_size: watch::Sender<usize>,
 }
 
-impl<S> Chunks<S> {
-    pub(super) fn new(stream: S) -> (Self, Announced) {
-        let (announced, receiver) = watch::channel(0);
+impl<S> ChunkObserver<S> {
+    pub(super) fn new(stream: S) -> (Self, DeclaredSize) {
+        let (declared_size, receiver) = watch::channel(0);
         let chunks = Self {
             stream,
-            position: Position::default(),
-            announced,
+            parser: FramingParser::default(),
+            declared_size,
         };
-        (chunks, Announced(receiver))
+        (chunks, DeclaredSize(receiver))
     }
 
     /// Wakes the request only after a change, because it is in the same task as this reader.
-    fn announce(&self, bytes: usize) {
-        self.announced
+    fn publish(&self, bytes: usize) {
+        self.declared_size
             .send_if_modified(|old| std::mem::replace(old, bytes) != bytes);
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Chunks<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ChunkObserver<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // hyper reads when it has used all earlier bytes. Before that, it may be at an earlier request.
-        self.announce(self.position.announced);
+        self.publish(self.parser.declared_size);
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.announce(0);
+        self.publish(0);
         for byte in buffer.filled().iter().skip(before) {
-            self.position.advance(*byte);
+            self.parser.advance(*byte);
         }
         Poll::Ready(Ok(()))
     }
@@ -68,23 +68,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for Chunks<S> {
 
 /// A place in a sequence of requests.
 #[derive(Debug, Default)]
-struct Position {
+struct FramingParser {
     /// The start of the current line, in lower case.
     line: String,
     /// The bytes of a body or chunk before the next line.
     skip: usize,
     /// What the headers so far say about the body.
-    length: usize,
+    content_length: usize,
     chunked: bool,
     /// Whether lines are sizes of chunks, not headers.
     in_chunks: bool,
-    announced: usize,
+    declared_size: usize,
 }
 
 /// More than a line with a size needs.
 const LINE_BYTES_MAX: usize = 64;
 
-impl Position {
+impl FramingParser {
     fn advance(&mut self, byte: u8) {
         if let Some(rest) = self.skip.checked_sub(1) {
             self.skip = rest;
@@ -104,18 +104,18 @@ impl Position {
                 // Trailers follow the last chunk. They look like headers without a body.
                 Ok(0) | Err(_) => *self = Self::default(),
                 Ok(size) => {
-                    self.announced = self.announced.saturating_add(size);
+                    self.declared_size = self.declared_size.saturating_add(size);
                     self.skip = size.saturating_add("\r\n".len());
                 }
             }
-        } else if let Some(length) = line.strip_prefix("content-length:") {
-            self.length = length.trim().parse().unwrap_or_default();
+        } else if let Some(content_length) = line.strip_prefix("content-length:") {
+            self.content_length = content_length.trim().parse().unwrap_or_default();
         } else if line.starts_with("transfer-encoding:") {
             self.chunked = true;
         } else if line.is_empty() && self.chunked {
             self.in_chunks = true;
         } else if line.is_empty() {
-            self.skip = std::mem::take(&mut self.length);
+            self.skip = std::mem::take(&mut self.content_length);
         }
     }
 }

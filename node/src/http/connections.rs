@@ -13,33 +13,33 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-pub(super) struct Connections {
+pub(super) struct ConnectionLimiter {
     max: usize,
-    max_for_one: usize,
+    max_per_address: usize,
     next_id: AtomicU64,
-    open: Mutex<BTreeMap<u64, Open>>,
+    open: Mutex<BTreeMap<u64, OpenConnection>>,
 }
 
-struct Open {
+struct OpenConnection {
     address: IpAddr,
     /// Since when it has been idle. None during a request.
     idle_since: Option<Instant>,
     /// Dropped when another connection takes this place.
-    _replaced: oneshot::Sender<()>,
+    _eviction: oneshot::Sender<()>,
 }
 
 /// The place of one connection. Dropping it frees the place.
-pub(super) struct Place {
+pub(super) struct ConnectionPermit {
     id: u64,
-    connections: Arc<Connections>,
+    limiter: Arc<ConnectionLimiter>,
 }
 
-impl Connections {
+impl ConnectionLimiter {
     pub(super) fn new(max: usize) -> Self {
         Self {
             max,
             // A load balancer connects for all bakers from one address, so that gets most places.
-            max_for_one: max.saturating_mul(3).div_ceil(4),
+            max_per_address: max.saturating_mul(3).div_ceil(4),
             next_id: AtomicU64::default(),
             open: Mutex::default(),
         }
@@ -50,10 +50,10 @@ impl Connections {
     pub(super) fn open(
         self: &Arc<Self>,
         address: IpAddr,
-    ) -> Option<(Place, oneshot::Receiver<()>)> {
+    ) -> Option<(ConnectionPermit, oneshot::Receiver<()>)> {
         let mut open = self.open.lock();
         let of_one = open.values().filter(|it| it.address == address).count();
-        let one_is_full = of_one >= self.max_for_one;
+        let one_is_full = of_one >= self.max_per_address;
         if one_is_full || open.len() >= self.max {
             let idle = open.iter().filter_map(|(id, it)| {
                 let replaceable = !one_is_full || it.address == address;
@@ -63,21 +63,21 @@ impl Connections {
             open.remove(&longest);
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (sender, replaced) = oneshot::channel();
-        let entry = Open {
+        let (sender, evicted) = oneshot::channel();
+        let entry = OpenConnection {
             address,
             idle_since: Some(Instant::now()),
-            _replaced: sender,
+            _eviction: sender,
         };
         open.insert(id, entry);
-        let connections = Arc::clone(self);
-        Some((Place { id, connections }, replaced))
+        let limiter = Arc::clone(self);
+        Some((ConnectionPermit { id, limiter }, evicted))
     }
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Marks the connection as busy while a request is handled.
-    pub(super) async fn during<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn while_busy<T>(&self, request: impl Future<Output = T>) -> T {
         self.set_idle(None);
         let response = request.await;
         self.set_idle(Some(Instant::now()));
@@ -85,14 +85,14 @@ impl Place {
     }
 
     fn set_idle(&self, since: Option<Instant>) {
-        if let Some(open) = self.connections.open.lock().get_mut(&self.id) {
+        if let Some(open) = self.limiter.open.lock().get_mut(&self.id) {
             open.idle_since = since;
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.connections.open.lock().remove(&self.id);
+        self.limiter.open.lock().remove(&self.id);
     }
 }

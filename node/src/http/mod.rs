@@ -28,9 +28,9 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
-pub use self::chunks::Announced;
-use self::chunks::Chunks;
-use self::connections::{Connections, Place};
+use self::chunks::ChunkObserver;
+pub use self::chunks::DeclaredSize;
+use self::connections::{ConnectionLimiter, ConnectionPermit};
 use self::parse_errors::ParseErrors;
 use crate::config::Limits;
 
@@ -52,7 +52,7 @@ pub async fn serve<H: Handler>(
     handler: Arc<H>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let open = Arc::new(Connections::new(limits.connections_max));
+    let open = Arc::new(ConnectionLimiter::new(limits.connections_max));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -63,14 +63,14 @@ pub async fn serve<H: Handler>(
         match accepted {
             Ok((stream, peer)) => {
                 // Load balancers try another node if a connection closes without a response.
-                let Some((place, replaced)) = open.open(peer.ip()) else {
+                let Some((permit, evicted)) = open.open(peer.ip()) else {
                     warn!(%peer, "connection closed: too many requests are in progress");
                     continue;
                 };
                 let connection = Connection {
                     limits: limits.clone(),
                     stop: stop.clone(),
-                    place,
+                    permit,
                 };
                 let run = connection.run(stream, peer, tls.clone(), Arc::clone(&handler));
                 connections.spawn(async move {
@@ -78,7 +78,7 @@ pub async fn serve<H: Handler>(
                         // In this order, so that a finished response is still written.
                         biased;
                         () = run => {}
-                        _ = replaced => debug!(%peer, "an idle connection was replaced"),
+                        _ = evicted => debug!(%peer, "an idle connection was replaced"),
                     }
                 });
             }
@@ -105,7 +105,7 @@ const HEADER_LINES_MAX: usize = 64;
 struct Connection {
     limits: Limits,
     stop: watch::Receiver<bool>,
-    place: Place,
+    permit: ConnectionPermit,
 }
 
 impl Connection {
@@ -135,16 +135,16 @@ impl Connection {
         S: AsyncRead + AsyncWrite + Unpin + Send,
         H: Handler,
     {
-        let place = &self.place;
+        let permit = &self.permit;
         let (reader, writer) = tokio::io::split(stream);
-        let (reader, announced) = Chunks::new(reader);
+        let (reader, declared_size) = ChunkObserver::new(reader);
         let stream = tokio::io::join(reader, writer);
         let service = service_fn(move |mut request: Request<Incoming>| {
             // For the log and the status.
             request.extensions_mut().insert(peer);
-            request.extensions_mut().insert(announced.clone());
+            request.extensions_mut().insert(declared_size.clone());
             let response = Arc::clone(&handler).handle(request);
-            async move { Ok::<_, Infallible>(place.during(response).await) }
+            async move { Ok::<_, Infallible>(permit.while_busy(response).await) }
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -153,14 +153,14 @@ impl Connection {
             .max_header_size(self.limits.header_bytes_max)
             .serve_connection(ParseErrors::new(TokioIo::new(stream)), service);
         let mut connection = pin!(connection);
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
+        let result = tokio::select! {
+            result = connection.as_mut() => result,
             () = stopped(&mut self.stop) => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             debug!(%peer, %error, "a connection ended early");
         }
     }

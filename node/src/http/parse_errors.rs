@@ -44,10 +44,10 @@ fn with_body(written: &[u8]) -> Option<Bytes> {
     let (before, after) = head.split_once("content-length: 0\r\n")?;
     let body = format!("{}\n", trace_body(message));
     let length = body.len();
-    let answer = format!(
+    let response = format!(
         "{before}content-type: application/json\r\ncontent-length: {length}\r\n{after}{body}"
     );
-    Some(answer.into())
+    Some(response.into())
 }
 
 impl<S: Write + Unpin> Write for ParseErrors<S> {

@@ -31,10 +31,10 @@ use crate::input::{self, WRITTEN_BYTES_MAX};
 use crate::metrics::Faults;
 
 /// How often the files are read again.
-const INTERVAL: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long before the end of a certificate its operator is warned.
-const WARNING_SECONDS: u64 = 14 * 24 * 60 * 60;
+const EXPIRY_WARNING_S: u64 = 14 * 24 * 60 * 60;
 
 /// The certificate that new connections get.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Certificate {
     /// Uses renewed files, after SIGHUP or when they have changed, and warns before the certificate
     /// ends. Runs until it is aborted.
     pub async fn watch(self: Arc<Self>, mut hangup: Signal, faults: Faults, seconds_left: Gauge) {
-        let mut ticks = interval(INTERVAL);
+        let mut ticks = interval(RELOAD_INTERVAL);
         loop {
             let (left, ending) = self.ending();
             seconds_left.set(left);
@@ -105,8 +105,8 @@ impl Certificate {
         if new.cert == self.current.read().cert {
             return Ok(false);
         }
-        if let Err(error) = verify(&new, UnixTime::now()) {
-            return Err(unusable(&self.files, &error));
+        if let Err(error) = check_validity_period(&new, UnixTime::now()) {
+            return Err(key_pair_error(&self.files, &error));
         }
         *self.current.write() = Arc::new(new);
         Ok(true)
@@ -123,7 +123,7 @@ impl Certificate {
         };
         (
             end.checked_signed_diff(now).unwrap_or(i64::MAX),
-            (left < WARNING_SECONDS).then_some(fault),
+            (left < EXPIRY_WARNING_S).then_some(fault),
         )
     }
 }
@@ -146,34 +146,34 @@ fn read(files: &TlsFiles) -> Result<CertifiedKey, ExitError> {
     let TlsFiles { certificate, key } = files;
     let text = pem(certificate)?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.map_err(|error| damaged(certificate, &error))?;
+    let chain = chain.map_err(|error| pem_error(certificate, &error))?;
     if chain.is_empty() {
-        let what = "contains no certificate; write the chain in PEM format, starting with the node's own \
+        let message = "contains no certificate; write the chain in PEM format, starting with the node's own \
                     certificate";
-        return Err(invalid(format!("{} {what}", certificate.display())));
+        return Err(config_error(format!("{} {message}", certificate.display())));
     }
     let text = pem(key)?;
     if text.contains("ENCRYPTED") {
         let key = shell(key);
-        return Err(invalid(format!(
+        return Err(config_error(format!(
             "the key {key} is encrypted, and a node cannot ask for its password; write a copy without a \
              password with `openssl pkey -in {key} -out FILE`, and use that"
         )));
     }
     let private_key = match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
-        Some(private_key) => private_key.map_err(|error| damaged(key, &error))?,
+        Some(private_key) => private_key.map_err(|error| pem_error(key, &error))?,
         None => {
             let key = key.display();
-            let what = "contains no private key; write the key of the certificate in PEM format";
-            return Err(invalid(format!("{key} {what}")));
+            let message = "contains no private key; write the key of the certificate in PEM format";
+            return Err(config_error(format!("{key} {message}")));
         }
     };
     let read = CertifiedKey::from_der(chain, private_key, &default_provider());
-    read.map_err(|error| unusable(files, &error))
+    read.map_err(|error| key_pair_error(files, &error))
 }
 
 /// Checks that a certificate has started and has not ended. Who signed it does not matter here.
-fn verify(certificate: &CertifiedKey, time: UnixTime) -> Result<(), Error> {
+fn check_validity_period(certificate: &CertifiedKey, time: UnixTime) -> Result<(), Error> {
     use CertificateError::{ExpiredContext, NotValidYetContext};
     let own = ParsedCertificate::try_from(certificate.end_entity_cert()?)?;
     let algorithms = default_provider().signature_verification_algorithms.all;
@@ -190,7 +190,7 @@ fn verify(certificate: &CertifiedKey, time: UnixTime) -> Result<(), Error> {
 fn end(certificate: &CertifiedKey) -> u64 {
     // rustls only says when a certificate has ended, and at this time each has.
     let time = UnixTime::since_unix_epoch(Duration::MAX);
-    match verify(certificate, time) {
+    match check_validity_period(certificate, time) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
             not_after.as_secs()
         }
@@ -199,15 +199,15 @@ fn end(certificate: &CertifiedKey) -> u64 {
     }
 }
 
-fn invalid(what: String) -> ExitError {
-    ExitError::new(Exit::Config, what)
+fn config_error(message: String) -> ExitError {
+    ExitError::new(Exit::Config, message)
 }
 
 /// Reads a PEM file. If its line breaks were lost in an environment variable or in YAML, it gets new ones.
 fn pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
     let text = input::file(file, WRITTEN_BYTES_MAX).map_err(|error| {
-        let next = "give the node's user access to it, or correct [signer.tls]";
-        invalid(format!("{error}; {next}"))
+        let advice = "give the node's user access to it, or correct [signer.tls]";
+        config_error(format!("{error}; {advice}"))
     })?;
     let mut lines = Zeroizing::new(String::with_capacity(text.len().saturating_mul(2)));
     for part in text.split("-----") {
@@ -226,8 +226,8 @@ fn pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
 }
 
 /// Returns the error for a wrong PEM file. That of the parser can contain the key.
-fn damaged(file: &Path, error: &pem::Error) -> ExitError {
-    let what = match error {
+fn pem_error(file: &Path, error: &pem::Error) -> ExitError {
+    let message = match error {
         pem::Error::MissingSectionEnd { .. } => "its last line `-----END ...` is missing",
         pem::Error::IllegalSectionStart { .. } => "a line `-----BEGIN ...` is wrong",
         pem::Error::Base64Decode(_) => "a part of it is missing or was changed",
@@ -236,12 +236,12 @@ fn damaged(file: &Path, error: &pem::Error) -> ExitError {
         }
     };
     let file = file.display();
-    invalid(format!("{file} is damaged: {what}; write it again"))
+    config_error(format!("{file} is damaged: {message}; write it again"))
 }
 
-fn unusable(files: &TlsFiles, error: &dyn Display) -> ExitError {
+fn key_pair_error(files: &TlsFiles, error: &dyn Display) -> ExitError {
     let (certificate, key) = (files.certificate.display(), files.key.display());
-    invalid(format!(
+    config_error(format!(
         "the certificate {certificate} and the key {key} cannot be used: {error}; write both again"
     ))
 }

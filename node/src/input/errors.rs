@@ -38,11 +38,11 @@ const SECRET_BYTES_MIN: usize = 16;
 const WORD_BYTES_MAX: usize = 512;
 
 /// What stands in a text in place of a secret key.
-const SECRET_KEY: &str = "(a secret key)";
+const KEY_PLACEHOLDER: &str = "(a secret key)";
 
 /// Checks that a typed value has no secret key. As the name of a host, it would go to a DNS server.
 pub fn check_not_secret(typed: &str) -> Result<(), String> {
-    match without_secrets(typed).contains(SECRET_KEY) {
+    match without_secrets(typed).contains(KEY_PLACEHOLDER) {
         true => {
             Err("this is a secret key, which does not belong here; it was sent nowhere".to_owned())
         }
@@ -55,13 +55,13 @@ pub fn check_not_secret(typed: &str) -> Result<(), String> {
 /// People paste a key into the wrong place, or name the wrong file.
 pub fn without_secrets(error: &str) -> String {
     let lines = error.split_inclusive('\n').map(|line| {
-        let line = cut(line, "invalid type: string", ", expected ");
-        cut(&line, "invalid type: integer", ", expected ")
+        let line = remove_between(line, "invalid type: string", ", expected ");
+        remove_between(&line, "invalid type: integer", ", expected ")
     });
     let error: String = lines.collect();
     let error: String = error
         .split_inclusive(char::is_whitespace)
-        .map(|word| cut(word, "://", "@"))
+        .map(|word| remove_between(word, "://", "@"))
         .collect();
     let is_end = |c: char| !c.is_ascii_alphanumeric();
     // A hidden character in a key, or its code, does not end the key.
@@ -73,7 +73,7 @@ pub fn without_secrets(error: &str) -> String {
         let is_key = starts_secret_key(word) && (is_joined || word.len() >= SECRET_BYTES_MIN);
         let shown = match word.len() {
             _ if in_key => "",
-            _ if is_key => SECRET_KEY,
+            _ if is_key => KEY_PLACEHOLDER,
             WORD_BYTES_MAX.. => "(a long text)",
             _ => word,
         };
@@ -84,7 +84,7 @@ pub fn without_secrets(error: &str) -> String {
 }
 
 /// Leaves out everything between the first `start` and the last `end`.
-fn cut(text: &str, start: &str, end: &str) -> String {
+fn remove_between(text: &str, start: &str, end: &str) -> String {
     let parts = text
         .split_once(start)
         .and_then(|(before, rest)| Some((before, rest.rsplit_once(end)?.1)));

@@ -27,7 +27,7 @@ pub const WRITTEN_BYTES_MAX: usize = 1024 * 1024;
 pub const EXPORT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// How compressed files start, and what opens them.
-const COMPRESSED: [(&[u8], &str); 5] = [
+const COMPRESSION_FORMATS: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gunzip"),
     (b"PK\x03\x04", "unzip"),
     (b"BZh", "bunzip2"),
@@ -75,7 +75,7 @@ pub fn text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
 /// Converts UTF-16 into UTF-8, and leaves out a byte order mark. Other bytes stay: a password need not be UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
     let starts = |(start, _): &&(&[u8], _)| bytes.starts_with(start);
-    if let Some((_, program)) = COMPRESSED.iter().find(starts) {
+    if let Some((_, program)) = COMPRESSION_FORMATS.iter().find(starts) {
         return Err(format!("is compressed; run `{program}` on it first"));
     }
     let (little, text) = match bytes {
@@ -106,17 +106,17 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
 pub fn json(text: &str) -> Result<&str, String> {
     // A line of JSON that was cut has at least one of these, and must stay.
     let is_prompt = |line: &str| line.starts_with('[') && line.contains('@');
-    let is_message = |line: &str| {
+    let is_terminal_output = |line: &str| {
         !line.contains(['{', '}', '"']) && (!line.contains(['[', ']']) || is_prompt(line))
     };
     let mut json = text.trim();
     while let Some((line, rest)) = json.split_once('\n')
-        && is_message(line)
+        && is_terminal_output(line)
     {
         json = rest.trim_start();
     }
     while let Some((rest, line)) = json.rsplit_once('\n')
-        && is_message(line)
+        && is_terminal_output(line)
     {
         json = rest.trim_end();
     }
@@ -133,24 +133,24 @@ pub fn json(text: &str) -> Result<&str, String> {
 
 /// Reads JSON from another machine. Each text in it becomes one visible line.
 pub fn foreign<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
-    fn clean(value: Value) -> Value {
+    fn sanitize(value: Value) -> Value {
         match value {
             Value::String(text) => line(&text).into(),
-            Value::Array(items) => items.into_iter().map(clean).collect(),
+            Value::Array(items) => items.into_iter().map(sanitize).collect(),
             Value::Object(fields) => fields
                 .into_iter()
-                .map(|(name, value)| (line(&name), clean(value)))
+                .map(|(name, value)| (line(&name), sanitize(value)))
                 .collect(),
             Value::Null | Value::Bool(_) | Value::Number(_) => value,
         }
     }
-    serde_json::from_value(clean(serde_json::from_slice(json)?))
+    serde_json::from_value(sanitize(serde_json::from_slice(json)?))
 }
 
 /// Returns a typed path without what surrounds it, with the home directory in place of `~`.
 pub fn path(typed: &str) -> Result<PathBuf, String> {
     let text = trim(typed);
-    if let Some(name) = variable(text) {
+    if let Some(name) = find_shell_variable(text) {
         return Err(format!(
             "{name} has a meaning only in a shell, which did not replace it; write its value"
         ));
@@ -186,7 +186,7 @@ pub fn argument(typed: &str) -> Result<PathBuf, String> {
 }
 
 /// Returns the first variable of a shell in a text, such as `$HOME`.
-fn variable(text: &str) -> Option<String> {
+fn find_shell_variable(text: &str) -> Option<String> {
     let is_start = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '{');
     let is_other = |c: char| !is_start(c) && !c.is_ascii_digit() && c != '}';
     let mut after = text.split('$').skip(1);

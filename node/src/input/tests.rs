@@ -13,7 +13,7 @@ fn utf16(text: &str, mark: bool, little: bool) -> Vec<u8> {
 }
 
 #[test]
-fn a_file_is_read_as_it_was_saved() {
+fn utf8_and_utf16_are_decoded_with_or_without_a_bom() {
     let clean = "{ \"name\": \"Zoë\" }\r\n";
     for saved in [
         clean.as_bytes().to_vec(),
@@ -58,23 +58,23 @@ fn a_pipe_is_read_like_a_file() {
 }
 
 #[test]
-fn json_is_found_between_the_messages_of_a_terminal() {
-    let own = "{\n  \"a\": 1\n}";
+fn json_is_extracted_from_terminal_output() {
+    let export = "{\n  \"a\": 1\n}";
     for around in [
         "",
         "warning: tz1 is enabled\r\n",
         "Last login: today\n\n",
         "[root@n1 ~]# cat keys\n",
     ] {
-        let text = format!("{around}{own}\r\nConnection to n1 closed.\r\n");
-        assert_eq!(json(&text), Ok(own));
+        let text = format!("{around}{export}\r\nConnection to n1 closed.\r\n");
+        assert_eq!(json(&text), Ok(export));
     }
     // A row that was cut is never taken for a message.
-    for cut in [
+    for truncated in [
         "{\"Item\":1}\n{\"Item\":{\"S\":\"Bak",
         "\"S\":2}}\n{\"Item\":1}",
     ] {
-        assert!(json(cut).is_ok_and(|json| json == cut) || json(cut).is_err());
+        assert!(json(truncated).is_ok_and(|json| json == truncated) || json(truncated).is_err());
     }
     for (text, expected) in [
         ("", "is empty"),
@@ -89,7 +89,7 @@ fn json_is_found_between_the_messages_of_a_terminal() {
 }
 
 #[test]
-fn a_path_is_read_as_a_shell_reads_it() {
+fn paths_expand_a_tilde_and_reject_variables() {
     let home = env::var("HOME").unwrap();
     for (typed, expected) in [
         ("~/a b/c", format!("{home}/a b/c")),
@@ -111,7 +111,7 @@ fn a_path_is_read_as_a_shell_reads_it() {
 }
 
 #[test]
-fn a_secret_key_with_a_hidden_character_is_hidden_whole_r32() {
+fn a_secret_key_with_an_invisible_character_is_fully_redacted_r32() {
     let key = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
     for (at, hidden) in [(5, "\u{200b}"), (20, "\u{a0}"), (30, "\\u{200b}"), (30, "")] {
         let typed = [&key[..at], hidden, &key[at..]].concat();

@@ -12,10 +12,10 @@ pub struct Faults(Arc<Mutex<BTreeMap<&'static str, Fault>>>);
 
 impl Faults {
     /// Sets the fault of one part of the node, or removes it. Returns the one before.
-    pub fn set(&self, part: &'static str, fault: Option<Fault>) -> Option<Fault> {
+    pub fn set(&self, component: &'static str, fault: Option<Fault>) -> Option<Fault> {
         match fault {
-            Some(fault) => self.0.lock().insert(part, fault),
-            None => self.0.lock().remove(part),
+            Some(fault) => self.0.lock().insert(component, fault),
+            None => self.0.lock().remove(component),
         }
     }
 

@@ -15,10 +15,10 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long a request without a signature is news. The page shows the levels of that time.
-const NEWS: Duration = Duration::from_secs(600);
+const RECENT_WINDOW: Duration = Duration::from_secs(600);
 /// How many of them are listed while they are news, and afterwards. The list is in two hellos a second.
-const NEW_MAX: usize = 10;
-const OLD_MAX: usize = 2;
+const REPORTED_MAX: usize = 10;
+const REPORTED_MIN: usize = 2;
 /// As many as the page shows.
 const LEVELS_MAX: usize = 100;
 /// How many pairs of a host and a key are remembered.
@@ -58,11 +58,11 @@ impl Recent {
             self.minutes.push_back((Instant::now(), Speed::default()));
         }
         if let Some((_, minute)) = self.minutes.back_mut() {
-            let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+            let latency_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             *minute = minute.and(Speed {
                 signed: 1,
-                total_us: us,
-                slowest_us: us,
+                total_us: latency_us,
+                slowest_us: latency_us,
             });
         }
         for (_, (_, before)) in self
@@ -97,7 +97,7 @@ impl Recent {
         if let Some((at, before)) = self.unsigned.remove(&place) {
             new.last.count = before.last.count.saturating_add(1);
             // No signature ends a row of unknown keys or kinds, and one of another node ends no row of failures.
-            if at.elapsed() < NEWS
+            if at.elapsed() < RECENT_WINDOW
                 || new.last.key.is_some() && new.kind.is_some() && !new.last.reason.is_failure()
             {
                 new.in_a_row = before.in_a_row.saturating_add(1);
@@ -108,7 +108,7 @@ impl Recent {
                     .into_iter()
                     .rev()
                     .take(LEVELS_MAX)
-                    .filter(|_| at.elapsed() < NEWS),
+                    .filter(|_| at.elapsed() < RECENT_WINDOW),
             );
         }
         self.unsigned.insert(place, (Instant::now(), new));
@@ -132,14 +132,17 @@ impl Recent {
             .filter(|(at, _)| at.elapsed() < DAY)
             .collect();
         all.sort_by_key(|(at, _)| Reverse(*at));
-        let new = all.iter().filter(|(at, _)| at.elapsed() < NEWS).count();
+        let new = all
+            .iter()
+            .filter(|(at, _)| at.elapsed() < RECENT_WINDOW)
+            .count();
         let aged = all
             .into_iter()
-            .take(new.clamp(OLD_MAX, NEW_MAX))
+            .take(new.clamp(REPORTED_MIN, REPORTED_MAX))
             .map(|(at, unsigned)| {
                 let mut unsigned = unsigned.clone();
                 unsigned.last.age_s = at.elapsed().as_secs();
-                unsigned.levels.retain(|_| at.elapsed() < NEWS);
+                unsigned.levels.retain(|_| at.elapsed() < RECENT_WINDOW);
                 unsigned
             });
         aged.collect()
@@ -151,7 +154,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_speed_is_that_of_the_last_hour() {
+    async fn latency_covers_only_the_last_hour() {
         let (mut recent, key) = (
             Recent::default(),
             "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap(),

@@ -15,7 +15,7 @@ const KINDS: [(&str, &[&str]); 7] = [
     ("stop_order", &["proven"]),
     ("unread", &[]),
 ];
-const RESULTS: [&str; 3] = ["refused", "overloaded", "failed"];
+const ERROR_RESULTS: [&str; 3] = ["refused", "overloaded", "failed"];
 const PATHS: [&str; 3] = ["local", "for_peer", "forwarded"];
 const STAGES: [&str; 3] = ["commit", "sign", "release"];
 
@@ -28,7 +28,7 @@ pub(super) fn create(metrics: &Metrics) {
         for path in PATHS {
             let (kind, path) = (("kind", kind), ("path", path));
             drop(metrics.requests_seconds.get_or_create(&[kind, path]));
-            for &result in results.iter().chain(&RESULTS) {
+            for &result in results.iter().chain(&ERROR_RESULTS) {
                 let labels = [kind, ("result", result), path];
                 drop(metrics.requests.get_or_create(&labels));
             }

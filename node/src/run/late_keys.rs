@@ -18,13 +18,13 @@ use crate::keys::device::listeners::open_to_others;
 use crate::metrics::Faults;
 
 /// How often the files are looked for.
-const INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often the keystores are opened again if nothing has changed. That can take seconds.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long the tokens may take to open again.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keystores of a node, some of which may still be missing.
 pub(super) struct LateKeys {
@@ -44,10 +44,12 @@ impl LateKeys {
         let (keyring, opened) = Keyring::open(config);
         let error = match opened {
             // systemd gives a process its credentials when it starts, so it must start again.
-            Err(error) if systemd::is_present() && lacks_credential(config) => {
+            Err(error) if systemd::is_supervisor() && lacks_credential(config) => {
                 return Err(ExitError::io(error.what));
             }
-            Err(error) if systemd::is_present() && may_pass(&error, config) => Some(error.what),
+            Err(error) if systemd::is_supervisor() && is_transient(&error, config) => {
+                Some(error.what)
+            }
             opened => opened.map(|()| None)?,
         };
         if let Some(error) = &error {
@@ -69,21 +71,22 @@ impl LateKeys {
                 "keystores",
                 self.error.clone().map(|error| Fault::Keystore { error }),
             );
-            ticker.next(INTERVAL).await;
+            ticker.next(POLL_INTERVAL).await;
             let config = Arc::clone(&self.config);
             // Looking at a file can hang, for example on a network share.
             let Ok((files, open)) =
-                spawn_blocking(move || (files(&config), open_signer(&config))).await
+                spawn_blocking(move || (files(&config), find_exposed_signer(&config))).await
             else {
                 return;
             };
             faults.set("signers", open);
-            let is_due = self.error.is_some() && opened_at.elapsed() > RETRY;
+            let is_due = self.error.is_some() && opened_at.elapsed() > RETRY_INTERVAL;
             if files == self.files && !is_due {
                 continue;
             }
             let keyring = Arc::clone(&self.keyring);
-            let Ok(opened) = spawn_blocking(move || keyring.reload(false, TIMEOUT)).await else {
+            let Ok(opened) = spawn_blocking(move || keyring.reload(false, RELOAD_TIMEOUT)).await
+            else {
                 return;
             };
             let error = opened.err().map(|error| error.what);
@@ -100,7 +103,7 @@ impl LateKeys {
 }
 
 /// Returns whether files are missing that may be on a volume which is not mounted yet.
-fn may_pass(error: &ExitError, config: &[KeystoreConfig]) -> bool {
+fn is_transient(error: &ExitError, config: &[KeystoreConfig]) -> bool {
     match error.exit {
         Exit::Io => true,
         Exit::Config => files(config).contains(&None),
@@ -109,12 +112,12 @@ fn may_pass(error: &ExitError, config: &[KeystoreConfig]) -> bool {
 }
 
 /// A signer may restart with other settings at any time.
-fn open_signer(config: &[KeystoreConfig]) -> Option<Fault> {
-    let (what, next) = config
+fn find_exposed_signer(config: &[KeystoreConfig]) -> Option<Fault> {
+    let (what, advice) = config
         .iter()
         .find_map(|keystore| open_to_others(&keystore.device()?.address))?;
     Some(Fault::OpenSigner {
-        error: format!("{what}. {next}"),
+        error: format!("{what}. {advice}"),
     })
 }
 

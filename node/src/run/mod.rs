@@ -21,9 +21,9 @@ mod late_keys;
 mod log;
 mod power;
 mod process;
+mod retry;
 mod signing;
 mod systemd;
-mod waiting;
 
 use std::io;
 use std::net::SocketAddr;
@@ -60,10 +60,10 @@ pub use capabilities::watch as watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
 pub use process::Signals;
-use process::{allow_open_files, catch_hangup, reopen_audit};
+use process::{catch_hangup, raise_open_file_limit, reopen_audit};
 pub use process::{die_with_parent, harden};
+use retry::retry;
 pub use signing::Signing;
-use waiting::retry;
 
 /// How long the remaining tasks may take to end after a drain.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -74,14 +74,14 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns an error with the exit code of the process.
 pub fn node(file: &Path) -> Result<(), ExitError> {
     // `systemctl status` shows the text also after the process has ended.
-    start(file).inspect_err(|error| systemd::report(&systemd::status(&error.what)))
+    start(file).inspect_err(|error| systemd::notify(&systemd::status(&error.what)))
 }
 
 fn start(file: &Path) -> Result<(), ExitError> {
     die_with_parent().map_err(ExitError::failed)?;
     harden()?;
     let config = Config::load(file)?;
-    allow_open_files(&config.signer.limits)?;
+    raise_open_file_limit(&config.signer.limits)?;
     let _log = log::init(config.log.clone()).map_err(ExitError::failed)?;
     // More workers would mostly wake each other up. The runtime must still be the multi-threaded kind, so that
     // `run_blocking` can move the other tasks to a new thread while a disk hangs.
@@ -198,7 +198,7 @@ async fn run(
         tasks.spawn(power::watch(source, power, gauges, faults.clone()));
     }
     tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
-    tasks.spawn(systemd::report_alive(monitor.clone(), faults.clone()));
+    tasks.spawn(systemd::run_watchdog(monitor.clone(), faults.clone()));
     tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
     let tls = certificate
         .as_ref()
@@ -242,7 +242,7 @@ async fn run(
         error = cluster.must_stop() => return Err(error),
     };
     removal.shutdown().await;
-    systemd::report("STOPPING=1");
+    systemd::notify("STOPPING=1");
     tracing::info!(
         reason,
         "draining; send the signal again to stop immediately"

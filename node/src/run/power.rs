@@ -21,11 +21,11 @@ use crate::input;
 use crate::metrics::Faults;
 use crate::metrics::Metrics;
 
-const INTERVAL: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// More than any word that a file may have.
 const FILE_BYTES_MAX: usize = 64;
-const SYSTEM: &str = "/sys/class/power_supply";
+const SYSFS_DIR: &str = "/sys/class/power_supply";
 
 /// Publishes the power supply of this machine. Runs until it is aborted.
 pub(super) async fn watch(
@@ -34,40 +34,40 @@ pub(super) async fn watch(
     gauges: PowerGauges,
     faults: Faults,
 ) {
-    let mut last = None;
+    let mut previous = None;
     let mut files = FileReader::default();
     loop {
         let read = async {
             match &source {
                 PowerSource::Ups(ups) => {
-                    let status = ask_ups(ups).await;
+                    let status = query_ups(ups).await;
                     status.map_err(|error| format!("the UPS {}@{}: {error}", ups.name, ups.address))
                 }
                 PowerSource::System | PowerSource::File(_) => files.read(&source).await,
             }
         };
-        let read = timeout(TIMEOUT, read).await;
-        let now = read.unwrap_or_else(|_elapsed| Err("it does not respond".to_owned()));
+        let read = timeout(READ_TIMEOUT, read).await;
+        let reading = read.unwrap_or_else(|_elapsed| Err("it does not respond".to_owned()));
         // The same answer twice, because a short dip is no reason for a transfer.
-        if last.as_ref() == Some(&now) {
-            publish(&now, &power, &gauges);
-            faults.set_source("power", now.as_ref().err().cloned());
+        if previous.as_ref() == Some(&reading) {
+            publish(&reading, &power, &gauges);
+            faults.set_source("power", reading.as_ref().err().cloned());
         }
-        last = Some(now);
-        sleep(INTERVAL).await;
+        previous = Some(reading);
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn publish(now: &Result<Power, String>, power: &watch::Sender<Power>, gauges: &PowerGauges) {
-    let before = *power.borrow();
-    let supply = match (now, before) {
+fn publish(reading: &Result<Power, String>, power: &watch::Sender<Power>, gauges: &PowerGauges) {
+    let previous = *power.borrow();
+    let supply = match (reading, previous) {
         (Ok(supply), _) => *supply,
         // A power cut can stop the program that reads the UPS. That does not bring the mains back.
-        (Err(_), Power::Battery | Power::LowBattery) => before,
+        (Err(_), Power::Battery | Power::LowBattery) => previous,
         (Err(_), Power::Mains | Power::Unknown) => Power::Unknown,
     };
-    gauges.set(supply, now.is_err() || supply == Power::Unknown);
-    if now.is_ok() && supply != before {
+    gauges.set(supply, reading.is_err() || supply == Power::Unknown);
+    if reading.is_ok() && supply != previous {
         tracing::warn!(?supply, "the power supply has changed");
     }
     power.send_replace(supply);
@@ -128,7 +128,7 @@ impl FileReader {
 
 fn read_files(source: &PowerSource) -> Result<Power, String> {
     let PowerSource::File(path) = source else {
-        return read_supplies(Path::new(SYSTEM));
+        return read_supplies(Path::new(SYSFS_DIR));
     };
     let text = input::file(path, FILE_BYTES_MAX)?;
     match trim(&text).to_lowercase().as_str() {
@@ -145,25 +145,25 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
 }
 
 /// Asks `upsd` for the status of a UPS.
-async fn ask_ups(ups: &Ups) -> Result<Power, String> {
-    let answer = async {
+async fn query_ups(ups: &Ups) -> Result<Power, String> {
+    let response = async {
         let mut stream = TcpStream::connect(&ups.address).await?;
-        let question = format!("GET VAR {} ups.status\n", ups.name);
-        stream.write_all(question.as_bytes()).await?;
+        let request = format!("GET VAR {} ups.status\n", ups.name);
+        stream.write_all(request.as_bytes()).await?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line).await?;
         Ok::<_, std::io::Error>(line)
     };
-    let answer = answer.await.map_err(|error| error.to_string())?;
+    let response = response.await.map_err(|error| error.to_string())?;
     // VAR ups ups.status "OL CHRG"
-    match answer.split('"').nth(1) {
-        Some(status) if answer.starts_with("VAR ") => ups_status(status),
-        _ => Err(answer.trim().to_owned()),
+    match response.split('"').nth(1) {
+        Some(status) if response.starts_with("VAR ") => parse_ups_status(status),
+        _ => Err(response.trim().to_owned()),
     }
 }
 
 /// Reads the words of `ups.status`. A UPS that says nothing clear is unknown, and never on mains.
-fn ups_status(status: &str) -> Result<Power, String> {
+fn parse_ups_status(status: &str) -> Result<Power, String> {
     let has = |word| status.split_whitespace().any(|other| other == word);
     match () {
         () if has("OB") && (has("LB") || has("FSD")) => Ok(Power::LowBattery),
@@ -218,7 +218,7 @@ mod tests {
             ("", None),
             ("OLD", None),
         ] {
-            assert_eq!(ups_status(status).ok(), expected, "{status}");
+            assert_eq!(parse_ups_status(status).ok(), expected, "{status}");
         }
     }
 

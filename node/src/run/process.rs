@@ -23,7 +23,7 @@ use crate::{ops, peers};
 
 /// Open files besides database tables and incoming connections: logs, the rollback guard, tokens,
 /// the admin socket, and idle connections to peers.
-const OTHERS_MAX: usize = 96;
+const OTHER_FILES_MAX: usize = 96;
 
 /// How often the audit file is looked for.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,13 +49,13 @@ pub fn die_with_parent() -> io::Result<()> {
 /// and new files that only this user can read.
 pub fn harden() -> Result<(), ExitError> {
     umask(Mode::RWXG | Mode::RWXO);
-    let none = Rlimit {
+    let no_core_dumps = Rlimit {
         current: Some(0),
         maximum: Some(0),
     };
     // An older kernel may refuse this. It only adds to the limit below.
     set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
-    setrlimit(Resource::Core, none)
+    setrlimit(Resource::Core, no_core_dumps)
         .map_err(|error| ExitError::io(format!("cannot disable core dumps: {error}")))
 }
 
@@ -64,14 +64,14 @@ pub fn harden() -> Result<(), ExitError> {
 /// A node that has no file left for its rollback guard stops. So the limit must allow everything
 /// that the configuration allows at the same time. It gets no higher, because HSM modules inherit
 /// it, and some of them loop over every possible file.
-pub(super) fn allow_open_files(limits: &Limits) -> Result<(), ExitError> {
+pub(super) fn raise_open_file_limit(limits: &Limits) -> Result<(), ExitError> {
     let connections_max = limits.connections_max;
     let needed = [
         connections_max,
         ops::CONNECTIONS_MAX,
         peers::accept::OPEN_FILES_MAX,
         OPEN_TABLES_MAX.into(),
-        OTHERS_MAX,
+        OTHER_FILES_MAX,
     ];
     let needed = needed.into_iter().fold(0, usize::saturating_add);
     let needed = u64::try_from(needed).unwrap_or(u64::MAX);

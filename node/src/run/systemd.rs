@@ -15,11 +15,11 @@ use crate::metrics::Faults;
 use crate::ops::health::Monitor;
 
 /// The environment variable with the socket for reports.
-const SOCKET: &str = "NOTIFY_SOCKET";
+const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Reports that the node has started, and from then on that it is alive.
-pub(super) async fn report_alive(monitor: Monitor, faults: Faults) {
-    report(&format!("READY=1\n{}", status("")));
+pub(super) async fn run_watchdog(monitor: Monitor, faults: Faults) {
+    notify(&format!("READY=1\n{}", status("")));
     let limit = env::var("WATCHDOG_USEC").ok();
     let Some(limit) = limit.and_then(|limit| limit.parse().ok()) else {
         return;
@@ -35,14 +35,14 @@ pub(super) async fn report_alive(monitor: Monitor, faults: Faults) {
                 .map(ToString::to_string)
                 .collect::<Vec<_>>()
                 .join("; ");
-            report(&format!("WATCHDOG=1\n{}", status(&faults)));
+            notify(&format!("WATCHDOG=1\n{}", status(&faults)));
         }
     }
 }
 
 /// Returns whether systemd started this node.
-pub(super) fn is_present() -> bool {
-    env::var_os(SOCKET).is_some()
+pub(super) fn is_supervisor() -> bool {
+    env::var_os(SOCKET_VARIABLE).is_some()
 }
 
 /// Returns the state that `systemctl status` shows as this text.
@@ -52,8 +52,8 @@ pub(super) fn status(text: &str) -> String {
 }
 
 /// Reports a state, as `sd_notify` describes it.
-pub(super) fn report(state: &str) {
-    let Some(socket) = env::var_os(SOCKET) else {
+pub(super) fn notify(state: &str) {
+    let Some(socket) = env::var_os(SOCKET_VARIABLE) else {
         return;
     };
     let sent = match socket.as_bytes().strip_prefix(b"@") {

@@ -1,6 +1,6 @@
 //! Sends the requests of octez, taquito and load balancers to a one-node cluster, as raw bytes.
 
-mod bad;
+mod invalid_requests;
 mod sizes;
 mod wire;
 
@@ -25,16 +25,16 @@ use crate::sign::tests::signer::TestSigner;
 use crate::sign::tests::world::{World, enrollment};
 
 /// A running node with one key.
-struct Served {
+struct TestServer {
     world: World,
     signer: TestSigner,
     address: SocketAddr,
     stop: watch::Sender<bool>,
-    server: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
 /// The time after which a test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn config(change: impl FnOnce(&mut SignerApi)) -> SignerApi {
     let text = "data_dir = \"unused\"\npeers.address = \"127.0.0.1:7101\"\n";
@@ -45,7 +45,7 @@ fn config(change: impl FnOnce(&mut SignerApi)) -> SignerApi {
     config
 }
 
-async fn served(change: impl FnOnce(&mut SignerApi)) -> Served {
+async fn start_server(change: impl FnOnce(&mut SignerApi)) -> TestServer {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let config = config(change);
     let world = World::start_with(1, &config.limits, |_node| vec![signer.shared()]).await;
@@ -66,17 +66,17 @@ async fn served(change: impl FnOnce(&mut SignerApi)) -> Served {
         .as_ref()
         .map(|files| Arc::new(Certificate::open(files).unwrap()));
     let acceptor = certificate.map(|certificate| certificate.acceptor().unwrap());
-    let server = tokio::spawn(serve(listener, acceptor, config.limits, service, stopped));
-    Served {
+    let task = tokio::spawn(serve(listener, acceptor, config.limits, service, stopped));
+    TestServer {
         world,
         signer,
         address,
         stop,
-        server,
+        task,
     }
 }
 
-impl Served {
+impl TestServer {
     async fn connect(&self) -> TcpStream {
         TcpStream::connect(self.address).await.unwrap()
     }
@@ -85,7 +85,7 @@ impl Served {
     async fn exchange(&self, request: impl AsRef<[u8]>) -> String {
         let mut stream = self.connect().await;
         stream.write_all(request.as_ref()).await.unwrap();
-        until_closed(&mut stream).await
+        read_until_closed(&mut stream).await
     }
 
     async fn get(&self, path: &str) -> String {
@@ -94,11 +94,11 @@ impl Served {
 
     /// Sends `POST /keys/<pkh>` with this body.
     async fn post(&self, body: &str) -> String {
-        self.exchange(self.posted(body, "Connection: close\r\n"))
+        self.exchange(self.post_request(body, "Connection: close\r\n"))
             .await
     }
 
-    fn posted(&self, body: &str, headers: &str) -> String {
+    fn post_request(&self, body: &str, headers: &str) -> String {
         format!(
             "POST /keys/{}?version=3 HTTP/1.1\r\nHost: signer\r\nContent-Type: application/json\r\n\
              {headers}Content-Length: {}\r\n\r\n{body}",
@@ -108,78 +108,78 @@ impl Served {
     }
 }
 
-async fn until_closed(stream: &mut TcpStream) -> String {
-    let mut answer = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut answer))
+async fn read_until_closed(stream: &mut TcpStream) -> String {
+    let mut response = Vec::new();
+    timeout(TEST_TIMEOUT, stream.read_to_end(&mut response))
         .await
         .expect("the node closes")
         .unwrap();
-    String::from_utf8(answer).unwrap()
+    String::from_utf8(response).unwrap()
 }
 
-fn status(answer: &str) -> u16 {
-    answer
+fn status(response: &str) -> u16 {
+    response
         .split(' ')
         .nth(1)
-        .unwrap_or_else(|| panic!("no answer: {answer:?}"))
+        .unwrap_or_else(|| panic!("no answer: {response:?}"))
         .parse()
         .unwrap()
 }
 
-fn body(answer: &str) -> &str {
-    answer.split_once("\r\n\r\n").unwrap().1
+fn body(response: &str) -> &str {
+    response.split_once("\r\n\r\n").unwrap().1
 }
 
-fn message(answer: &str) -> String {
-    let trace: serde_json::Value = serde_json::from_str(body(answer)).unwrap();
+fn message(response: &str) -> String {
+    let trace: serde_json::Value = serde_json::from_str(body(response)).unwrap();
     trace[0]["msg"].as_str().unwrap().to_owned()
 }
 
-fn hex_of(bytes: &[u8]) -> String {
+fn json_hex(bytes: &[u8]) -> String {
     format!("\"{}\"", hex::encode(bytes))
 }
 
 #[tokio::test]
-async fn keys_are_told_and_asked_for_under_any_base_path() {
-    let served = served(|_config| {}).await;
-    let key = served.signer.key();
+async fn key_routes_work_under_any_base_path() {
+    let server = start_server(|_config| {}).await;
+    let key = server.signer.key();
     for base in ["", "/path/to/service", "//odd"] {
-        let answer = served.get(&format!("{base}/keys/{}", key.hash())).await;
-        assert_eq!(body(&answer), format!("{{\"public_key\":\"{key}\"}}\n"));
+        let response = server.get(&format!("{base}/keys/{}", key.hash())).await;
+        assert_eq!(body(&response), format!("{{\"public_key\":\"{key}\"}}\n"));
         assert!(
-            answer.contains("\r\ncontent-type: application/json\r\n"),
-            "{answer}"
+            response.contains("\r\ncontent-type: application/json\r\n"),
+            "{response}"
         );
-        let answer = served.get(&format!("{base}/authorized_keys")).await;
-        assert_eq!(body(&answer), "{}\n");
+        let response = server.get(&format!("{base}/authorized_keys")).await;
+        assert_eq!(body(&response), "{}\n");
     }
     let unknown = TestSigner::deterministic(Curve::P256).key().hash();
-    let answer = served.get(&format!("/keys/{unknown}")).await;
-    assert_eq!(status(&answer), 404);
+    let response = server.get(&format!("/keys/{unknown}")).await;
+    assert_eq!(status(&response), 404);
     let expected = format!("no keys for the source contract {unknown}");
-    assert!(message(&answer).starts_with(&expected), "{answer}");
+    assert!(message(&response).starts_with(&expected), "{response}");
 }
 
 #[tokio::test]
 async fn key_list_and_proofs_of_possession_are_off_by_default() {
-    let off = served(|_config| {}).await;
+    let off = start_server(|_config| {}).await;
     let key = off.signer.key().hash();
-    let answer = off.get("/known_keys").await;
-    assert_eq!(status(&answer), 403);
+    let response = off.get("/known_keys").await;
+    assert_eq!(status(&response), 403);
     assert_eq!(
-        message(&answer),
+        message(&response),
         "List known keys request not allowed. Set `allow_list_known_keys = true` under `[signer]` in \
          node.toml to allow it"
     );
-    let answer = off.get(&format!("/bls_prove_possession/{key}")).await;
-    assert_eq!(status(&answer), 403);
+    let response = off.get(&format!("/bls_prove_possession/{key}")).await;
+    assert_eq!(status(&response), 403);
     assert_eq!(
-        message(&answer),
+        message(&response),
         "Request to prove possession is not allowed. Set `allow_to_prove_possession = true` under \
          `[signer]` in node.toml to allow it"
     );
 
-    let on = served(|config| {
+    let on = start_server(|config| {
         config.allow_list_known_keys = true;
         config.allow_to_prove_possession = true;
     })
@@ -188,35 +188,35 @@ async fn key_list_and_proofs_of_possession_are_off_by_default() {
     on.world.enroll(&bls, SignatureMode::Deterministic).await;
     let mut keys = [on.signer.key().hash(), bls.hash()].map(|key| key.to_string());
     keys.sort();
-    let answer = on.get("/known_keys").await;
+    let response = on.get("/known_keys").await;
     assert_eq!(
-        body(&answer),
+        body(&response),
         format!("{{\"known_keys\":[\"{}\",\"{}\"]}}\n", keys[0], keys[1])
     );
-    let answer = on
+    let response = on
         .get(&format!("/bls_prove_possession/{}", on.signer.key().hash()))
         .await;
-    assert_eq!(status(&answer), 403, "tz1 has none: {answer}");
-    let answer = on
+    assert_eq!(status(&response), 403, "tz1 has none: {response}");
+    let response = on
         .get(&format!("/bls_prove_possession/{}", bls.hash()))
         .await;
     assert_eq!(
-        status(&answer),
+        status(&response),
         500,
-        "this node has no secret of it: {answer}"
+        "this node has no secret of it: {response}"
     );
 }
 
 #[tokio::test]
 async fn a_proof_of_possession_needs_an_authorized_signature() {
-    let served = served(|config| config.allow_to_prove_possession = true).await;
+    let server = start_server(|config| config.allow_to_prove_possession = true).await;
     let [key, other, unknown] = [(); 3].map(|()| TestSigner::deterministic(Curve::Bls12_381).key());
     let client = SecretKey::generate(Curve::Ed25519).unwrap();
     for key in [&key, &other] {
         let mut enrollment = enrollment(key, SignatureMode::Deterministic);
         enrollment.policy.authorized_keys = vec![client.public_key().clone()];
         let command = OperatorCommand::Enroll(Box::new(enrollment));
-        served.world.command(command).await;
+        server.world.command(command).await;
     }
     let sign = |key: &PublicKey, bls_pk| {
         let signed = tezos::authentication::possession_authentication_message(&key.hash(), bls_pk);
@@ -243,9 +243,9 @@ async fn a_proof_of_possession_needs_an_authorized_signature() {
         (&unknown, auth("", &sign(&unknown, None)), 404, "no keys"),
     ] {
         let path = format!("/bls_prove_possession/{}?{query}", key.hash());
-        let answer = served.get(&path).await;
-        assert_eq!(status(&answer), code, "{path}: {answer}");
-        assert!(message(&answer).starts_with(text), "{path}: {answer}");
+        let response = server.get(&path).await;
+        assert_eq!(status(&response), code, "{path}: {response}");
+        assert!(message(&response).starts_with(text), "{path}: {response}");
     }
 }
 
@@ -254,62 +254,62 @@ fn auth(before: &str, signature: &Signature) -> String {
 }
 
 #[tokio::test]
-async fn authorized_keys_lists_the_clients_of_all_keys_in_service() {
-    let served = served(|_config| {}).await;
+async fn authorized_keys_lists_the_clients_of_all_enabled_keys() {
+    let server = start_server(|_config| {}).await;
     let client = SecretKey::generate(Curve::P256)
         .unwrap()
         .public_key()
         .clone();
     let other = TestSigner::deterministic(Curve::Ed25519).key();
-    let mut demanding = enrollment(&other, SignatureMode::Deterministic);
-    demanding.policy.authorized_keys = vec![client.clone()];
-    served
+    let mut authenticated = enrollment(&other, SignatureMode::Deterministic);
+    authenticated.policy.authorized_keys = vec![client.clone()];
+    server
         .world
-        .command(OperatorCommand::Enroll(Box::new(demanding)))
+        .command(OperatorCommand::Enroll(Box::new(authenticated)))
         .await;
-    let answer = served.get("/authorized_keys").await;
+    let response = server.get("/authorized_keys").await;
     assert_eq!(
-        body(&answer),
+        body(&response),
         format!("{{\"authorized_keys\":[\"{}\"]}}\n", client.hash())
     );
     let disable = OperatorCommand::Disable {
         key: other.hash(),
         generation: 1,
     };
-    served.world.command(disable).await;
-    assert_eq!(body(&served.get("/authorized_keys").await), "{}\n");
+    server.world.command(disable).await;
+    assert_eq!(body(&server.get("/authorized_keys").await), "{}\n");
 }
 
 #[tokio::test]
-async fn a_conflicting_message_is_refused_in_the_words_of_octez() {
-    let served = served(|_config| {}).await;
-    let answer = served.post(&hex_of(&attestation(10, 1))).await;
-    assert_eq!(status(&answer), 200, "{answer}");
-    let signed: serde_json::Value = serde_json::from_str(body(&answer)).unwrap();
+async fn a_conflicting_message_is_refused_with_octez_wording() {
+    let server = start_server(|_config| {}).await;
+    let response = server.post(&json_hex(&attestation(10, 1))).await;
+    assert_eq!(status(&response), 200, "{response}");
+    let signed: serde_json::Value = serde_json::from_str(body(&response)).unwrap();
     let signature = signed["signature"].as_str().unwrap().parse().unwrap();
-    served
+    server
         .signer
         .key()
         .verify(&attestation(10, 1), &signature)
         .unwrap();
 
-    let upper = hex_of(&attestation(10, 1)).to_uppercase();
+    let upper = json_hex(&attestation(10, 1)).to_uppercase();
     assert_eq!(
-        body(&served.post(&upper).await),
-        body(&answer),
+        body(&server.post(&upper).await),
+        body(&response),
         "digits of either case"
     );
-    let conflict = served.post(&hex_of(&attestation(10, 2))).await;
+    let conflict = server.post(&json_hex(&attestation(10, 2))).await;
     assert_eq!(status(&conflict), 409);
     let expected = "attestation level 10 and round 0 already signed with different data";
     assert!(message(&conflict).starts_with(expected), "{conflict}");
-    let below = served.post(&hex_of(&attestation(9, 1))).await;
+    let below = server.post(&json_hex(&attestation(9, 1))).await;
     assert!(
         message(&below).starts_with("attestation level 9 below high watermark 10"),
         "{below}"
     );
     assert_eq!(
-        served.signer.signed(),
+        server.signer.signed(),
         2,
         "the repeat was signed again to the same bytes"
     );

@@ -4,9 +4,9 @@ use super::*;
 
 #[tokio::test]
 async fn octez_gets_the_expected_bytes() {
-    let served = served(|_config| {}).await;
+    let server = start_server(|_config| {}).await;
     // The check of HAProxy, then octez, which opens a connection for each request and sends chunks.
-    let probe = served
+    let probe = server
         .exchange("GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n")
         .await;
     assert!(probe.starts_with("HTTP/1.0 200 OK\r\n"), "{probe}");
@@ -16,68 +16,68 @@ async fn octez_gets_the_expected_bytes() {
     );
 
     let accept = "application/json;q=1000,application/bson;q=100,application/octet-stream;q=200";
-    let text = hex_of(&attestation(10, 1));
+    let text = json_hex(&attestation(10, 1));
     let (head, tail) = text.split_at(60);
     let request = format!(
         "POST /keys/{}?version=3 HTTP/1.1\r\naccept: {accept}\r\ncontent-type: application/json\r\n\
          host: localhost:6732\r\ntransfer-encoding: chunked\r\nuser-agent: ocaml-cohttp/\r\n\
          connection: close\r\n\r\n{:x}\r\n{head}\r\n{:X}\r\n{tail}\r\n0\r\n\r\n",
-        served.signer.key().hash(),
+        server.signer.key().hash(),
         head.len(),
         tail.len(),
     );
-    let answer = served.exchange(&request).await;
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    let response = server.exchange(&request).await;
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
     assert!(
-        body(&answer).starts_with("{\"signature\":\"edsig"),
-        "{answer}"
+        body(&response).starts_with("{\"signature\":\"edsig"),
+        "{response}"
     );
 }
 
 #[tokio::test]
 async fn a_body_may_arrive_in_pieces() {
-    let served = served(|_config| {}).await;
-    let request = served.posted(&hex_of(&attestation(10, 1)), "Connection: close\r\n");
-    let mut stream = served.connect().await;
+    let server = start_server(|_config| {}).await;
+    let request = server.post_request(&json_hex(&attestation(10, 1)), "Connection: close\r\n");
+    let mut stream = server.connect().await;
     stream.set_nodelay(true).unwrap();
     for byte in request.as_bytes() {
         stream.write_all(&[*byte]).await.unwrap();
         stream.flush().await.unwrap();
     }
-    assert_eq!(status(&until_closed(&mut stream).await), 200);
+    assert_eq!(status(&read_until_closed(&mut stream).await), 200);
 }
 
 #[tokio::test]
 async fn connections_stay_open_only_for_keep_alive() {
-    let served = served(|_config| {}).await;
-    let plain = served
+    let server = start_server(|_config| {}).await;
+    let plain = server
         .exchange("GET /authorized_keys HTTP/1.0\r\n\r\n")
         .await;
     assert_eq!(status(&plain), 200);
-    let mut stream = served.connect().await;
+    let mut stream = server.connect().await;
     for _request in 0..3 {
         let request = "GET /authorized_keys HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
         stream.write_all(request.as_bytes()).await.unwrap();
-        let answer = one_answer(&mut stream).await;
+        let response = read_response(&mut stream).await;
         assert!(
-            answer.to_lowercase().contains("connection: keep-alive"),
-            "{answer}"
+            response.to_lowercase().contains("connection: keep-alive"),
+            "{response}"
         );
     }
 }
 
 #[tokio::test]
 async fn pipelined_requests_get_responses_in_order() {
-    let served = served(|_config| {}).await;
-    let mut stream = served.connect().await;
+    let server = start_server(|_config| {}).await;
+    let mut stream = server.connect().await;
     for level in 10..13 {
-        let request = served.posted(&hex_of(&attestation(level, 1)), "");
+        let request = server.post_request(&json_hex(&attestation(level, 1)), "");
         stream.write_all(request.as_bytes()).await.unwrap();
-        assert_eq!(status(&one_answer(&mut stream).await), 200);
+        assert_eq!(status(&read_response(&mut stream).await), 200);
     }
     let pipelined = [
-        served.posted(&hex_of(&attestation(13, 1)), ""),
-        served.posted(&hex_of(&attestation(13, 2)), ""),
+        server.post_request(&json_hex(&attestation(13, 1)), ""),
+        server.post_request(&json_hex(&attestation(13, 2)), ""),
         "GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n".to_owned(),
         "POST /nothing HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\n\"11\"".to_owned(),
         "GET /nothing HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".to_owned(),
@@ -86,56 +86,56 @@ async fn pipelined_requests_get_responses_in_order() {
         .write_all(pipelined.concat().as_bytes())
         .await
         .unwrap();
-    let answers = until_closed(&mut stream).await;
-    let statuses: Vec<u16> = answers.split("HTTP/1.1").skip(1).map(status).collect();
-    assert_eq!(statuses, [200, 409, 200, 404, 404], "{answers}");
+    let responses = read_until_closed(&mut stream).await;
+    let statuses: Vec<u16> = responses.split("HTTP/1.1").skip(1).map(status).collect();
+    assert_eq!(statuses, [200, 409, 200, 404, 404], "{responses}");
 }
 
 #[tokio::test]
 async fn a_client_that_expects_100_continue_gets_it() {
-    let served = served(|_config| {}).await;
-    let text = hex_of(&attestation(10, 1));
-    let request = served.posted(&text, "Expect: 100-continue\r\nConnection: close\r\n");
+    let server = start_server(|_config| {}).await;
+    let text = json_hex(&attestation(10, 1));
+    let request = server.post_request(&text, "Expect: 100-continue\r\nConnection: close\r\n");
     let (head, tail) = request.split_at(request.len() - text.len());
-    let mut stream = served.connect().await;
+    let mut stream = server.connect().await;
     stream.write_all(head.as_bytes()).await.unwrap();
-    let interim = one_answer(&mut stream).await;
+    let interim = read_response(&mut stream).await;
     assert_eq!(interim, "HTTP/1.1 100 Continue\r\n\r\n");
     stream.write_all(tail.as_bytes()).await.unwrap();
-    assert_eq!(status(&until_closed(&mut stream).await), 200);
+    assert_eq!(status(&read_until_closed(&mut stream).await), 200);
 }
 
 #[tokio::test]
 async fn slow_headers_and_bodies_time_out_r44() {
-    let served = served(|config| {
+    let server = start_server(|config| {
         config.limits.header_time = Duration::from_millis(300);
         config.limits.body_time = Duration::from_millis(300);
     })
     .await;
-    let mut stream = served.connect().await;
+    let mut stream = server.connect().await;
     stream
         .write_all(b"POST /keys/tz1 HTTP/1.1\r\nHost: ")
         .await
         .unwrap();
-    let cut = until_closed(&mut stream).await;
+    let cut = read_until_closed(&mut stream).await;
     assert!(cut.is_empty() || status(&cut) == 408, "{cut}");
 
-    let mut stream = served.connect().await;
-    let request = served.posted(&hex_of(&attestation(10, 1)), "");
+    let mut stream = server.connect().await;
+    let request = server.post_request(&json_hex(&attestation(10, 1)), "");
     stream
         .write_all(&request.as_bytes()[..request.len() - 10])
         .await
         .unwrap();
-    let answer = until_closed(&mut stream).await;
-    assert_eq!(status(&answer), 408, "{answer}");
+    let response = read_until_closed(&mut stream).await;
+    assert_eq!(status(&response), 408, "{response}");
     assert_eq!(
-        message(&answer),
+        message(&response),
         "the request body took longer than 300 ms; check the network between the baker and this node"
     );
 
-    let mut idle = served.connect().await;
+    let mut idle = server.connect().await;
     assert_eq!(
-        until_closed(&mut idle).await,
+        read_until_closed(&mut idle).await,
         "",
         "the server closes an idle connection"
     );
@@ -143,68 +143,72 @@ async fn slow_headers_and_bodies_time_out_r44() {
 
 #[tokio::test]
 async fn headers_have_a_maximum_number_and_size_r44() {
-    let served = served(|config| config.limits.header_bytes_max = 8_192).await;
+    let server = start_server(|config| config.limits.header_bytes_max = 8_192).await;
     let many = "x-y: z\r\n".repeat(200);
-    let answer = served
+    let response = server
         .exchange(format!("GET /authorized_keys HTTP/1.1\r\n{many}\r\n"))
         .await;
-    assert_eq!(status(&answer), 431, "{answer}");
+    assert_eq!(status(&response), 431, "{response}");
     assert_eq!(
-        message(&answer),
+        message(&response),
         "the request has too many or too long headers; send fewer"
     );
     let long = "z".repeat(20_000);
-    let answer = served
+    let response = server
         .exchange(format!(
             "GET /authorized_keys HTTP/1.1\r\nx-y: {long}\r\n\r\n"
         ))
         .await;
-    assert_eq!(status(&answer), 431, "{answer}");
+    assert_eq!(status(&response), 431, "{response}");
     assert_eq!(
-        message(&answer),
+        message(&response),
         "the request has too many or too long headers; send fewer"
     );
 }
 
 #[tokio::test]
 async fn a_new_connection_replaces_an_idle_one_r43() {
-    let served = served(|config| config.limits.connections_max = 1).await;
-    let mut idle = served.connect().await;
+    let server = start_server(|config| config.limits.connections_max = 1).await;
+    let mut idle = server.connect().await;
     idle.write_all(b"GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n")
         .await
         .unwrap();
-    assert_eq!(status(&one_answer(&mut idle).await), 200);
-    assert_eq!(status(&served.get("/authorized_keys").await), 200);
-    assert_eq!(until_closed(&mut idle).await, "");
+    assert_eq!(status(&read_response(&mut idle).await), 200);
+    assert_eq!(status(&server.get("/authorized_keys").await), 200);
+    assert_eq!(read_until_closed(&mut idle).await, "");
 }
 
 #[tokio::test]
 async fn a_request_in_progress_keeps_its_connection_r43() {
-    let served = served(|config| config.limits.connections_max = 1).await;
-    let mut busy = served.connect().await;
-    let body = hex_of(&attestation(10, 1));
-    let request = served.posted(&body, "Expect: 100-continue\r\n");
+    let server = start_server(|config| config.limits.connections_max = 1).await;
+    let mut busy = server.connect().await;
+    let body = json_hex(&attestation(10, 1));
+    let request = server.post_request(&body, "Expect: 100-continue\r\n");
     let head = request.strip_suffix(&body).unwrap();
     busy.write_all(head.as_bytes()).await.unwrap();
     // The node waits for the body.
-    assert_eq!(status(&one_answer(&mut busy).await), 100);
-    let mut other = served.connect().await;
-    assert_eq!(until_closed(&mut other).await, "");
+    assert_eq!(status(&read_response(&mut busy).await), 100);
+    let mut other = server.connect().await;
+    assert_eq!(read_until_closed(&mut other).await, "");
     busy.write_all(body.as_bytes()).await.unwrap();
-    assert_eq!(status(&one_answer(&mut busy).await), 200);
+    assert_eq!(status(&read_response(&mut busy).await), 200);
 }
 
 #[tokio::test]
 async fn a_response_is_sent_in_one_write() {
-    let served = served(|_config| {}).await;
-    for _answer in 0..20 {
-        let mut stream = served.connect().await;
+    let server = start_server(|_config| {}).await;
+    for _attempt in 0..20 {
+        let mut stream = server.connect().await;
         stream
-            .write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes())
+            .write_all(
+                server
+                    .post_request(&json_hex(&attestation(10, 1)), "")
+                    .as_bytes(),
+            )
             .await
             .unwrap();
         let mut packet = vec![0; 4_096];
-        let length = timeout(PATIENCE, stream.read(&mut packet))
+        let length = timeout(TEST_TIMEOUT, stream.read(&mut packet))
             .await
             .unwrap()
             .unwrap();
@@ -217,50 +221,58 @@ async fn a_response_is_sent_in_one_write() {
 
 #[tokio::test]
 async fn a_drain_finishes_requests_in_progress_r33() {
-    let served = served(|_config| {}).await;
-    served.signer.hang().await;
-    let mut stream = served.connect().await;
+    let server = start_server(|_config| {}).await;
+    server.signer.hang().await;
+    let mut stream = server.connect().await;
     stream
-        .write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes())
+        .write_all(
+            server
+                .post_request(&json_hex(&attestation(10, 1)), "")
+                .as_bytes(),
+        )
         .await
         .unwrap();
-    let mut in_progress = served.world.nodes[&1].path.admission().in_progress();
-    timeout(PATIENCE, in_progress.wait_for(|count| *count == 1))
+    let mut in_progress = server.world.nodes[&1].path.admission().in_progress();
+    timeout(TEST_TIMEOUT, in_progress.wait_for(|count| *count == 1))
         .await
         .unwrap()
         .unwrap();
-    served.stop.send_replace(true);
-    served.signer.resume();
+    server.stop.send_replace(true);
+    server.signer.resume();
     assert_eq!(
-        status(&until_closed(&mut stream).await),
+        status(&read_until_closed(&mut stream).await),
         200,
         "finished, and then closed"
     );
-    timeout(PATIENCE, served.server).await.unwrap().unwrap();
-    TcpStream::connect(served.address).await.unwrap_err();
+    timeout(TEST_TIMEOUT, server.task).await.unwrap().unwrap();
+    TcpStream::connect(server.address).await.unwrap_err();
 }
 
 #[tokio::test]
 async fn a_request_is_signed_after_its_client_hung_up_r23() {
-    let served = served(|_config| {}).await;
-    served.signer.hang().await;
-    let mut stream = served.connect().await;
+    let server = start_server(|_config| {}).await;
+    server.signer.hang().await;
+    let mut stream = server.connect().await;
     stream
-        .write_all(served.posted(&hex_of(&attestation(10, 1)), "").as_bytes())
+        .write_all(
+            server
+                .post_request(&json_hex(&attestation(10, 1)), "")
+                .as_bytes(),
+        )
         .await
         .unwrap();
-    let mut in_progress = served.world.nodes[&1].path.admission().in_progress();
-    timeout(PATIENCE, in_progress.wait_for(|count| *count == 1))
+    let mut in_progress = server.world.nodes[&1].path.admission().in_progress();
+    timeout(TEST_TIMEOUT, in_progress.wait_for(|count| *count == 1))
         .await
         .unwrap()
         .unwrap();
     drop(stream);
-    served.signer.resume();
-    timeout(PATIENCE, in_progress.wait_for(|count| *count == 0))
+    server.signer.resume();
+    timeout(TEST_TIMEOUT, in_progress.wait_for(|count| *count == 0))
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(served.signer.signed(), 1);
+    assert_eq!(server.signer.signed(), 1);
 }
 
 #[tokio::test]
@@ -275,7 +287,7 @@ async fn the_signer_api_works_over_https() {
     raft_store::disk::write_atomically(&key, &[issued.signing_key.serialize_pem().as_bytes()])
         .unwrap();
     let files = crate::config::TlsFiles { certificate, key };
-    let served = served(|config| config.tls = Some(files.clone())).await;
+    let server = start_server(|config| config.tls = Some(files.clone())).await;
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(issued.cert.der().clone()).unwrap();
@@ -288,35 +300,35 @@ async fn the_signer_api_works_over_https() {
     let connector = tokio_rustls::TlsConnector::from(Arc::new(client));
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
     let mut stream = connector
-        .connect(name, served.connect().await)
+        .connect(name, server.connect().await)
         .await
         .unwrap();
-    let request = served.posted(&hex_of(&attestation(10, 1)), "Connection: close\r\n");
+    let request = server.post_request(&json_hex(&attestation(10, 1)), "Connection: close\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer))
+    let mut response = String::new();
+    timeout(TEST_TIMEOUT, stream.read_to_string(&mut response))
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(status(&answer), 200, "{answer}");
+    assert_eq!(status(&response), 200, "{response}");
 
-    let mut plain = served.connect().await;
+    let mut plain = server.connect().await;
     plain
         .write_all(b"GET /authorized_keys HTTP/1.1\r\nHost: x\r\n\r\n")
         .await
         .unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The connection may be closed or reset.
     drop(
-        timeout(PATIENCE, plain.read_to_end(&mut answer))
+        timeout(TEST_TIMEOUT, plain.read_to_end(&mut response))
             .await
             .unwrap(),
     );
-    assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
+    assert!(!response.starts_with(b"HTTP"), "{response:?}");
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_named() {
+fn certificate_errors_name_the_file_and_the_problem() {
     let directory = tempfile::tempdir().unwrap();
     let (certificate, key) = (
         directory.path().join("tls.pem"),
@@ -334,16 +346,16 @@ fn a_certificate_that_cannot_be_used_is_named() {
 }
 
 /// Reads one response from a connection that stays open.
-pub(super) async fn one_answer(stream: &mut TcpStream) -> String {
-    let mut answer = Vec::new();
+pub(super) async fn read_response(stream: &mut TcpStream) -> String {
+    let mut response = Vec::new();
     loop {
         let mut byte = [0];
-        timeout(PATIENCE, stream.read_exact(&mut byte))
+        timeout(TEST_TIMEOUT, stream.read_exact(&mut byte))
             .await
             .expect("an answer")
             .unwrap();
-        answer.extend(byte);
-        let text = String::from_utf8_lossy(&answer);
+        response.extend(byte);
+        let text = String::from_utf8_lossy(&response);
         let Some((head, body)) = text.split_once("\r\n\r\n") else {
             continue;
         };

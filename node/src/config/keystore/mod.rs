@@ -131,8 +131,8 @@ pub(super) fn check(
 ) -> Vec<KeystoreConfig> {
     let mut keystores: Vec<KeystoreConfig> = Vec::new();
     for (index, table) in tables.into_iter().enumerate() {
-        let at = format!("keystore.{index}");
-        let Some(keystore) = table.check(&at, data_dir, timeout, checker) else {
+        let prefix = format!("keystore.{index}");
+        let Some(keystore) = table.check(&prefix, data_dir, timeout, checker) else {
             continue;
         };
         if let Some(dir) = keystore.dir()
@@ -142,10 +142,10 @@ pub(super) fn check(
                 "{} is already the directory of another [[keystore]]; give each its own directory",
                 dir.display()
             );
-            checker.error(&format!("{at}.dir"), text);
+            checker.error(&format!("{prefix}.dir"), text);
         }
         if let Some(device) = keystore.device() {
-            signer::check_new(device, &keystores, &at, checker);
+            signer::check_duplicate_keys(device, &keystores, &prefix, checker);
         }
         keystores.push(keystore);
     }
@@ -155,14 +155,14 @@ pub(super) fn check(
 impl Table {
     fn check(
         self,
-        at: &str,
+        prefix: &str,
         data_dir: &Path,
         timeout: Duration,
         checker: &mut Checker<'_>,
     ) -> Option<KeystoreConfig> {
         let Some(backend) = self.backend else {
-            checker.missing(
-                &format!("{at}.backend"),
+            checker.require(
+                &format!("{prefix}.backend"),
                 "write backend = \"file\", \"pkcs11\", \"sealed\" or \"signer\"",
             );
             return None;
@@ -194,7 +194,7 @@ impl Table {
             ),
         };
         for setting in foreign.concat() {
-            let field = format!("{at}.{setting}");
+            let field = format!("{prefix}.{setting}");
             if checker.is_set(&field) {
                 let text = format!(
                     "is not a setting of backend {name:?}; remove it, or change the backend"
@@ -213,12 +213,12 @@ impl Table {
                 ];
                 Some(KeystoreConfig::File {
                     dir: dir("keys"),
-                    password: password::check("password", sources, at, checker)?,
+                    password: password::check("password", sources, prefix, checker)?,
                 })
             }
-            Backend::Pkcs11 => token::check(self, at, checker).map(KeystoreConfig::Pkcs11),
+            Backend::Pkcs11 => token::check(self, prefix, checker).map(KeystoreConfig::Pkcs11),
             Backend::Signer => {
-                signer::check(self, at, timeout, checker).map(KeystoreConfig::Signer)
+                signer::check(self, prefix, timeout, checker).map(KeystoreConfig::Signer)
             }
             Backend::Sealed => Some(KeystoreConfig::Sealed {
                 dir: dir("sealed"),
@@ -226,7 +226,7 @@ impl Table {
                     .sealing_key
                     .clone()
                     .unwrap_or_else(|| SEALING_KEY.to_owned()),
-                token: token::check(self, at, checker)?,
+                token: token::check(self, prefix, checker)?,
             }),
         }
     }

@@ -17,11 +17,11 @@ pub enum PasswordSource {
 }
 
 impl fmt::Display for PasswordSource {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) => path.display().fmt(out),
-            Self::Credential(name) => write!(out, "the systemd credential {name}"),
-            Self::Variable(name) => write!(out, "the environment variable {name}"),
+            Self::File(path) => path.display().fmt(f),
+            Self::Credential(name) => write!(f, "the systemd credential {name}"),
+            Self::Variable(name) => write!(f, "the environment variable {name}"),
         }
     }
 }
@@ -34,34 +34,34 @@ pub(super) const SETTINGS: [&str; 3] =
 pub(super) fn check(
     name: &str,
     sources: impl IntoIterator<Item = Option<PasswordSource>>,
-    at: &str,
+    prefix: &str,
     checker: &mut Checker<'_>,
 ) -> Option<PasswordSource> {
-    let characters = "the name has other characters than letters, digits, '.', '-' and '_'";
+    let invalid_name = "the name has other characters than letters, digits, '.', '-' and '_'";
     let mut sources = sources.into_iter().flatten();
-    let (setting, wrong) = match (sources.next(), sources.next()) {
+    let (setting, problem) = match (sources.next(), sources.next()) {
         (Some(PasswordSource::File(path)), None) => {
             return Some(PasswordSource::File(checker.path(&path)));
         }
-        (Some(PasswordSource::Credential(text)), None) if !is_plain(&text) => {
-            ("credential", characters.to_owned())
+        (Some(PasswordSource::Credential(text)), None) if !is_valid_name(&text) => {
+            ("credential", invalid_name.to_owned())
         }
-        (Some(PasswordSource::Variable(text)), None) if !is_plain(&text) => {
-            ("variable", characters.to_owned())
+        (Some(PasswordSource::Variable(text)), None) if !is_valid_name(&text) => {
+            ("variable", invalid_name.to_owned())
         }
         (Some(source), None) => return Some(source),
         (None, _) => ("file", format!("the source of the {name} is missing")),
         (Some(_), Some(_)) => ("file", format!("the {name} has more than one source")),
     };
     checker.error(
-        &format!("{at}.{name}_{setting}"),
-        format!("{wrong}; write one of {name}_file, {name}_credential and {name}_variable"),
+        &format!("{prefix}.{name}_{setting}"),
+        format!("{problem}; write one of {name}_file, {name}_credential and {name}_variable"),
     );
     None
 }
 
 /// Returns whether this is a valid name of a credential, which is also a file name.
-fn is_plain(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     !name.is_empty() && name != "." && name != ".." && name.chars().all(plain)
 }

@@ -76,7 +76,7 @@ impl FromStr for SignerAddress {
 
     /// The errors do not repeat the text, because a URL may have a password.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
+        let problem = || {
             "this is no address of a signer on this machine; write http://127.0.0.1:PORT, tcp://127.0.0.1:PORT or \
              unix:/PATH, with nothing after it"
                 .to_owned()
@@ -84,7 +84,7 @@ impl FromStr for SignerAddress {
         let (scheme, rest) = trim(text)
             .trim_end_matches('/')
             .split_once(':')
-            .ok_or_else(wrong)?;
+            .ok_or_else(problem)?;
         let socket = rest
             .strip_prefix("//")
             .and_then(|it| it.replace("localhost:", "127.0.0.1:").parse().ok());
@@ -105,17 +105,17 @@ impl FromStr for SignerAddress {
                 "a baker could ask a signer at {} directly; run it on this machine, and let it listen only on 127.0.0.1",
                 socket.ip()
             )),
-            _ => Err(wrong()),
+            _ => Err(problem()),
         }
     }
 }
 
 impl fmt::Display for SignerAddress {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Http(socket) => write!(out, "http://{socket}"),
-            Self::Tcp(socket) => write!(out, "tcp://{socket}"),
-            Self::Unix(path) => write!(out, "unix:{}", path.display()),
+            Self::Http(socket) => write!(f, "http://{socket}"),
+            Self::Tcp(socket) => write!(f, "tcp://{socket}"),
+            Self::Unix(path) => write!(f, "unix:{}", path.display()),
         }
     }
 }
@@ -136,19 +136,19 @@ impl From<SignerAddress> for String {
 
 pub(super) fn check(
     table: Table,
-    at: &str,
+    prefix: &str,
     timeout: Duration,
     checker: &mut Checker<'_>,
 ) -> Option<DeviceConfig> {
-    let [address, keys] = SETTINGS.map(|setting| format!("{at}.{setting}"));
-    checker.missing(
+    let [address, keys] = SETTINGS.map(|setting| format!("{prefix}.{setting}"));
+    checker.require(
         &address,
         &format!(
             "write address = \"http://127.0.0.1:{}\"",
             SignerAddress::PORT
         ),
     );
-    checker.missing(
+    checker.require(
         &keys,
         "write keys = [\"tz...\"], with each key that the signer has for your baker",
     );
@@ -169,10 +169,10 @@ pub(super) fn check(
 }
 
 /// Checks that no earlier keystore has a key at another address. That signer would never be asked.
-pub(super) fn check_new(
+pub(super) fn check_duplicate_keys(
     new: &DeviceConfig,
     earlier: &[KeystoreConfig],
-    at: &str,
+    prefix: &str,
     checker: &mut Checker<'_>,
 ) {
     for other in earlier
@@ -185,7 +185,7 @@ pub(super) fn check_new(
                 "this node already asks {} for {key}; give a second device to another node",
                 other.address
             );
-            checker.error(&format!("{at}.keys"), text);
+            checker.error(&format!("{prefix}.keys"), text);
         }
     }
 }

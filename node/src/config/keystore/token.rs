@@ -60,16 +60,16 @@ pub(super) const fn sessions() -> usize {
     4
 }
 
-pub(super) fn uri<'de, D: Deserializer<'de>>(from: D) -> Result<Uri, D::Error> {
-    let uri = String::deserialize(from)?.parse();
+pub(super) fn uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uri, D::Error> {
+    let uri = String::deserialize(deserializer)?.parse();
     uri.map_err(|error: hsm::ParseUriError| {
         let write = "write uri = \"pkcs11:token=LABEL;id=%01\" (RFC 7512)";
         D::Error::custom(format!("{error}; {write}"))
     })
 }
 
-fn id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
-    let bytes = hex::decode(String::deserialize(from)?).unwrap_or_default();
+fn id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
+    let bytes = hex::decode(String::deserialize(deserializer)?).unwrap_or_default();
     match bytes.is_empty() {
         true => Err(D::Error::custom(
             "is not hexadecimal; write id = \"01\", the bytes of CKA_ID",
@@ -78,25 +78,25 @@ fn id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
     }
 }
 
-pub(super) fn check(table: Table, at: &str, checker: &mut Checker<'_>) -> Option<TokenSource> {
+pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Option<TokenSource> {
     let uri = table.uri;
     let module = table.module.map(|path| checker.path(&path));
-    let module = either(module, uri.module, at, "module", checker);
+    let module = setting_or_uri(module, uri.module, prefix, "module", checker);
     if module.is_none() {
-        checker.missing(
-            &format!("{at}.module"),
+        checker.require(
+            &format!("{prefix}.module"),
             "write module = \"/usr/lib/softhsm/libsofthsm2.so\", the library of the HSM",
         );
     }
     let token = TokenName {
-        label: either(table.token, uri.token.label, at, "token", checker),
-        serial: either(table.serial, uri.token.serial, at, "serial", checker),
+        label: setting_or_uri(table.token, uri.token.label, prefix, "token", checker),
+        serial: setting_or_uri(table.serial, uri.token.serial, prefix, "serial", checker),
         slot: table.slot.or(uri.token.slot),
         ..uri.token
     };
     if token.is_empty() {
-        checker.missing(
-            &format!("{at}.token"),
+        checker.require(
+            &format!("{prefix}.token"),
             "write token = \"LABEL\", serial = \"..\" or slot = 0",
         );
     }
@@ -107,9 +107,9 @@ pub(super) fn check(table: Table, at: &str, checker: &mut Checker<'_>) -> Option
         table.pin_variable.map(PasswordSource::Variable),
     ];
     let has_pin = pins.iter().any(Option::is_some);
-    let pin = has_pin.then(|| password::check("pin", pins, at, checker));
+    let pin = has_pin.then(|| password::check("pin", pins, prefix, checker));
     Some(TokenSource {
-        keys: keys(uri.key, table.key, at, checker),
+        keys: keys(uri.key, table.key, prefix, checker),
         module: module?,
         token,
         sessions: table.sessions,
@@ -119,22 +119,27 @@ pub(super) fn check(table: Table, at: &str, checker: &mut Checker<'_>) -> Option
 }
 
 /// Returns a setting that can be in its own line or in the uri, but not in both.
-fn either<T>(
+fn setting_or_uri<T>(
     own: Option<T>,
     in_uri: Option<T>,
-    at: &str,
+    prefix: &str,
     field: &str,
     checker: &mut Checker<'_>,
 ) -> Option<T> {
     if own.is_some() && in_uri.is_some() {
-        let field = format!("{at}.{field}");
+        let field = format!("{prefix}.{field}");
         checker.error(&field, "is also in the uri; remove one of them");
     }
     own.or(in_uri)
 }
 
 /// Returns the key in the uri and those in `tables`.
-fn keys(in_uri: KeyName, tables: Vec<Key>, at: &str, checker: &mut Checker<'_>) -> Vec<WantedKey> {
+fn keys(
+    in_uri: KeyName,
+    tables: Vec<Key>,
+    prefix: &str,
+    checker: &mut Checker<'_>,
+) -> Vec<WantedKey> {
     let mut keys = Vec::new();
     if !in_uri.is_empty() {
         keys.push(WantedKey {
@@ -143,7 +148,7 @@ fn keys(in_uri: KeyName, tables: Vec<Key>, at: &str, checker: &mut Checker<'_>) 
         });
     }
     for (index, table) in tables.into_iter().enumerate() {
-        let at = format!("{at}.key.{index}");
+        let prefix = format!("{prefix}.key.{index}");
         let key = WantedKey {
             name: KeyName {
                 id: table.id,
@@ -152,13 +157,13 @@ fn keys(in_uri: KeyName, tables: Vec<Key>, at: &str, checker: &mut Checker<'_>) 
             public_key_hash: table.public_key_hash,
         };
         if key.name.is_empty() {
-            checker.missing(
-                &format!("{at}.id"),
+            checker.require(
+                &format!("{prefix}.id"),
                 "write id = \"01\" (CKA_ID in hexadecimal), label = \"..\" (CKA_LABEL), or both",
             );
         } else if keys.iter().any(|other| other.name == key.name) {
             checker.error(
-                &at,
+                &prefix,
                 format!("the {} is listed twice; remove one of them", key.name),
             );
         }

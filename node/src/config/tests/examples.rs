@@ -22,13 +22,13 @@ fn examples() -> Vec<(PathBuf, String)> {
 #[test]
 fn the_example_files_show_the_defaults_r34() {
     for (file, text) in examples() {
-        shows_the_defaults(&file, &text);
+        assert_shows_defaults(&file, &text);
     }
 }
 
-fn shows_the_defaults(file: &Path, text: &str) {
+fn assert_shows_defaults(file: &Path, text: &str) {
     let config = Config::parse(text, Path::new(FILE)).unwrap();
-    let mut bare = String::new();
+    let mut uncommented = String::new();
     for line in text.lines() {
         // A line like `# name = value` is a setting. Ordinary comments never look like this.
         let setting = line.strip_prefix("# ").filter(|rest| {
@@ -37,7 +37,7 @@ fn shows_the_defaults(file: &Path, text: &str) {
             name.is_some_and(word)
         });
         // These have no default, or one that depends on other settings.
-        let own = [
+        let without_default = [
             "rollback_guard_file",
             "audit_file",
             "name",
@@ -48,13 +48,18 @@ fn shows_the_defaults(file: &Path, text: &str) {
             "key =",
             "dir",
         ];
-        match setting.filter(|setting| !own.iter().any(|name| setting.starts_with(name))) {
-            Some(setting) => writeln!(bare, "{setting}").unwrap(),
-            None => writeln!(bare, "{line}").unwrap(),
+        match setting
+            .filter(|setting| !without_default.iter().any(|name| setting.starts_with(name)))
+        {
+            Some(setting) => writeln!(uncommented, "{setting}").unwrap(),
+            None => writeln!(uncommented, "{line}").unwrap(),
         }
     }
-    assert!(bare.contains("\nheartbeat_ms = 100\n") && bare.contains("\nformat = \"text\"\n"));
-    let defaults = Config::parse(&bare, Path::new(FILE)).unwrap();
+    assert!(
+        uncommented.contains("\nheartbeat_ms = 100\n")
+            && uncommented.contains("\nformat = \"text\"\n")
+    );
+    let defaults = Config::parse(&uncommented, Path::new(FILE)).unwrap();
     assert_eq!(defaults, config, "{}", file.display());
 }
 
@@ -70,8 +75,8 @@ pub(super) fn settings(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
 /// Returns the dotted paths of all settings and tables, which serde lists when it rejects an unknown
 /// field. `table` wraps a line of TOML in the table to explore.
 pub(super) fn setting_paths(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
-    let told = parse(&table("unknown = 1")).unwrap_err();
-    let texts = told.errors.iter().map(|error| error.text.as_str());
+    let reported = parse(&table("unknown = 1")).unwrap_err();
+    let texts = reported.errors.iter().map(|error| error.text.as_str());
     let known = texts.filter_map(|text| text.strip_prefix("unknown field `unknown`, expected "));
     let mut found = BTreeSet::new();
     for name in known.flat_map(|text| text.split('`').skip(1).step_by(2)) {

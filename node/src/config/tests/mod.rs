@@ -7,12 +7,12 @@ use super::*;
 mod examples;
 mod reference;
 mod signer;
-mod written;
+mod user_input;
 
 use examples::settings;
 
 const FILE: &str = "/etc/quorate/node.toml";
-const GOOD: &str = "data_dir = \"/var/lib/quorate\"\n[peers]\naddress = \"n1:7101\"\n";
+const MINIMAL: &str = "data_dir = \"/var/lib/quorate\"\n[peers]\naddress = \"n1:7101\"\n";
 
 fn parse(text: &str) -> Result<Config, Diagnostics> {
     Config::parse(text, Path::new(FILE))
@@ -32,14 +32,14 @@ fn errors(text: &str) -> Vec<String> {
 
 #[test]
 fn a_minimal_file_gets_the_defaults() {
-    let config = parse(GOOD).unwrap();
+    let config = parse(MINIMAL).unwrap();
     assert_eq!(config.data_dir, PathBuf::from("/var/lib/quorate"));
     assert_eq!(&*config.peers_address, "n1:7101");
     assert_eq!(config.peers_listen.to_string(), "0.0.0.0:7101");
     assert_eq!(config.signer.listen.to_string(), "127.0.0.1:6732");
     assert_eq!(config.ops_listen.to_string(), "127.0.0.1:7201");
     let old = parse(&format!(
-        "{GOOD}[[keys]]\nbackend = \"file\"\npassword_file = \"p\"\n"
+        "{MINIMAL}[[keys]]\nbackend = \"file\"\npassword_file = \"p\"\n"
     ));
     assert_eq!(old.unwrap().ops_listen.to_string(), "127.0.0.1:9732");
     assert_eq!(config.signer.allow_plain_http, PlainHttp::Loopback);
@@ -87,7 +87,7 @@ backend = "hsm"
 format = "xml"
 level = "a=b=c"
 "#;
-    let told = errors(text);
+    let reported = errors(text);
     let expected = [
         "1 data_dir",
         "2 rollback_guard_file",
@@ -109,20 +109,20 @@ level = "a=b=c"
         "30 log.format",
         "31 log.level",
     ];
-    let mut told: Vec<&str> = told.iter().map(String::as_str).collect();
-    told.sort_by_key(|error| {
+    let mut reported: Vec<&str> = reported.iter().map(String::as_str).collect();
+    reported.sort_by_key(|error| {
         let (line, field) = error.split_once(' ').unwrap();
         (line.parse::<usize>().unwrap(), field.to_owned())
     });
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
 }
 
 #[test]
-fn an_error_has_a_place_a_reason_and_a_fix() {
-    let text = format!("{GOOD}[signer]\nlisten = \"localhost\"\n");
-    let told = parse(&text).unwrap_err().to_string();
+fn an_error_has_a_location_a_reason_and_a_fix() {
+    let text = format!("{MINIMAL}[signer]\nlisten = \"localhost\"\n");
+    let reported = parse(&text).unwrap_err().to_string();
     assert_eq!(
-        told,
+        reported,
         "/etc/quorate/node.toml:5: signer.listen: \"localhost\" is not an address and a port; \
          write one such as \"127.0.0.1:6732\""
     );
@@ -130,18 +130,18 @@ fn an_error_has_a_place_a_reason_and_a_fix() {
 
 #[test]
 fn invalid_toml_is_reported_with_its_line() {
-    let told = errors("data_dir = \"a\n[peers\n");
-    assert_eq!(told.first().map(String::as_str), Some("1 "));
+    let reported = errors("data_dir = \"a\n[peers\n");
+    assert_eq!(reported.first().map(String::as_str), Some("1 "));
     assert!(
-        told.iter().all(|error| error.ends_with(' ')),
-        "no field is blamed: {told:?}"
+        reported.iter().all(|error| error.ends_with(' ')),
+        "no field is blamed: {reported:?}"
     );
 }
 
 /// R44. Plain HTTP on an address that other machines can reach must be allowed explicitly.
 #[test]
 fn plain_http_beyond_loopback_needs_permission_r44() {
-    let with = |more: &str| format!("{GOOD}[signer]\nlisten = \"10.0.0.1:6732\"\n{more}");
+    let with = |extra: &str| format!("{MINIMAL}[signer]\nlisten = \"10.0.0.1:6732\"\n{extra}");
     assert_eq!(errors(&with("")), ["5 signer.listen"]);
     assert_eq!(
         errors(&with("allow_plain_http = \"loopback\"\n")),
@@ -156,7 +156,7 @@ fn plain_http_beyond_loopback_needs_permission_r44() {
     let tls = "[signer.tls]\ncertificate = \"a\"\nkey = \"b\"\n";
     assert_eq!(errors(&with(tls)), [""; 0]);
     assert_eq!(
-        errors(&format!("{GOOD}[signer]\nlisten = \"[::1]:6732\"\n")),
+        errors(&format!("{MINIMAL}[signer]\nlisten = \"[::1]:6732\"\n")),
         [""; 0]
     );
 }
@@ -178,29 +178,29 @@ fn times_that_make_a_failover_too_slow_are_refused() {
         ("transfer_interval_ms = 0", "transfer_interval_ms"),
         ("operator_deadline_ms = 0", "operator_deadline_ms"),
     ] {
-        let told = errors(&format!("{GOOD}[times]\n{line}\n"));
+        let reported = errors(&format!("{MINIMAL}[times]\n{line}\n"));
         let expected = if line.starts_with(field) { 5 } else { 4 };
-        assert_eq!(told, [format!("{expected} times.{field}")], "{line}");
+        assert_eq!(reported, [format!("{expected} times.{field}")], "{line}");
     }
     let wan = "[times]\nheartbeat_ms = 400\nelection_min_ms = 2000\nelection_max_ms = 3000\n\
                rpc_timeout_ms = 1500\nleader_wait_ms = 6000\ndeadline_ms = 9000\nno_leader_grace_ms = 12000\n";
-    let config = parse(&format!("{GOOD}{wan}")).unwrap();
+    let config = parse(&format!("{MINIMAL}{wan}")).unwrap();
     assert_eq!(config.times.leader_wait, Duration::from_secs(6));
 }
 
 #[test]
 fn two_listeners_on_one_port_are_refused() {
-    let told = errors(&format!("{GOOD}[ops]\nlisten = \"127.0.0.1:6732\"\n"));
-    assert_eq!(told, ["5 ops.listen"]);
-    let told = errors(&format!("{GOOD}[signer]\nlisten = \"127.0.0.1:7101\"\n"));
+    let reported = errors(&format!("{MINIMAL}[ops]\nlisten = \"127.0.0.1:6732\"\n"));
+    assert_eq!(reported, ["5 ops.listen"]);
+    let reported = errors(&format!("{MINIMAL}[signer]\nlisten = \"127.0.0.1:7101\"\n"));
     assert_eq!(
-        told,
+        reported,
         ["5 signer.listen"],
         "0.0.0.0:7101 takes that port on every address"
     );
     let free = "[ops]\nlisten = \"127.0.0.1:0\"\n[signer]\nlisten = \"127.0.0.1:0\"\n";
     assert_eq!(
-        errors(&format!("{GOOD}{free}")),
+        errors(&format!("{MINIMAL}{free}")),
         [""; 0],
         "port 0 is any free one"
     );
@@ -215,16 +215,20 @@ fn the_peer_address_is_required_if_listen_has_no_host() {
     );
     let config = parse("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:7\"\n").unwrap();
     assert_eq!(&*config.peers_address, "10.0.0.1:7");
-    for wrong in ["n1", "n1:", "n1:0", ":7101", "n1:7101#x", "a@b:1"] {
-        let text = format!("data_dir = \"/d\"\n[peers]\naddress = \"{wrong}\"\n");
-        assert_eq!(errors(&text), ["3 peers.address"], "{wrong}");
+    for invalid in ["n1", "n1:", "n1:0", ":7101", "n1:7101#x", "a@b:1"] {
+        let text = format!("data_dir = \"/d\"\n[peers]\naddress = \"{invalid}\"\n");
+        assert_eq!(errors(&text), ["3 peers.address"], "{invalid}");
     }
 }
 
 #[test]
 fn a_keystore_has_exactly_one_password_source() {
-    let with = |more: &str| parse(&format!("{GOOD}[[keystore]]\nbackend = \"file\"\n{more}"));
-    let password = |more: &str| match with(more).unwrap().keystores.remove(0) {
+    let with = |extra: &str| {
+        parse(&format!(
+            "{MINIMAL}[[keystore]]\nbackend = \"file\"\n{extra}"
+        ))
+    };
+    let password = |extra: &str| match with(extra).unwrap().keystores.remove(0) {
         KeystoreConfig::File { dir, password } => (dir, password),
         other @ (KeystoreConfig::Pkcs11(_)
         | KeystoreConfig::Sealed { .. }
@@ -258,8 +262,8 @@ fn a_keystore_has_exactly_one_password_source() {
 
 #[test]
 fn a_pkcs11_keystore_needs_a_module_and_a_token() {
-    let source = |more: &str| {
-        let text = format!("{GOOD}[[keystore]]\nbackend = \"pkcs11\"\n{more}");
+    let source = |extra: &str| {
+        let text = format!("{MINIMAL}[[keystore]]\nbackend = \"pkcs11\"\n{extra}");
         match parse(&text).map(|mut config| config.keystores.remove(0)) {
             Ok(KeystoreConfig::Pkcs11(token)) => Ok(token),
             Ok(other) => panic!("{other:?}"),
@@ -287,7 +291,7 @@ fn a_pkcs11_keystore_needs_a_module_and_a_token() {
     assert_eq!(uri.keys[0].name.id, Some(vec![1]));
     assert_eq!(uri.pin.unwrap(), PasswordSource::File(PathBuf::from("/p")));
 
-    for (more, named) in [
+    for (extra, named) in [
         (
             "token = \"one\"\npin_file = \"p\"\n",
             "keystore.0.module: is missing",
@@ -323,25 +327,27 @@ fn a_pkcs11_keystore_needs_a_module_and_a_token() {
             "keystore.0.password_file: is not a setting",
         ),
     ] {
-        let told = source(more).unwrap_err();
-        assert!(told.contains(named), "{more}: {told}");
-        assert!(!told.contains("1234"), "{told}");
+        let reported = source(extra).unwrap_err();
+        assert!(reported.contains(named), "{extra}: {reported}");
+        assert!(!reported.contains("1234"), "{reported}");
     }
 }
 
 #[test]
 fn the_rollback_guard_file_is_outside_the_data_dir() {
-    let told = errors(&format!(
-        "rollback_guard_file = \"/var/lib/quorate/guard\"\n{GOOD}"
+    let reported = errors(&format!(
+        "rollback_guard_file = \"/var/lib/quorate/guard\"\n{MINIMAL}"
     ));
-    assert_eq!(told, ["1 rollback_guard_file"]);
+    assert_eq!(reported, ["1 rollback_guard_file"]);
 }
 
 #[test]
 fn the_audit_file_is_outside_the_data_dir() {
-    let told = errors(&format!("audit_file = \"/var/lib/quorate/audit\"\n{GOOD}"));
-    assert_eq!(told, ["1 audit_file"]);
-    let config = parse(&format!("audit_file = \"audit.jsonl\"\n{GOOD}")).unwrap();
+    let reported = errors(&format!(
+        "audit_file = \"/var/lib/quorate/audit\"\n{MINIMAL}"
+    ));
+    assert_eq!(reported, ["1 audit_file"]);
+    let config = parse(&format!("audit_file = \"audit.jsonl\"\n{MINIMAL}")).unwrap();
     let path = PathBuf::from("/etc/quorate/audit.jsonl");
     assert_eq!(config.audit_file, Some(path), "relative to node.toml");
 }
@@ -367,27 +373,27 @@ fn no_setting_disables_durability_or_watermarks_r7() {
 #[test]
 fn a_base_path_is_plain_and_loses_its_outer_slashes() {
     let path = |text: &str| {
-        parse(&format!("{GOOD}[signer]\nbase_path = \"{text}\"\n")).map(|c| c.signer.base_path)
+        parse(&format!("{MINIMAL}[signer]\nbase_path = \"{text}\"\n")).map(|c| c.signer.base_path)
     };
     assert_eq!(path("/").unwrap(), "");
     assert_eq!(path("a/b/").unwrap(), "/a/b");
-    for wrong in ["a//b", "a/../b", "a?b", "a%20b"] {
-        assert!(path(wrong).is_err(), "{wrong}");
+    for invalid in ["a//b", "a/../b", "a?b", "a%20b"] {
+        assert!(path(invalid).is_err(), "{invalid}");
     }
 }
 
 #[test]
 fn a_data_dir_with_a_long_path_is_refused() {
     let long = "d".repeat(120);
-    let told = errors(&format!(
+    let reported = errors(&format!(
         "data_dir = \"/{long}\"\n[peers]\naddress = \"n1:7101\"\n"
     ));
-    assert_eq!(told, ["1 data_dir"]);
+    assert_eq!(reported, ["1 data_dir"]);
 }
 
 #[test]
 fn snapshot_settings_follow_from_one_number() {
-    let config = parse(&format!("{GOOD}\n[snapshots]\nevery_entries = 300\n")).unwrap();
+    let config = parse(&format!("{MINIMAL}\n[snapshots]\nevery_entries = 300\n")).unwrap();
     let Snapshots {
         every,
         keep,
@@ -396,8 +402,8 @@ fn snapshot_settings_follow_from_one_number() {
     assert_eq!((every, keep, purge_batch), (300, 300, 30));
     let default = Snapshots::default();
     assert_eq!((default.every, default.keep), (2_000, 20_000));
-    for wrong in [0, 99, 1_000_001] {
-        let text = format!("{GOOD}\n[snapshots]\nevery_entries = {wrong}\n");
+    for invalid in [0, 99, 1_000_001] {
+        let text = format!("{MINIMAL}\n[snapshots]\nevery_entries = {invalid}\n");
         let errors = parse(&text).unwrap_err().to_string();
         assert!(errors.contains("snapshots.every_entries"), "{errors}");
     }

@@ -10,13 +10,13 @@ fn table(address: &str) -> String {
     format!("[[keystore]]\nbackend = 'signer'\naddress = '{address}'\n{KEYS}\n")
 }
 
-fn parse(more: &str) -> Result<Config, String> {
-    let text = format!("data_dir = '/data'\npeers.address = 'n1:7101'\n{more}");
+fn parse(extra: &str) -> Result<Config, String> {
+    let text = format!("data_dir = '/data'\npeers.address = 'n1:7101'\n{extra}");
     Config::parse(&text, Path::new("/node.toml")).map_err(|error| error.to_string())
 }
 
 #[test]
-fn a_signer_must_be_local_and_away_from_the_usual_ports() {
+fn an_upstream_signer_must_be_local_and_avoid_default_ports() {
     for (written, read) in [
         (" HTTP://localhost:20190/ ", "http://127.0.0.1:20190"),
         ("tcp://[::1]:20190", "tcp://[::1]:20190"),
@@ -34,7 +34,7 @@ fn a_signer_must_be_local_and_away_from_the_usual_ports() {
             read
         );
     }
-    for (addresses, why) in [
+    for (addresses, expected) in [
         (
             "http://10.0.0.1:20190 http://0.0.0.0:20190 tcp://[::]:1 http://169.254.1.1:7732 tcp://169.254.1.2:7732",
             "directly",
@@ -56,7 +56,7 @@ fn a_signer_must_be_local_and_away_from_the_usual_ports() {
         for address in addresses.split(' ') {
             let error = parse(&table(address)).unwrap_err();
             assert!(
-                error.contains(why) && !error.contains("secret") && !error.contains("missing"),
+                error.contains(expected) && !error.contains("secret") && !error.contains("missing"),
                 "{address}: {error}"
             );
         }
@@ -65,28 +65,28 @@ fn a_signer_must_be_local_and_away_from_the_usual_ports() {
 
 #[test]
 fn a_signer_needs_its_keys_and_nothing_else() {
-    let right = table("unix:/socket");
-    for (text, why) in [
-        (right.replace(KEYS, ""), "keys: is missing"),
-        (right.replace(KEYS, "keys = []"), "is empty"),
-        (right.replace("Yob", "yob"), "checksum"),
-        (right.replace("address", "#"), "address: is missing"),
+    let valid = table("unix:/socket");
+    for (text, expected) in [
+        (valid.replace(KEYS, ""), "keys: is missing"),
+        (valid.replace(KEYS, "keys = []"), "is empty"),
+        (valid.replace("Yob", "yob"), "checksum"),
+        (valid.replace("address", "#"), "address: is missing"),
         (
-            right.replace("'signer'", "'file'"),
+            valid.replace("'signer'", "'file'"),
             "address: is not a setting",
         ),
         (
-            format!("{right}pin_file = 'pin'"),
+            format!("{valid}pin_file = 'pin'"),
             "pin_file: is not a setting",
         ),
-        (right.clone() + &table("unix:/other"), "already asks"),
+        (valid.clone() + &table("unix:/other"), "already asks"),
     ] {
-        assert!(parse(&text).unwrap_err().contains(why), "{text}");
+        assert!(parse(&text).unwrap_err().contains(expected), "{text}");
     }
 }
 
 #[test]
-fn a_device_gets_more_time_and_the_nodes_do_not_differ() {
+fn the_longer_device_timeout_does_not_change_common_settings() {
     let with = |times: &str| parse(&format!("{times}\n{}", table("unix:/socket")));
     let timeout = |times| {
         with(times)

@@ -32,7 +32,7 @@ use crate::exit::{Exit, ExitError};
 #[derive(Debug)]
 pub struct AuditFile {
     path: PathBuf,
-    end: Mutex<End>,
+    appender: Mutex<Appender>,
     lost: Counter,
 }
 
@@ -50,7 +50,7 @@ struct Line<'a> {
 
 /// Where the next line goes.
 #[derive(Debug)]
-struct End {
+struct Appender {
     file: File,
     /// The last line is incomplete, so the next one must start with a line feed.
     torn: bool,
@@ -63,7 +63,7 @@ impl AuditFile {
     pub fn open(path: &Path) -> Result<Self, ExitError> {
         Ok(Self {
             path: path.to_owned(),
-            end: Mutex::new(End {
+            appender: Mutex::new(Appender {
                 file: append_to(path)?,
                 torn: false,
                 failing: false,
@@ -90,15 +90,15 @@ impl AuditFile {
     /// Opens the file again after it was moved. If that fails, the old file stays in use.
     pub fn reopen(&self) -> Result<(), ExitError> {
         let file = append_to(&self.path)?;
-        let mut end = self.end.lock();
-        (end.file, end.torn) = (file, false);
+        let mut appender = self.appender.lock();
+        (appender.file, appender.torn) = (file, false);
         Ok(())
     }
 
     /// Returns whether the open file was moved or deleted, or a volume was mounted over it.
     pub fn is_hidden(&self) -> bool {
         // Without the lock, because signatures wait for that.
-        let open = self.end.lock().file.try_clone();
+        let open = self.appender.lock().file.try_clone();
         let open = open.and_then(|file| file.metadata()).ok();
         let open = open.map(|file| (file.dev(), file.ino()));
         file_id(&self.path) != open
@@ -120,7 +120,7 @@ impl AuditSink for AuditFile {
 impl AuditFile {
     fn write_line(&self, node: u64, event: AuditEvent<'_>) {
         // The time is read while the file is locked, so that lines are in the order of their times.
-        let mut end = self.end.lock();
+        let mut appender = self.appender.lock();
         let mut time = String::new();
         // Only people read the time of day, so it may be missing.
         SystemTime.format_time(&mut Writer::new(&mut time)).ok();
@@ -131,12 +131,12 @@ impl AuditFile {
             time,
         };
         let text = serde_json::to_string(&line).map_err(io::Error::other);
-        let written = text.and_then(|text| end.write(text + "\n"));
+        let written = text.and_then(|text| appender.write(text + "\n"));
         match written {
-            Ok(()) => end.failing = false,
+            Ok(()) => appender.failing = false,
             Err(error) => {
                 self.lost.inc();
-                if !std::mem::replace(&mut end.failing, true) {
+                if !std::mem::replace(&mut appender.failing, true) {
                     let path = self.path.display();
                     tracing::error!(%path, %error, "cannot write to the audit file; signing continues");
                 }
@@ -145,7 +145,7 @@ impl AuditFile {
     }
 }
 
-impl End {
+impl Appender {
     fn write(&mut self, mut text: String) -> io::Result<()> {
         if self.torn {
             text.insert(0, '\n');

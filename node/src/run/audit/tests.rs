@@ -31,7 +31,7 @@ impl TestDir {
     }
 }
 
-fn released(audit: &AuditFile, replayed: bool) -> Signature {
+fn emit_release(audit: &AuditFile, replayed: bool) -> Signature {
     let signature = Signature::from_raw(Curve::Ed25519, &[7; 64]).unwrap();
     let key: PublicKeyHash = KEY.parse().unwrap();
     let entry = EntryId { term: 2, index: 9 };
@@ -55,16 +55,16 @@ fn a_released_signature_is_written_immediately_r46() {
     let test_dir = TestDir::new();
     let audit = AuditFile::open(&test_dir.file()).unwrap();
     let before = monotonic_us();
-    let signature = released(&audit, false);
+    let signature = emit_release(&audit, false);
     let [line] = &test_dir.lines()[..] else {
         panic!("one line");
     };
     let at_us = line["at_us"].as_u64().unwrap();
     assert!((before..=monotonic_us()).contains(&at_us));
     assert!(line["time"].as_str().unwrap().ends_with('Z'));
-    let mut told = line.clone();
+    let mut fields = line.clone();
     for name in ["at_us", "time"] {
-        told.as_object_mut().unwrap().remove(name);
+        fields.as_object_mut().unwrap().remove(name);
     }
     let expected = serde_json::json!({
         "event": "released",
@@ -77,13 +77,13 @@ fn a_released_signature_is_written_immediately_r46() {
         "replayed": false,
         "forwarded_by": 1,
     });
-    assert_eq!(told, expected);
+    assert_eq!(fields, expected);
 }
 
 #[test]
 fn a_recorded_signature_has_no_own_entry() {
     let test_dir = TestDir::new();
-    released(&AuditFile::open(&test_dir.file()).unwrap(), true);
+    emit_release(&AuditFile::open(&test_dir.file()).unwrap(), true);
     let lines = test_dir.lines();
     assert_eq!(lines[0]["entry"], serde_json::Value::Null);
     assert_eq!(lines[0]["decided"]["index"], 9);
@@ -92,8 +92,8 @@ fn a_recorded_signature_has_no_own_entry() {
 #[test]
 fn a_second_process_appends_to_the_file() {
     let test_dir = TestDir::new();
-    released(&AuditFile::open(&test_dir.file()).unwrap(), false);
-    released(&AuditFile::open(&test_dir.file()).unwrap(), false);
+    emit_release(&AuditFile::open(&test_dir.file()).unwrap(), false);
+    emit_release(&AuditFile::open(&test_dir.file()).unwrap(), false);
     assert_eq!(test_dir.lines().len(), 2);
 }
 
@@ -101,8 +101,8 @@ fn a_second_process_appends_to_the_file() {
 #[test]
 fn a_lost_line_is_counted_and_does_not_stop_the_node_r46() {
     let audit = AuditFile::open(Path::new("/dev/full")).unwrap();
-    released(&audit, false);
-    released(&audit, false);
+    emit_release(&audit, false);
+    emit_release(&audit, false);
     assert_eq!(audit.lost().get(), 2);
 }
 
@@ -110,9 +110,9 @@ fn a_lost_line_is_counted_and_does_not_stop_the_node_r46() {
 fn a_line_after_an_incomplete_one_stays_readable() {
     let test_dir = TestDir::new();
     let audit = AuditFile::open(&test_dir.file()).unwrap();
-    released(&audit, false);
-    audit.end.lock().torn = true;
-    released(&audit, false);
+    emit_release(&audit, false);
+    audit.appender.lock().torn = true;
+    emit_release(&audit, false);
     let text = fs::read_to_string(test_dir.file()).unwrap();
     let lines: Vec<&str> = text.split('\n').collect();
     assert_eq!(lines.len(), 4, "two lines, the cut between them, the end");
@@ -123,21 +123,21 @@ fn a_line_after_an_incomplete_one_stays_readable() {
 fn a_moved_file_is_created_again_on_reopen() {
     let test_dir = TestDir::new();
     let audit = AuditFile::open(&test_dir.file()).unwrap();
-    released(&audit, false);
+    emit_release(&audit, false);
     let old = test_dir.directory.path().join("audit.jsonl.1");
     #[expect(
         clippy::disallowed_methods,
         reason = "as logrotate moves it, without an fsync"
     )]
     fs::rename(test_dir.file(), &old).unwrap();
-    released(&audit, false);
+    emit_release(&audit, false);
     assert_eq!(
         fs::read_to_string(&old).unwrap().lines().count(),
         2,
         "the old file goes on until then"
     );
     audit.reopen().unwrap();
-    released(&audit, false);
+    emit_release(&audit, false);
     assert_eq!(test_dir.lines().len(), 1);
 }
 

@@ -15,7 +15,7 @@ use crate::config::{Log, LogFormat};
 
 /// Modules that log each message that fails and each connection that ends, at this level. That is many
 /// lines a second while a peer is off. `PeerTable` logs one when it goes and one when it returns.
-const ABOUT_EACH_MESSAGE: [(&str, Level); 6] = [
+const NOISY_MODULES: [(&str, Level); 6] = [
     ("node::cluster::leader_watch", Level::WARN),
     ("node::peers::accept", Level::INFO),
     ("openraft::core::heartbeat", Level::WARN),
@@ -25,9 +25,9 @@ const ABOUT_EACH_MESSAGE: [(&str, Level); 6] = [
 ];
 
 /// Returns whether a line is about one message or connection. Such lines need level `debug`.
-fn is_about_one_message(line: &Metadata<'_>, level: &Targets) -> bool {
+fn is_noise(line: &Metadata<'_>, level: &Targets) -> bool {
     let target = line.target();
-    let mut modules = ABOUT_EACH_MESSAGE.iter();
+    let mut modules = NOISY_MODULES.iter();
     modules.any(|(module, at)| target.starts_with(module) && line.level() == at)
         && !level.would_enable(target, &Level::DEBUG)
 }
@@ -54,7 +54,7 @@ pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
     };
     let level = with_quiet_openraft(log.targets());
     let wanted_level = level.clone();
-    let is_wanted = filter_fn(move |line| !is_about_one_message(line, &wanted_level));
+    let is_wanted = filter_fn(move |line| !is_noise(line, &wanted_level));
     // Without a hint, every line at level `trace` would reach the filter.
     let is_wanted = is_wanted.with_max_level_hint(LevelFilter::TRACE);
     tracing_subscriber::registry()

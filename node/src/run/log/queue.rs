@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 2 << 20;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the end of the process waits for the last lines. Their reader may hang.
-const END_TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The lines that are not written yet.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(super) struct Queue {
 struct State {
     lines: Vec<u8>,
     is_closed: bool,
-    has_ended: bool,
+    is_flushed: bool,
 }
 
 /// The thread. Dropping this writes the last lines.
@@ -62,7 +62,7 @@ impl Drop for Writer {
         let mut state = state.lock();
         state.is_closed = true;
         changed.notify_all();
-        changed.wait_while_for(&mut state, |state| !state.has_ended, END_TIMEOUT);
+        changed.wait_while_for(&mut state, |state| !state.is_flushed, FLUSH_TIMEOUT);
     }
 }
 
@@ -81,7 +81,7 @@ impl Queue {
             }
             thread::sleep(PAUSE);
         }
-        self.state.lock().has_ended = true;
+        self.state.lock().is_flushed = true;
         self.changed.notify_all();
     }
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_hangs_loses_whole_lines_and_blocks_nobody() {
+    fn a_stuck_reader_causes_whole_lines_to_be_dropped_without_blocking() {
         let (mut reader, out) = io::pipe().unwrap();
         let writer = Writer::start(out, false).unwrap();
         let line = format!("{}\n", "x".repeat(999));

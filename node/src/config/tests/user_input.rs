@@ -16,25 +16,29 @@ fn load(bytes: &[u8]) -> Result<Config, String> {
 }
 
 #[test]
-fn a_file_from_another_system_is_the_same_file() {
-    let clean = load(GOOD.as_bytes()).unwrap();
-    let utf16 = GOOD.encode_utf16().flat_map(u16::to_le_bytes);
+fn encoding_and_stray_whitespace_do_not_change_the_config() {
+    let clean = load(MINIMAL.as_bytes()).unwrap();
+    let utf16 = MINIMAL.encode_utf16().flat_map(u16::to_le_bytes);
     for saved in [
-        GOOD.replace('\n', "\r\n").into_bytes(),
-        [b"\xef\xbb\xbf", GOOD.as_bytes()].concat(),
+        MINIMAL.replace('\n', "\r\n").into_bytes(),
+        [b"\xef\xbb\xbf", MINIMAL.as_bytes()].concat(),
         [0xff, 0xfe].into_iter().chain(utf16).collect(),
-        GOOD.replace("n1:7101", " n1:7101\u{a0}").into_bytes(),
-        GOOD.replace("/var/lib/quorate", "/var/lib/quorate\u{200b} ")
+        MINIMAL.replace("n1:7101", " n1:7101\u{a0}").into_bytes(),
+        MINIMAL
+            .replace("/var/lib/quorate", "/var/lib/quorate\u{200b} ")
             .into_bytes(),
     ] {
         assert_eq!(load(&saved).as_ref(), Ok(&clean));
     }
-    for (wrong, expected) in [
-        (GOOD.replace('"', "”"), "1: has the character ” instead"),
-        (GOOD.replace("= ", "=\u{a0}"), "1: has the character U+00A0"),
+    for (invalid, expected) in [
+        (MINIMAL.replace('"', "”"), "1: has the character ” instead"),
+        (
+            MINIMAL.replace("= ", "=\u{a0}"),
+            "1: has the character U+00A0",
+        ),
         ("#".repeat(BYTES_MAX + 1), "larger than"),
     ] {
-        let error = load(wrong.as_bytes()).unwrap_err();
+        let error = load(invalid.as_bytes()).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
     let latin = load(b"# Z\xfcrich\n").unwrap_err();
@@ -42,11 +46,12 @@ fn a_file_from_another_system_is_the_same_file() {
 }
 
 #[test]
-fn a_home_directory_is_found_and_a_variable_refused() {
+fn a_tilde_is_expanded_and_a_shell_variable_is_rejected() {
     let home = PathBuf::from(std::env::var("HOME").unwrap());
     let text = format!(
         "{}audit_file = \"~/audit\"\n[[keystore]]\nbackend = \"file\"\npassword_file = \"~/p\"\n",
-        GOOD.replace("/var/lib/quorate", "~/quorate")
+        MINIMAL
+            .replace("/var/lib/quorate", "~/quorate")
             .replace("[peers]\naddress", "peers.address")
     );
     let config = parse(&text).unwrap();
@@ -55,12 +60,14 @@ fn a_home_directory_is_found_and_a_variable_refused() {
     let password = PasswordSource::File(home.join("p"));
     let dir = home.join("quorate/keys");
     assert_eq!(config.keystores, [KeystoreConfig::File { dir, password }]);
-    for (wrong, name) in [
+    for (invalid, name) in [
         ("n1:7101", "$HOST"),
         ("/var/lib", "${DATA}"),
         ("quorate", "$USER"),
     ] {
-        let error = parse(&GOOD.replace(wrong, name)).unwrap_err().to_string();
+        let error = parse(&MINIMAL.replace(invalid, name))
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains(&format!("{name} has a meaning only in a shell")),
             "{error}"
@@ -75,7 +82,7 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
         "octez_node = 'baker:x$Tr0ub4dor@127.0.0.1:8732'",
         "heartbeat_url = '\u{a0}https://kuma.example/api/push/$Tr0ub4dor?status=up&ping='",
     ] {
-        parse(&format!("{line}\n{GOOD}")).unwrap();
+        parse(&format!("{line}\n{MINIMAL}")).unwrap();
     }
     for line in [
         "heartbeat_url = 'hc-ping.com/Tr0ub4dor'",
@@ -83,12 +90,14 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
         "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor > /dev/null'",
         "password = 'x$Tr0ub4dor'",
     ] {
-        let error = parse(&format!("{line}\n{GOOD}")).unwrap_err().to_string();
+        let error = parse(&format!("{line}\n{MINIMAL}"))
+            .unwrap_err()
+            .to_string();
         assert!(!error.contains("Tr0ub4dor"), "{error}");
     }
     for end in ["...", "…", "<uuid>", "${UUID}", "$UUID"] {
         let config = parse(&format!(
-            "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor/{end}'\n{GOOD}"
+            "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor/{end}'\n{MINIMAL}"
         ))
         .unwrap();
         assert!(
@@ -104,31 +113,32 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
 
 /// Earlier versions created a directory with the name `~`. The node in it is still found.
 #[test]
-fn a_path_that_exists_as_it_is_written_stays_r34() {
+fn an_existing_literal_path_is_not_expanded_r34() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.toml");
     raft_store::disk::create_dir(&dir.path().join("~/quorate")).unwrap();
-    let text = GOOD.replace("/var/lib/quorate", "~/quorate");
+    let text = MINIMAL.replace("/var/lib/quorate", "~/quorate");
     let config = Config::parse(&text, &file).unwrap();
     assert_eq!(config.data_dir, dir.path().join("~/quorate"));
 }
 
 #[test]
-fn a_setting_for_the_node_in_a_table_is_explained() {
+fn a_top_level_setting_inside_a_table_is_explained() {
     for setting in [
         "power = \"system\"",
         "octez_node = \"http://a:8732\"",
         "audit_file = \"/a\"",
     ] {
-        let text =
-            format!("{GOOD}[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n{setting}\n");
+        let text = format!(
+            "{MINIMAL}[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n{setting}\n"
+        );
         let error = parse(&text).unwrap_err().to_string();
         assert!(
             error.contains("write it above the first [table]"),
             "{error}"
         );
     }
-    let one = format!("{GOOD}[keystore]\nbackend = \"file\"\n");
+    let one = format!("{MINIMAL}[keystore]\nbackend = \"file\"\n");
     let error = parse(&one).unwrap_err().to_string();
     assert!(error.contains("[[keystore]]"), "{error}");
 }
@@ -136,7 +146,7 @@ fn a_setting_for_the_node_in_a_table_is_explained() {
 #[test]
 fn a_power_supply_has_a_short_and_a_full_form() {
     let power = |value: &str| {
-        parse(&format!("power = {value}\n{GOOD}")).map(|config| config.power.unwrap())
+        parse(&format!("power = {value}\n{MINIMAL}")).map(|config| config.power.unwrap())
     };
     assert_eq!(
         power("\"ups@localhost\""),
@@ -144,15 +154,15 @@ fn a_power_supply_has_a_short_and_a_full_form() {
     );
     assert_eq!(power("\"/run/power\""), power("{ file = \"/run/power\" }"));
     assert_eq!(power("\"system\""), Ok(PowerSource::System));
-    for wrong in ["\"ups\"", "\"mains\"", "true", "{ ups = \"ups\" }"] {
-        power(wrong).unwrap_err();
+    for invalid in ["\"ups\"", "\"mains\"", "true", "{ ups = \"ups\" }"] {
+        power(invalid).unwrap_err();
     }
 }
 
 #[test]
 fn a_log_level_never_turns_the_log_off_by_mistake() {
     let level = |text: &str| {
-        parse(&format!("{GOOD}[log]\nlevel = \"{text}\"\n"))
+        parse(&format!("{MINIMAL}[log]\nlevel = \"{text}\"\n"))
             .unwrap()
             .log
             .level
@@ -168,7 +178,7 @@ fn a_log_level_never_turns_the_log_off_by_mistake() {
     );
     level("off").unwrap();
     assert_eq!(level("node::sign=debug"), level("warn,node::sign=debug"));
-    for wrong in [
+    for invalid in [
         "",
         "notice",
         "verbose",
@@ -178,7 +188,7 @@ fn a_log_level_never_turns_the_log_off_by_mistake() {
         "info,",
         "openraft=loud",
     ] {
-        let error = level(wrong).unwrap_err();
+        let error = level(invalid).unwrap_err();
         assert!(error.contains("is not a log level"), "{error}");
     }
 }

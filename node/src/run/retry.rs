@@ -12,35 +12,35 @@ use super::systemd;
 use crate::exit::ExitError;
 
 /// How often a step is tried again.
-const INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a process waits. A mount may be read-only for this process, and writable for the next one.
-const LIMIT: Duration = Duration::from_secs(600);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Repeats a step of the start until it succeeds, or fails with an error that cannot pass.
 ///
 /// # Errors
-/// Returns that error. After [`LIMIT`], returns one after which systemd starts the node again.
+/// Returns that error. After [`RETRY_TIMEOUT`], returns one after which systemd starts the node again.
 pub(super) fn retry<T, E: Display + Into<ExitError>>(
     mut step: impl FnMut() -> Result<T, E>,
-    may_pass: impl Fn(&E) -> bool,
+    is_transient: impl Fn(&E) -> bool,
 ) -> Result<T, ExitError> {
     let started = Instant::now();
     let mut logged = String::new();
     loop {
         let error = match step() {
-            Err(error) if systemd::is_present() && may_pass(&error) => error.to_string(),
+            Err(error) if systemd::is_supervisor() && is_transient(&error) => error.to_string(),
             result => return result.map_err(Into::into),
         };
-        if started.elapsed() > LIMIT {
+        if started.elapsed() > RETRY_TIMEOUT {
             return Err(ExitError::io(error));
         }
         // The boot and `systemctl start` do not wait for this node. They could delay what it needs.
-        systemd::report(&format!("READY=1\nWATCHDOG=1\n{}", systemd::status(&error)));
+        systemd::notify(&format!("READY=1\nWATCHDOG=1\n{}", systemd::status(&error)));
         if error != logged {
             tracing::warn!("waiting to start: {error}");
             logged = error;
         }
-        sleep(INTERVAL);
+        sleep(RETRY_INTERVAL);
     }
 }

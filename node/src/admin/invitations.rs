@@ -25,22 +25,23 @@ use crate::peers::resolver;
 use crate::peers::tls_transport::key_at;
 
 /// The file with the invitation, and the key of its node. A later node in this directory does not inherit it.
-const FILE: &str = "invitation.json";
+const INVITATION_FILE: &str = "invitation.json";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const NAMES_MAX: usize = 64;
+const RESERVED_NAMES_MAX: usize = 64;
 
 /// The open invitation.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct InvitationState {
     invitation: Option<Invitation>,
     /// The names that machines got, by address. Two may join at the same time.
     names: BTreeMap<Address, NodeName>,
 }
 
-impl Open {
+impl InvitationState {
     pub(super) fn load(dir: &DataDir) -> Self {
-        let stored: Option<(Fingerprint, Option<Invitation>)> = load(&dir.path().join(FILE));
+        let stored: Option<(Fingerprint, Option<Invitation>)> =
+            load(&dir.path().join(INVITATION_FILE));
         let own = stored.filter(|(node, _)| *node == dir.fingerprint());
         Self {
             invitation: own.and_then(|(_, invitation)| invitation),
@@ -49,28 +50,28 @@ impl Open {
     }
 
     /// Returns whether no guest at another address has this name.
-    fn is_free(&self, name: &NodeName, address: &Address) -> bool {
+    fn is_name_available(&self, name: &NodeName, address: &Address) -> bool {
         let guests = self
             .invitation
             .iter()
-            .flat_map(|open| &open.guests)
+            .flat_map(|state| &state.guests)
             .map(|guest| (&guest.member.address, &guest.name));
         let mut all = guests.chain(&self.names);
         all.all(|(at, taken)| at == address || taken != name)
     }
 
     /// Returns the invitation until it ends. The guests of a used one get their keys also after that.
-    fn valid(&self) -> Option<Invitation> {
+    fn unexpired(&self) -> Option<Invitation> {
         let now_s = system_clock()().as_secs();
         self.invitation
             .clone()
-            .filter(|open| now_s < open.ends_at_s || open.is_used())
+            .filter(|state| now_s < state.ends_at_s || state.is_used())
     }
 }
 
 impl Admin {
     pub(super) fn invitation(&self) -> Option<Invitation> {
-        lock_blocking(&self.invitation).valid()
+        lock_blocking(&self.invitation).unexpired()
     }
 
     /// Replaces the invitation, if it is still the one that was seen. So a yes counts only for the guests in its question.
@@ -79,41 +80,48 @@ impl Admin {
         seen: Option<&Invitation>,
         new: Option<Invitation>,
     ) -> Result<(), String> {
-        let mut open = lock_blocking(&self.invitation);
-        if new.is_some() && open.valid().as_ref() != seen {
+        let mut state = lock_blocking(&self.invitation);
+        if new.is_some() && state.unexpired().as_ref() != seen {
             return Err(
                 "the invitation has changed meanwhile; run the same command again".to_owned(),
             );
         }
         if new.as_ref().is_none_or(|new| new.guests.is_empty()) {
-            open.names.clear();
+            state.names.clear();
         }
-        self.store_invitation(&mut open, new)
+        self.store_invitation(&mut state, new)
     }
 
-    fn store_invitation(&self, open: &mut Open, new: Option<Invitation>) -> Result<(), String> {
+    fn store_invitation(
+        &self,
+        state: &mut InvitationState,
+        new: Option<Invitation>,
+    ) -> Result<(), String> {
         let dir = self.cluster.data_dir();
-        store(&dir.path().join(FILE), &(dir.fingerprint(), &new))
-            .map_err(|error| error.to_string())?;
-        open.invitation = new;
+        store(
+            &dir.path().join(INVITATION_FILE),
+            &(dir.fingerprint(), &new),
+        )
+        .map_err(|error| error.to_string())?;
+        state.invitation = new;
         Ok(())
     }
 
     /// Answers a machine that this node has reached at `address`. With a `fingerprint`, its node runs, and it takes a place.
-    fn welcome(
+    fn handle_join_request(
         &self,
         code: &Code,
         address: Address,
-        wish: Option<NodeName>,
+        preferred_name: Option<NodeName>,
         fingerprint: Option<Fingerprint>,
     ) -> Result<Welcome, String> {
         let status = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
-        let mut open = lock_blocking(&self.invitation);
-        let valid = open
-            .valid()
+        let mut state = lock_blocking(&self.invitation);
+        let unexpired = state
+            .unexpired()
             .filter(|invitation| invitation.code == *code && !invitation.is_used());
-        let mut invitation = valid.ok_or("the invitation has just ended")?;
+        let mut invitation = unexpired.ok_or("the invitation has just ended")?;
         let staying: Vec<_> = status
             .nodes
             .iter()
@@ -131,28 +139,28 @@ impl Admin {
         let numbered = (last_id.unwrap_or(1)..)
             .skip(1)
             .filter_map(|id| format!("n{id}").parse().ok());
-        let mut names = wish
+        let mut names = preferred_name
             .into_iter()
             .chain(numbered)
             .filter(|name| staying.iter().all(|node| node.name != **name));
         let name = names
-            .find(|name| open.is_free(name, &address))
+            .find(|name| state.is_name_available(name, &address))
             .ok_or("no name is free")?;
 
-        let mut with_guest = invitation.clone();
+        let mut admitted = invitation.clone();
         let member = Member {
             address: address.clone(),
             fingerprint: fingerprint.unwrap_or_default(),
         };
-        with_guest.admit(Guest {
+        admitted.admit(Guest {
             name: name.clone(),
             member,
         })?;
         if fingerprint.is_some() {
-            self.store_invitation(&mut open, Some(with_guest.clone()))?;
-            invitation = with_guest;
-        } else if open.names.len() < NAMES_MAX {
-            open.names.insert(address, name.clone());
+            self.store_invitation(&mut state, Some(admitted.clone()))?;
+            invitation = admitted;
+        } else if state.names.len() < RESERVED_NAMES_MAX {
+            state.names.insert(address, name.clone());
         }
         let members = staying.iter().map(|node| Member {
             address: node.address.clone(),
@@ -189,7 +197,7 @@ impl Admin {
     }
 
     /// Takes the next step for confirmed guests. Returns what has failed, once there is no next step.
-    async fn add_guests(&self, invitation: &Invitation) -> Option<Vec<String>> {
+    async fn advance_join(&self, invitation: &Invitation) -> Option<Vec<String>> {
         let keys = invitation.confirmed.as_ref()?;
         let join: Vec<_> = invitation
             .guests
@@ -252,7 +260,7 @@ impl Host for Admin {
                     "another node answers at {address}; correct peers.address in node.toml"
                 )));
             }
-            self.welcome(&code, address, name, fingerprint)
+            self.handle_join_request(&code, address, name, fingerprint)
                 .map_err(Refusal::Text)
         })
     }
@@ -269,7 +277,7 @@ pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
         if let Some(seen) = admin
             .invitation()
             .filter(|seen| seen.is_used() && seen.finished.is_none())
-            && let Some(failures) = admin.add_guests(&seen).await
+            && let Some(failures) = admin.advance_join(&seen).await
         {
             failures
                 .iter()

@@ -18,7 +18,7 @@ use crate::cluster::KeyReceiver;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
 
-const SHARED: &str =
+const THRESHOLD_KEY_REFUSAL: &str =
     "it is a shared key, and no share is ever sent; `quorate key check` says what to do";
 
 impl Admin {
@@ -28,7 +28,7 @@ impl Admin {
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>, String> {
-        if !self.is_up_to_date(self.cluster.deadline()).await {
+        if !self.catch_up(self.cluster.deadline()).await {
             return Err(
                 "no majority confirms who is a member, so nothing was sent; see `quorate check`"
                     .to_owned(),
@@ -42,41 +42,41 @@ impl Admin {
                     .to_owned(),
             );
         }
-        let (mut failures, mut silent) = (Vec::new(), None);
+        let (mut failures, mut unreachable) = (Vec::new(), None);
         for node in voters.iter().filter(|node| !node.votes_only) {
             let name = &node.name;
             for key in keys {
                 match self.send_key(node, *key).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(why)) => {
-                        failures.push(format!("{name} votes, but cannot sign with {key}: {why}"))
-                    }
+                    Ok(Err(reason)) => failures.push(format!(
+                        "{name} votes, but cannot sign with {key}: {reason}"
+                    )),
                     Err(error) => {
-                        silent = Some(format!(
+                        unreachable = Some(format!(
                             "{name} does not answer, or runs an earlier version: {error}"
                         ))
                     }
                 }
             }
         }
-        silent.map_or(Ok(failures), Err)
+        unreachable.map_or(Ok(failures), Err)
     }
 
     async fn send_key(
         &self,
-        to: &NodeReport,
+        recipient: &NodeReport,
         key: PublicKeyHash,
     ) -> Result<Result<(), String>, CallError> {
         let statuses = self
             .cluster
-            .key_status(to.id, &[key], self.cluster.deadline())
+            .key_status(recipient.id, &[key], self.cluster.deadline())
             .await?;
         let Some(error) = statuses.into_iter().find_map(|status| status.error) else {
             return Ok(Ok(()));
         };
         // Also if this node still has a key file.
         if self.observer.facts().is_in_device(&key) {
-            return Ok(Err(if to.device_keys.contains(&key) {
+            return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
             } else {
                 NEEDS_DEVICE.to_owned()
@@ -84,12 +84,16 @@ impl Admin {
         }
         // Also if this node still has the whole key: it must not reach one more machine.
         if self.observer.facts().shared_keys.contains(&key) {
-            return Ok(Err(SHARED.to_owned()));
+            return Ok(Err(THRESHOLD_KEY_REFUSAL.to_owned()));
         }
         let step = match Source::find(&self.config, key).await {
-            Ok(source) => match self.cluster.deliver(to.id, key, source.offer()).await? {
+            Ok(source) => match self
+                .cluster
+                .deliver(recipient.id, key, source.offer())
+                .await?
+            {
                 Ok(ready) => source.encrypt(ready).await,
-                Err(why) => Err(why.into()),
+                Err(reason) => Err(reason.into()),
             },
             Err(error) => Err(error),
         };
@@ -97,10 +101,14 @@ impl Admin {
             Ok(step) => {
                 tracing::warn!(
                     "the secret key of {key} is sent to {} ({})",
-                    to.name,
-                    to.fingerprint
+                    recipient.name,
+                    recipient.fingerprint
                 );
-                Ok(self.cluster.deliver(to.id, key, step).await?.map(drop))
+                Ok(self
+                    .cluster
+                    .deliver(recipient.id, key, step)
+                    .await?
+                    .map(drop))
             }
             Err(error) => Ok(Err(error.to_string())),
         }
@@ -121,14 +129,14 @@ impl KeyReceiver for Admin {
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>> {
         Box::pin(async move {
-            self.is_up_to_date(self.cluster.deadline()).await;
+            self.catch_up(self.cluster.deadline()).await;
             if !self.is_enrolled(&key) {
                 return Err(
                     "it does not know that the key is enrolled; run `quorate key send`".to_owned(),
                 );
             }
             if self.observer.facts().shared_keys.contains(&key) {
-                return Err(SHARED.to_owned());
+                return Err(THRESHOLD_KEY_REFUSAL.to_owned());
             }
             let receipt = self
                 .inbox

@@ -3,33 +3,38 @@
 
 use super::*;
 
-type Row = (String, u16, &'static str);
+type Case = (String, u16, &'static str);
 
 const JSON: &str = "Content-Type: application/json\r\n";
 
 #[tokio::test]
 async fn each_invalid_request_gets_a_clear_error_r44() {
-    let served = served(|_config| {}).await;
-    let path = format!("/keys/{}", served.signer.key().hash());
-    let good = hex_of(&attestation(10, 1));
-    let metrics = served.world.nodes[&1].metrics.text().unwrap();
-    for (request, code, text) in [heads(&path, &good), bodies(&path, &good)].concat() {
-        let answer = served.exchange(&request).await;
-        assert_eq!(status(&answer), code, "{request}\n{answer}");
+    let server = start_server(|_config| {}).await;
+    let path = format!("/keys/{}", server.signer.key().hash());
+    let good = json_hex(&attestation(10, 1));
+    let metrics = server.world.nodes[&1].metrics.text().unwrap();
+    for (request, code, text) in
+        [invalid_heads(&path, &good), invalid_bodies(&path, &good)].concat()
+    {
+        let response = server.exchange(&request).await;
+        assert_eq!(status(&response), code, "{request}\n{response}");
         let series = format!("quorate_http_responses_total{{status=\"{code}\"}} 0\n");
         assert!(
             metrics.contains(&series),
             "{series} before the first answer"
         );
-        assert!(message(&answer).starts_with(text), "{request}\n{answer}");
+        assert!(
+            message(&response).starts_with(text),
+            "{request}\n{response}"
+        );
     }
-    assert_eq!(served.signer.signed(), 0);
-    let state = served.world.nodes[&1].path.replica().state();
+    assert_eq!(server.signer.signed(), 0);
+    let state = server.world.nodes[&1].path.replica().state();
     assert!(state.keys.values().all(|key| key.watermarks.is_empty()));
 }
 
 /// Errors that do not depend on the body.
-fn heads(path: &str, good: &str) -> Vec<Row> {
+fn invalid_heads(path: &str, good: &str) -> Vec<Case> {
     let row = |target: &str, headers: &str, code, text| (post(target, headers, good), code, text);
     let not_json = "the content type of the request is not JSON; send the header `Content-Type: application/json` (with curl: -H 'Content-Type: application/json')";
     let query = |query: &str, text| row(&format!("{path}?{query}"), JSON, 400, text);
@@ -79,7 +84,7 @@ fn heads(path: &str, good: &str) -> Vec<Row> {
 }
 
 /// Errors in the body and in its message.
-fn bodies(path: &str, good: &str) -> Vec<Row> {
+fn invalid_bodies(path: &str, good: &str) -> Vec<Case> {
     let twice = format!("{good}{good}");
     let unfinished = good.trim_end_matches('"');
     [
@@ -133,9 +138,9 @@ fn post(target: &str, headers: &str, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_wrong_method_gets_the_allowed_ones() {
-    let served = served(|config| config.allow_list_known_keys = true).await;
-    let key = served.signer.key().hash();
+async fn an_unsupported_method_gets_an_allow_header() {
+    let server = start_server(|config| config.allow_list_known_keys = true).await;
+    let key = server.signer.key().hash();
     for (target, allowed) in [
         (format!("/keys/{key}"), "GET, POST"),
         ("/authorized_keys".to_owned(), "GET"),
@@ -145,33 +150,33 @@ async fn a_wrong_method_gets_the_allowed_ones() {
         for method in ["PUT", "DELETE", "PATCH", "OPTIONS", "BREW"] {
             let request =
                 format!("{method} {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-            let answer = served.exchange(request).await;
-            assert_eq!(status(&answer), 405, "{answer}");
+            let response = server.exchange(request).await;
+            assert_eq!(status(&response), 405, "{response}");
             assert!(
-                answer.contains(&format!("\r\nallow: {allowed}\r\n")),
-                "{answer}"
+                response.contains(&format!("\r\nallow: {allowed}\r\n")),
+                "{response}"
             );
             let expected = format!("wrong method; use {}", allowed.replace(", ", " or "));
-            assert_eq!(message(&answer), expected);
+            assert_eq!(message(&response), expected);
         }
-        let answer = served
+        let response = server
             .exchange(format!("HEAD {target} HTTP/1.0\r\n\r\n"))
             .await;
-        assert_eq!(status(&answer), 501, "as octez-signer: {answer}");
+        assert_eq!(status(&response), 501, "as octez-signer: {response}");
         if allowed == "GET" {
             let request = format!(
                 "POST {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\r\n\"11\""
             );
-            assert_eq!(status(&served.exchange(request).await), 405);
+            assert_eq!(status(&server.exchange(request).await), 405);
         }
     }
 }
 
 #[tokio::test]
 async fn invalid_http_gets_an_error() {
-    let served = served(|_config| {}).await;
-    let key = served.signer.key().hash();
-    let good = hex_of(&attestation(10, 1));
+    let server = start_server(|_config| {}).await;
+    let key = server.signer.key().hash();
+    let good = json_hex(&attestation(10, 1));
     for request in [
         "hello\r\n\r\n".to_owned(),
         "GET /authorized_keys\r\n\r\n".to_owned(),
@@ -186,22 +191,23 @@ async fn invalid_http_gets_an_error() {
             "POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n{good}\r\n0\r\n\r\n"
         ),
     ] {
-        let answer = served.exchange(&request).await;
-        assert_eq!(status(&answer), 400, "{request}\n{answer}");
-        assert!(!message(&answer).is_empty(), "{request}");
+        let response = server.exchange(&request).await;
+        assert_eq!(status(&response), 400, "{request}\n{response}");
+        assert!(!message(&response).is_empty(), "{request}");
     }
-    assert_eq!(served.signer.signed(), 0);
+    assert_eq!(server.signer.signed(), 0);
 }
 
 #[tokio::test]
 async fn plain_http_may_require_authorized_keys() {
-    let served =
-        served(|config| config.allow_plain_http = crate::config::PlainHttp::AuthorizedKeysOnly)
-            .await;
-    let answer = served.post(&hex_of(&attestation(10, 1))).await;
-    assert_eq!(status(&answer), 403);
+    let server = start_server(|config| {
+        config.allow_plain_http = crate::config::PlainHttp::AuthorizedKeysOnly
+    })
+    .await;
+    let response = server.post(&json_hex(&attestation(10, 1))).await;
+    assert_eq!(status(&response), 403);
     assert!(
-        message(&answer).contains("has no authorized keys"),
-        "{answer}"
+        message(&response).contains("has no authorized keys"),
+        "{response}"
     );
 }
