@@ -1,4 +1,7 @@
-//! What a node checks before it proposes an operator's command, because the rules of the log cannot know it.
+//! Checks that run before a node proposes an operator's command.
+//!
+//! Most of them depend on facts that the replicated state machine can't see, such as the chain head
+//! or the nodes' keystores.
 
 use rules::command::OperatorCommand;
 use rules::state::Chains;
@@ -6,7 +9,7 @@ use tezos::PublicKeyHash;
 
 use super::{Admin, key_status};
 
-/// Returns why a command is refused, if it is.
+/// Returns the reason to refuse `command` as an error.
 pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<(), String> {
     match command {
         OperatorCommand::Enroll(enrollment) => check_first_levels(&enrollment.policy.chains)?,
@@ -29,56 +32,61 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
         | OperatorCommand::BackedUp { .. }
         | OperatorCommand::LostCluster { .. } => {}
     }
-    match key_status::key_set_to_deterministic(command) {
-        Some(key) => {
-            key_status::check_no_token_has(key, &key_status::query_all_nodes(admin, &[key]).await)
-        }
-        None => Ok(()),
+
+    if let Some(key) = key_status::key_set_to_deterministic(command) {
+        let statuses = key_status::query_all_nodes(admin, &[key]).await;
+        key_status::check_no_token_has(key, &statuses)?;
     }
+    Ok(())
 }
 
-/// Checks that each listed chain has a first level. Otherwise a wrong request could be the first
-/// one, and block the key for months.
+/// Requires a first level for every listed chain. Without one, a bogus first request could raise
+/// the high watermark far enough to block the key for months.
 fn check_first_levels(chains: &Chains) -> Result<(), String> {
-    chains.without_first_level().map_or(Ok(()), |chain| {
-        Err(format!(
+    if let Some(chain) = chains.without_first_level() {
+        return Err(format!(
             "refused: 0 is not a first level; use `--chain {chain}=LEVEL` with a level above \
              everything that was signed with the key"
-        ))
-    })
+        ));
+    }
+    Ok(())
 }
 
-/// Checks that a first level which goes down stays above the head. Another signer may have signed up to there.
+/// Refuses to lower a first level to the chain head or below, where another signer may have signed.
 async fn check_above_head(
     admin: &Admin,
     key: PublicKeyHash,
     chains: &Chains,
 ) -> Result<(), String> {
-    let Some((node, replica)) = admin
-        .config
-        .octez_node
-        .as_ref()
-        .zip(admin.cluster.replica())
-    else {
+    let Some(octez_node) = &admin.config.octez_node else {
         return Ok(());
     };
-    let chain = node.chain();
-    let old = replica
+    let Some(replica) = admin.cluster.replica() else {
+        return Ok(());
+    };
+
+    let chain = octez_node.chain();
+    let old_level = replica
         .state()
         .keys
         .get(&key)
         .and_then(|key| key.policy.chains.first_level(chain));
-    let Some(new) = chains.first_level(chain).filter(|new| Some(*new) < old) else {
+    let Some(new_level) = chains.first_level(chain) else {
         return Ok(());
     };
-    match node.head().await {
-        Ok((_, head)) if new > head => Ok(()),
+    if old_level.is_none_or(|old_level| new_level >= old_level) {
+        return Ok(());
+    }
+
+    match octez_node.head().await {
+        Ok((_, head)) if new_level > head => Ok(()),
         Ok((_, head)) => Err(format!(
-            "refused: {chain} is at level {head}, and another signer may have signed up to there; choose a first \
-             level above it"
+            "refused: {chain} is at level {head}, and another signer may have signed up to there; \
+             choose a first level above it"
         )),
         Err(error) => Err(format!(
-            "refused: a first level must stay above the head of the chain, but {}; try again when the octez-node is synced",
+            "refused: a first level must stay above the head of the chain, but {}; try again when \
+             the octez-node is synced",
             error.what
         )),
     }

@@ -1,4 +1,4 @@
-//! Error responses of the admin socket. Each says what to do next.
+//! Converts errors into responses of the admin socket, adding advice for the operator.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -10,7 +10,6 @@ use super::types::ErrorBody;
 use crate::cluster::ProposeError;
 use crate::exit::ExitError;
 
-/// An HTTP status and an error text.
 #[derive(Debug)]
 pub(super) struct ApiError {
     status: StatusCode,
@@ -25,12 +24,13 @@ impl ApiError {
         }
     }
 
-    /// Says that this node is not in a cluster yet.
+    /// The request can't be carried out in the current state of the node or cluster.
+    pub(super) fn conflict(error: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, error)
+    }
+
     pub(super) fn no_cluster() -> Self {
-        Self::new(
-            StatusCode::CONFLICT,
-            "this node is not in a cluster yet; run `quorate cluster bootstrap`",
-        )
+        Self::conflict("this node is not in a cluster yet; run `quorate cluster bootstrap`")
     }
 }
 
@@ -42,7 +42,7 @@ impl IntoResponse for ApiError {
 
 impl From<ExitError> for ApiError {
     fn from(error: ExitError) -> Self {
-        Self::new(StatusCode::CONFLICT, error.to_string())
+        Self::conflict(error.to_string())
     }
 }
 
@@ -53,7 +53,8 @@ impl From<CommitError> for ApiError {
                 "nothing was changed; check `quorate cluster status` and try again"
             }
             CommitError::LostLeadership { .. } | CommitError::TimedOut => {
-                "check with `quorate key list` whether it worked; it is safe to run the command again"
+                "check with `quorate key list` whether it worked; it is safe to run the command \
+                 again"
             }
             CommitError::Stopped { .. } => {
                 "see the log of this node, and run the command on another node"
@@ -72,25 +73,26 @@ impl From<ProposeError> for ApiError {
                 format: AUTO_FORMAT,
                 reason,
             } => format!(
-                "refused: `auto` signatures require a version newer than 0.7.0 on every node, but {reason}, \
-                 or use `--signatures recorded`"
+                "refused: `auto` signatures require a version newer than 0.7.0 on every node, but \
+                 {reason}, or use `--signatures recorded`"
             ),
             ProposeError::Format { .. } => format!("refused: {error}"),
         };
-        Self::new(StatusCode::CONFLICT, text)
+        Self::conflict(text)
     }
 }
 
 impl From<Refusal> for ApiError {
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "most refusals say enough without advice"
+        reason = "most refusals need no advice"
     )]
     fn from(refusal: Refusal) -> Self {
         let advice = match &refusal {
             Refusal::UnknownKey => "; enroll it with `quorate key enroll`",
             Refusal::Generation { .. } => {
-                "; the key has changed since: check it with `quorate key list`, then run the command again"
+                "; the key has changed since: check it with `quorate key list`, then run the \
+                 command again"
             }
             Refusal::AlreadyEnrolled => "; change it with `quorate key edit`",
             Refusal::ImportIntoEnabled => "; run `quorate key disable` first",
@@ -108,6 +110,6 @@ impl From<Refusal> for ApiError {
             }
             _ => "",
         };
-        Self::new(StatusCode::CONFLICT, format!("refused: {refusal}{advice}"))
+        Self::conflict(format!("refused: {refusal}{advice}"))
     }
 }

@@ -1,5 +1,9 @@
-//! The invitation of this node: it answers the guests, and adds them when the operator has confirmed. The command may
-//! have ended by then.
+//! The inviting node's side of `quorate invite`.
+//!
+//! A new machine connects twice with the invitation code: first to learn its name and the cluster's
+//! settings, and again once its node is running. When the operator has confirmed the new nodes,
+//! [`complete_invitations`] adds them to the cluster and sends them their keys. The daemon does
+//! this work so that interrupting the CLI doesn't leave a join half done.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,48 +28,51 @@ use crate::peers::invitation::{Code, Guest, Invitation, Refusal, Visit, Welcome}
 use crate::peers::resolver;
 use crate::peers::tls_transport::key_at;
 
-/// The file with the invitation, and the key of its node. A later node in this directory does not inherit it.
+/// Stores the invitation together with this node's fingerprint, so that a node created later in the
+/// same directory doesn't inherit it.
 const INVITATION_FILE: &str = "invitation.json";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESERVED_NAMES_MAX: usize = 64;
 
-/// The open invitation.
 #[derive(Debug)]
 pub(super) struct InvitationState {
     invitation: Option<Invitation>,
-    /// The names that machines got, by address. Two may join at the same time.
-    names: BTreeMap<Address, NodeName>,
+    /// The names offered so far, by address, so that concurrent joins get different ones.
+    reserved_names: BTreeMap<Address, NodeName>,
 }
 
 impl InvitationState {
     pub(super) fn load(dir: &DataDir) -> Self {
         let stored: Option<(Fingerprint, Option<Invitation>)> =
             load(&dir.path().join(INVITATION_FILE));
-        let own = stored.filter(|(node, _)| *node == dir.fingerprint());
+        let invitation = match stored {
+            Some((owner, invitation)) if owner == dir.fingerprint() => invitation,
+            _ => None,
+        };
         Self {
-            invitation: own.and_then(|(_, invitation)| invitation),
-            names: BTreeMap::new(),
+            invitation,
+            reserved_names: BTreeMap::new(),
         }
     }
 
-    /// Returns whether no guest at another address has this name.
+    /// Returns whether no machine at another address has taken or reserved `name`.
     fn is_name_available(&self, name: &NodeName, address: &Address) -> bool {
-        let guests = self
-            .invitation
+        self.invitation
             .iter()
-            .flat_map(|state| &state.guests)
-            .map(|guest| (&guest.member.address, &guest.name));
-        let mut all = guests.chain(&self.names);
-        all.all(|(at, taken)| at == address || taken != name)
+            .flat_map(|invitation| &invitation.guests)
+            .map(|guest| (&guest.member.address, &guest.name))
+            .chain(&self.reserved_names)
+            .all(|(owner, taken)| owner == address || taken != name)
     }
 
-    /// Returns the invitation until it ends. The guests of a used one get their keys also after that.
+    /// Returns the invitation unless it has expired. A used invitation doesn't expire, because its
+    /// nodes may still need their keys.
     fn unexpired(&self) -> Option<Invitation> {
         let now_s = system_clock()().as_secs();
         self.invitation
             .clone()
-            .filter(|state| now_s < state.ends_at_s || state.is_used())
+            .filter(|invitation| now_s < invitation.ends_at_s || invitation.is_used())
     }
 }
 
@@ -74,7 +81,8 @@ impl Admin {
         lock_blocking(&self.invitation).unexpired()
     }
 
-    /// Replaces the invitation, if it is still the one that was seen. So a yes counts only for the guests in its question.
+    /// Replaces the invitation if it still equals `seen`, so that a confirmation covers only the
+    /// nodes that the operator was shown. Revoking the invitation is always allowed.
     pub(super) fn replace_invitation(
         &self,
         seen: Option<&Invitation>,
@@ -86,8 +94,9 @@ impl Admin {
                 "the invitation has changed meanwhile; run the same command again".to_owned(),
             );
         }
+
         if new.as_ref().is_none_or(|new| new.guests.is_empty()) {
-            state.names.clear();
+            state.reserved_names.clear();
         }
         self.store_invitation(&mut state, new)
     }
@@ -107,7 +116,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Answers a machine that this node has reached at `address`. With a `fingerprint`, its node runs, and it takes a place.
+    /// Answers a join request from a machine that is reachable at `address`.
+    ///
+    /// With a `fingerprint`, the machine's node is running and takes one of the invitation's slots.
+    /// Without one, the request only reserves a name.
     fn handle_join_request(
         &self,
         code: &Code,
@@ -118,10 +130,11 @@ impl Admin {
         let status = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut state = lock_blocking(&self.invitation);
-        let unexpired = state
+        let mut invitation = state
             .unexpired()
-            .filter(|invitation| invitation.code == *code && !invitation.is_used());
-        let mut invitation = unexpired.ok_or("the invitation has just ended")?;
+            .filter(|invitation| invitation.code == *code && !invitation.is_used())
+            .ok_or("the invitation has just ended")?;
+
         let staying: Vec<_> = status
             .nodes
             .iter()
@@ -132,21 +145,23 @@ impl Admin {
             .find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
         {
             return Err(format!(
-                "this machine is {0}, which the cluster needs. To replace it, use `quorate invite {0}`.",
+                "this machine is {0}, which the cluster needs. To replace it, use `quorate invite \
+                 {0}`.",
                 node.name
             ));
         }
-        let numbered = (last_id.unwrap_or(1)..)
+
+        let default_names = (last_id.unwrap_or(1)..)
             .skip(1)
             .filter_map(|id| format!("n{id}").parse().ok());
-        let mut names = preferred_name
+        let name = preferred_name
             .into_iter()
-            .chain(numbered)
-            .filter(|name| staying.iter().all(|node| node.name != **name));
-        let name = names
+            .chain(default_names)
+            .filter(|name| staying.iter().all(|node| node.name != **name))
             .find(|name| state.is_name_available(name, &address))
             .ok_or("no name is free")?;
 
+        // Admit the machine to a copy, so that even its first request fails if no slot is left.
         let mut admitted = invitation.clone();
         let member = Member {
             address: address.clone(),
@@ -159,9 +174,10 @@ impl Admin {
         if fingerprint.is_some() {
             self.store_invitation(&mut state, Some(admitted.clone()))?;
             invitation = admitted;
-        } else if state.names.len() < RESERVED_NAMES_MAX {
-            state.names.insert(address, name.clone());
+        } else if state.reserved_names.len() < RESERVED_NAMES_MAX {
+            state.reserved_names.insert(address, name.clone());
         }
+
         let members = staying.iter().map(|node| Member {
             address: node.address.clone(),
             fingerprint: node.fingerprint,
@@ -196,7 +212,9 @@ impl Admin {
         })
     }
 
-    /// Takes the next step for confirmed guests. Returns what has failed, once there is no next step.
+    /// Takes the next step in adding the confirmed nodes and delivering their keys.
+    ///
+    /// Returns `None` if the caller should try again later, or the permanent failures when done.
     async fn advance_join(&self, invitation: &Invitation) -> Option<Vec<String>> {
         let keys = invitation.confirmed.as_ref()?;
         let join: Vec<_> = invitation
@@ -205,6 +223,7 @@ impl Admin {
             .map(|guest| guest.member.clone())
             .collect();
         let guests: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
+
         let mut added = self.cluster.replica()?.state().nodes.clone();
         added.retain(|_, node| guests.contains(&node.member.fingerprint) && node.status.stays());
         if added.len() < guests.len() {
@@ -219,17 +238,23 @@ impl Admin {
             };
             return Some(vec![format!("the new nodes were not added: {refusal}")]);
         }
-        match added.values().all(|node| node.status == NodeStatus::Voter) {
-            true => self.send_keys(&guests, keys).await.ok(),
-            false => None,
+
+        if added.values().any(|node| node.status != NodeStatus::Voter) {
+            return None;
         }
+        self.send_keys(&guests, keys).await.ok()
     }
 }
 
 impl Host for Admin {
     fn answers(&self) -> Option<Receiver<Answer>> {
         let answers = &self.observer.metrics.answers;
-        Some(answers.subscribe()).filter(|_| answers.receiver_count() == 1)
+        let receiver = answers.subscribe();
+        // Only one drill can observe this node at a time.
+        if answers.receiver_count() != 1 {
+            return None;
+        }
+        Some(receiver)
     }
 
     fn code(&self) -> Option<Code> {
@@ -250,23 +275,27 @@ impl Host for Admin {
                     (member.address, Some(name), Some(member.fingerprint))
                 }
             };
-            let reached = resolver::connect(&address, CONNECT_TIMEOUT);
-            reached.await.map_err(|error| Refusal::Unreachable {
-                unreachable: error.to_string(),
-            })?;
-            // The operator confirms an address, so the key must really be there.
+
+            resolver::connect(&address, CONNECT_TIMEOUT)
+                .await
+                .map_err(|error| Refusal::Unreachable {
+                    unreachable: error.to_string(),
+                })?;
+            // The operator confirms nodes by address, so verify that the node at this address holds
+            // the key that the request claims.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {
                 return Err(Refusal::Text(format!(
                     "another node answers at {address}; correct peers.address in node.toml"
                 )));
             }
+
             self.handle_join_request(&code, address, name, fingerprint)
                 .map_err(Refusal::Text)
         })
     }
 }
 
-/// Adds confirmed guests to the cluster, and sends them their keys. Runs until it is aborted.
+/// Adds confirmed nodes to the cluster and sends them their keys. Runs until aborted.
 pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
     loop {
         admin
@@ -274,19 +303,26 @@ pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
             .ticker()
             .next(admin.config.times.hello_interval)
             .await;
-        if let Some(seen) = admin
-            .invitation()
-            .filter(|seen| seen.is_used() && seen.finished.is_none())
-            && let Some(failures) = admin.advance_join(&seen).await
-        {
-            failures
-                .iter()
-                .for_each(|failure| tracing::warn!("{failure}"));
-            let finished = Invitation {
-                finished: Some(failures),
-                ..seen.clone()
-            };
-            admin.replace_invitation(Some(&seen), Some(finished)).ok();
+
+        let Some(invitation) = admin.invitation() else {
+            continue;
+        };
+        if !invitation.is_used() || invitation.finished.is_some() {
+            continue;
         }
+        let Some(failures) = admin.advance_join(&invitation).await else {
+            continue;
+        };
+
+        for failure in &failures {
+            tracing::warn!("{failure}");
+        }
+        let finished = Invitation {
+            finished: Some(failures),
+            ..invitation.clone()
+        };
+        admin
+            .replace_invitation(Some(&invitation), Some(finished))
+            .ok();
     }
 }

@@ -1,7 +1,8 @@
 //! Sends secret keys to other nodes, and receives them.
 //!
-//! **Invariant:** only the admin socket and a confirmed invitation start a delivery. Both name the keys, and the node
-//! keys of the receivers. Where these are, and whether they vote, comes from the cluster.
+//! **Invariant:** only the admin socket or a confirmed invitation can start a delivery. Both
+//! specify the keys and the recipients' fingerprints. The recipients' addresses, and whether they
+//! are voters, always come from the cluster.
 
 use std::sync::Arc;
 
@@ -22,7 +23,10 @@ const THRESHOLD_KEY_REFUSAL: &str =
     "it is a shared key, and no share is ever sent; `quorate key check` says what to do";
 
 impl Admin {
-    /// Sends keys to the nodes that lack them. Returns what has failed for good; an error may pass.
+    /// Sends `keys` to those of `nodes` that can't sign with them yet.
+    ///
+    /// Returns a message for each permanent failure. An `Err` may be transient and is worth a
+    /// retry.
     pub(super) async fn send_keys(
         &self,
         nodes: &[Fingerprint],
@@ -34,6 +38,7 @@ impl Admin {
                     .to_owned(),
             );
         }
+
         let mut voters = self.observer.facts().nodes;
         voters.retain(|node| node.status == NodeStatus::Voter && nodes.contains(&node.fingerprint));
         if voters.len() != nodes.len() || !keys.iter().all(|key| self.is_enrolled(key)) {
@@ -42,7 +47,9 @@ impl Admin {
                     .to_owned(),
             );
         }
-        let (mut failures, mut unreachable) = (Vec::new(), None);
+
+        let mut failures = Vec::new();
+        let mut unreachable = None;
         for node in voters.iter().filter(|node| !node.votes_only) {
             let name = &node.name;
             for key in keys {
@@ -59,9 +66,15 @@ impl Admin {
                 }
             }
         }
-        unreachable.map_or(Ok(failures), Err)
+
+        match unreachable {
+            Some(error) => Err(error),
+            None => Ok(failures),
+        }
     }
 
+    /// Delivers one key. The outer error means that the recipient didn't respond, and the inner one
+    /// that the key can't be delivered.
     async fn send_key(
         &self,
         recipient: &NodeReport,
@@ -74,7 +87,9 @@ impl Admin {
         let Some(error) = statuses.into_iter().find_map(|status| status.error) else {
             return Ok(Ok(()));
         };
-        // Also if this node still has a key file.
+
+        // A key that has moved to a hardware signer is never sent, even if its key file still
+        // exists.
         if self.observer.facts().is_in_device(&key) {
             return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
@@ -82,36 +97,54 @@ impl Admin {
                 NEEDS_DEVICE.to_owned()
             }));
         }
-        // Also if this node still has the whole key: it must not reach one more machine.
+        // Likewise, a leftover full copy of a threshold key must not spread to another machine.
         if self.observer.facts().shared_keys.contains(&key) {
             return Ok(Err(THRESHOLD_KEY_REFUSAL.to_owned()));
         }
-        let step = match Source::find(&self.config, key).await {
-            Ok(source) => match self
-                .cluster
-                .deliver(recipient.id, key, source.offer())
-                .await?
-            {
-                Ok(ready) => source.encrypt(ready).await,
-                Err(reason) => Err(reason.into()),
-            },
-            Err(error) => Err(error),
+
+        let source = match Source::find(&self.config, key).await {
+            Ok(source) => source,
+            Err(error) => return Ok(Err(error.to_string())),
         };
-        match step {
-            Ok(step) => {
-                tracing::warn!(
-                    "the secret key of {key} is sent to {} ({})",
-                    recipient.name,
-                    recipient.fingerprint
-                );
-                Ok(self
-                    .cluster
-                    .deliver(recipient.id, key, step)
-                    .await?
-                    .map(drop))
+
+        // The recipient responds to the offer with what we need to encrypt the secret for it.
+        let encrypted = match self
+            .cluster
+            .deliver(recipient.id, key, source.offer())
+            .await?
+        {
+            Ok(ready) => source.encrypt(ready).await,
+            Err(reason) => Err(reason.into()),
+        };
+        let delivery = match encrypted {
+            Ok(delivery) => delivery,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+
+        tracing::warn!(
+            "the secret key of {key} is sent to {} ({})",
+            recipient.name,
+            recipient.fingerprint
+        );
+        let receipt = self.cluster.deliver(recipient.id, key, delivery).await?;
+        Ok(receipt.map(drop))
+    }
+
+    /// Reloads the keystores and checks that this node can now sign with `key`.
+    async fn load_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
+        let keyring = Arc::clone(&self.keyring);
+        let timeout = self.config.times.operator_deadline;
+        spawn_blocking(move || keyring.reload(false, timeout))
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.what)?;
+
+        for status in self.keyring.status(&[key], None) {
+            if let Some(error) = status.error {
+                return Err(error);
             }
-            Err(error) => Ok(Err(error.to_string())),
         }
+        Ok(())
     }
 
     fn is_enrolled(&self, key: &PublicKeyHash) -> bool {
@@ -138,25 +171,17 @@ impl KeyReceiver for Admin {
             if self.observer.facts().shared_keys.contains(&key) {
                 return Err(THRESHOLD_KEY_REFUSAL.to_owned());
             }
+
             let receipt = self
                 .inbox
                 .lock()
                 .await
                 .receive(&self.config, from, key, step)
-                .await;
-            let receipt = receipt.map_err(|error| error.to_string())?;
+                .await
+                .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
                 tracing::warn!("the secret key of {key} was received from node {from}");
-                let (keyring, within) = (
-                    Arc::clone(&self.keyring),
-                    self.config.times.operator_deadline,
-                );
-                let reloaded = spawn_blocking(move || keyring.reload(false, within)).await;
-                reloaded
-                    .map_err(|error| error.to_string())?
-                    .map_err(|error| error.what)?;
-                let mut statuses = self.keyring.status(&[key], None).into_iter();
-                statuses.try_for_each(|status| status.error.map_or(Ok(()), Err))?;
+                self.load_received_key(key).await?;
             }
             Ok(receipt)
         })

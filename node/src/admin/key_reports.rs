@@ -1,6 +1,7 @@
-//! Reports every key that is enrolled or loaded.
+//! Builds the response to `GET /keys`, which lists every key that is enrolled in the cluster or
+//! loaded on this node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Admin;
 use super::types::{KeyPolicyReport, KeyReport, KeyReports};
@@ -9,7 +10,7 @@ use crate::facts::{leader_clock, signed};
 /// How long after its last signature a key counts as active on a chain.
 const ACTIVE_WINDOW_S: u64 = 3600;
 
-pub(super) fn of(admin: &Admin) -> KeyReports {
+pub(super) fn collect(admin: &Admin) -> KeyReports {
     let loaded: BTreeMap<_, _> = admin
         .keyring
         .public_keys()
@@ -19,24 +20,30 @@ pub(super) fn of(admin: &Admin) -> KeyReports {
     let auto_signatures_available = admin.cluster.supports_format(rules::command::AUTO_FORMAT);
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();
     let state = admin.cluster.replica().map(|replica| replica.state());
+
     let mut keys = loaded.clone();
-    keys.extend(
-        state
-            .iter()
-            .flat_map(|state| &state.keys)
-            .map(|(hash, key)| (*hash, key.public_key.clone())),
-    );
-    let reports = keys.into_iter().map(|(hash, public_key)| {
+    if let Some(state) = &state {
+        for (hash, key) in &state.keys {
+            keys.insert(*hash, key.public_key.clone());
+        }
+    }
+
+    let mut reports = Vec::new();
+    for (hash, public_key) in keys {
         let enrolled = state.as_ref().and_then(|state| state.keys.get(&hash));
-        let signed = state
-            .iter()
-            .zip(enrolled)
-            .flat_map(|(state, key)| signed(state, (hash, key), now_s));
-        KeyReport {
-            active_chains: signed
-                .filter(|(.., age_s)| *age_s < ACTIVE_WINDOW_S)
-                .map(|(chain, ..)| chain)
-                .collect(),
+        let mut active_chains = BTreeSet::new();
+        if let Some(state) = &state
+            && let Some(key) = enrolled
+        {
+            for (chain, .., age_s) in signed(state, (hash, key), now_s) {
+                if age_s < ACTIVE_WINDOW_S {
+                    active_chains.insert(chain);
+                }
+            }
+        }
+
+        reports.push(KeyReport {
+            active_chains,
             public_key_hash: hash,
             public_key,
             loaded: loaded.contains_key(&hash),
@@ -46,10 +53,11 @@ pub(super) fn of(admin: &Admin) -> KeyReports {
                 .holding(&hash)
                 .map(|_| admin.keyring.bakers(&hash)),
             enrolled: enrolled.map(KeyPolicyReport::of),
-        }
-    });
+        });
+    }
+
     KeyReports {
-        keys: reports.collect(),
+        keys: reports,
         auto_signatures_available,
         bakers: admin.config.signer.bakers.clone(),
         signers: admin

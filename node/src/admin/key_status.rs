@@ -1,4 +1,4 @@
-//! Asks all nodes whether they can sign with a key, and why not.
+//! Asks every node which of a set of keys it can sign with, and what is wrong with the others.
 
 use std::time::Duration;
 
@@ -11,13 +11,12 @@ use tezos::PublicKeyHash;
 use super::Admin;
 use crate::keys::KeyStatus;
 
-/// The time limit for a peer. It only reads its memory.
+/// Peers answer from memory, so this doesn't have to allow for a slow keystore.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether one node can sign.
+/// One node's response to a key status query.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeKeyStatus {
-    /// The node.
     pub node: u64,
     /// The status of each key; empty if the node did not respond.
     pub keys: Vec<KeyStatus>,
@@ -25,25 +24,27 @@ pub struct NodeKeyStatus {
     pub error: Option<String>,
 }
 
-/// Asks every node about these keys.
 pub(super) async fn query_all_nodes(admin: &Admin, keys: &[PublicKeyHash]) -> Vec<NodeKeyStatus> {
     let view = admin.cluster.view().borrow().clone();
-    let queries = view.members.keys().map(|id| {
-        let node = *id;
-        let me = view.me == Some(node);
-        async move {
-            let response = match me {
-                true => {
-                    let state = admin.cluster.replica().map(|replica| replica.state());
-                    Ok(admin.keyring.status(keys, state.as_deref()))
-                }
-                false => admin.cluster.key_status(node, keys, PEER_TIMEOUT).await,
-            };
-            let (keys, error) = match response {
-                Ok(keys) => (keys, None),
-                Err(error) => (Vec::new(), Some(error.to_string())),
-            };
-            NodeKeyStatus { node, keys, error }
+    let queries = view.members.keys().map(|&node| async move {
+        let response = if view.me == Some(node) {
+            let state = admin.cluster.replica().map(|replica| replica.state());
+            Ok(admin.keyring.status(keys, state.as_deref()))
+        } else {
+            admin.cluster.key_status(node, keys, PEER_TIMEOUT).await
+        };
+
+        match response {
+            Ok(keys) => NodeKeyStatus {
+                node,
+                keys,
+                error: None,
+            },
+            Err(error) => NodeKeyStatus {
+                node,
+                keys: Vec::new(),
+                error: Some(error.to_string()),
+            },
         }
     });
     join_all(queries).await
@@ -65,25 +66,28 @@ pub fn key_set_to_deterministic(command: &OperatorCommand) -> Option<PublicKeyHa
     (signatures == Some(SignatureMode::Deterministic)).then_some(key)
 }
 
-/// Checks that no node has this key in an HSM. With deterministic signatures, that node could no
-/// longer sign. Offline nodes are not checked.
+/// Fails if any node holds `key` in an HSM or a hardware signer, which can't sign in deterministic
+/// mode. Unreachable nodes are skipped.
 pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Result<(), String> {
-    let in_token = |status: &&NodeKeyStatus| {
-        let mut keys = status.keys.iter();
-        keys.any(|held| held.key == key && held.deterministic == Some(false))
-    };
-    let nodes = statuses.iter().filter(in_token);
-    let nodes: Vec<String> = nodes
+    let nodes: Vec<String> = statuses
+        .iter()
+        .filter(|status| {
+            status
+                .keys
+                .iter()
+                .any(|held| held.key == key && held.deterministic == Some(false))
+        })
         .map(|status| format!("node {}", status.node))
         .collect();
-    match nodes.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
-            "refused: {} has {key} in an HSM or a device, which cannot repeat a signature; use `--signatures \
-             recorded`, or give that node the key as a key file or a sealed file",
-            nodes.join(", ")
-        )),
+    if nodes.is_empty() {
+        return Ok(());
     }
+
+    Err(format!(
+        "refused: {} has {key} in an HSM or a device, which cannot repeat a signature; use \
+         `--signatures recorded`, or give that node the key as a key file or a sealed file",
+        nodes.join(", ")
+    ))
 }
 
 #[cfg(test)]
@@ -108,8 +112,10 @@ mod tests {
             keys: Vec::new(),
             error: Some("no response".to_owned()),
         };
+
         let files = [held(1, Some(true)), held(2, None), unreachable.clone()];
         assert_eq!(check_no_token_has(key, &files), Ok(()));
+
         let token = [held(1, Some(true)), held(2, Some(false)), unreachable];
         let refused = check_no_token_has(key, &token).unwrap_err();
         assert!(refused.contains("node 2 has"), "{refused}");

@@ -1,7 +1,8 @@
-//! The admin socket: `<data_dir>/admin.sock`, JSON over HTTP, for the commands of `quorate`.
+//! The admin socket, through which the CLI controls a running node.
 //!
-//! Only the user of the node may open it (mode 0600), so it needs no password. Any node takes a
-//! command and forwards it to the leader.
+//! It serves JSON over HTTP at `<data_dir>/admin.sock`. Only the node's user can open the socket
+//! (mode 0600), so there is no further authentication. Any node accepts commands and forwards them
+//! to the leader.
 
 mod checks;
 mod error;
@@ -14,8 +15,10 @@ mod types;
 mod watermarks;
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 pub(crate) use invitations::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic};
@@ -27,13 +30,13 @@ pub use types::{
 pub(crate) use watermarks::back_up_members;
 pub use watermarks::{ExportedKey, FORMAT as EXPORT_FORMAT, WatermarkExport};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, after};
 use crate::config::Config;
 use crate::facts::Observer;
 use crate::keys::Keyring;
 use crate::keys::delivery::Inbox;
 
-/// The parts of a node that the admin socket needs.
+/// The state shared by the socket's handlers and their background tasks.
 pub(crate) struct Admin {
     cluster: Cluster,
     keyring: Arc<Keyring>,
@@ -44,7 +47,7 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// Creates it with the invitation that the node has stored.
+    /// Loads any stored invitation, and registers with the cluster to receive keys from peers.
     pub(crate) fn new(observer: Arc<Observer>) -> Arc<Self> {
         let admin = Arc::new(Self {
             cluster: observer.cluster.clone(),
@@ -56,8 +59,20 @@ impl Admin {
             inbox: tokio::sync::Mutex::default(),
             observer,
         });
+
         let receiver: Weak<Self> = Arc::downgrade(&admin);
         admin.cluster.set_key_receiver(receiver);
         admin
+    }
+
+    /// Returns the deadline for an operator command that starts now.
+    fn deadline(&self) -> Instant {
+        after(self.config.times.operator_deadline)
+    }
+
+    /// Waits until this node has applied everything committed so far. Returns false if a quorum
+    /// doesn't confirm that in time.
+    async fn catch_up(&self, timeout: Duration) -> bool {
+        self.cluster.catch_up(after(timeout)).await.is_ok()
     }
 }

@@ -1,4 +1,4 @@
-//! The server of the admin socket.
+//! The routes of the admin socket and their handlers.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -22,7 +22,7 @@ use status::Status;
 use tezos::{PublicKeyHash, Signature};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::error::ApiError;
 use super::key_status::NodeKeyStatus;
@@ -38,16 +38,16 @@ use crate::request::reply::{Known, Reply};
 /// How long a key listing waits for the first status message of each voter.
 const PEER_STATUS_WAIT: Duration = Duration::from_secs(1);
 
-/// Binds the socket for this user only.
+/// Binds the socket and restricts it to the current user.
 ///
-/// It replaces the socket of an earlier run. The caller has locked the data directory, so no other
-/// node uses it.
+/// Any existing socket is stale, because the caller holds the lock on the data directory.
 pub(crate) fn bind(path: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(path) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let listener = UnixListener::bind(path)?;
     std::fs::set_permissions(path, Permissions::from_mode(0o600))?;
     Ok(listener)
@@ -77,6 +77,7 @@ pub(crate) async fn serve(
         .route("/commands", post(propose))
         .route("/outstanding", post(outstanding))
         .with_state(admin);
+
     let stopped = async move {
         drop(stop.wait_for(|stop| *stop).await);
     };
@@ -87,7 +88,8 @@ pub(crate) async fn serve(
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
     if admin.cluster.has_retired() {
-        // It only hands over for some seconds. A command must find it stopped, and say why.
+        // A retired node keeps running for a few seconds to hand over. Stall until it has exited,
+        // so that the CLI reports why it stopped instead of showing a running node.
         admin.cluster.must_stop().await;
         sleep(admin.config.times.operator_deadline).await;
     }
@@ -102,36 +104,32 @@ async fn note_drill(
     State(admin): State<Arc<Admin>>,
     Json(has_failed): Json<bool>,
 ) -> Result<Json<()>, ApiError> {
-    let failed = |error| {
-        ApiError::new(
-            StatusCode::CONFLICT,
-            format!("the result was not stored: {error}"),
-        )
-    };
     admin
         .observer
         .note_drill(has_failed)
-        .map(Json)
-        .map_err(failed)
+        .map_err(|error| ApiError::conflict(format!("the result was not stored: {error}")))?;
+    Ok(Json(()))
 }
 
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
-    // Another node may just have changed a key. Without a majority, old keys are better than none.
+    // Catch up first, in case a key was just changed through another node. Without a quorum, a
+    // stale list is better than none.
     if let Some(replica) = admin.cluster.replica()
         && admin.catch_up(admin.cluster.deadline()).await
     {
-        // The default signature mode shouldn't depend on how soon after a bootstrap a key is enrolled.
+        // The default signature mode shouldn't depend on how soon after a bootstrap a key is
+        // enrolled.
         admin
             .cluster
             .wait_for_format_support(replica, AUTO_FORMAT, after(PEER_STATUS_WAIT))
             .await
             .ok();
     }
-    Json(key_reports::of(&admin))
+    Json(key_reports::collect(&admin))
 }
 
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
-    // Without a majority, this node's watermarks still help a recovery.
+    // Export even without a quorum, because unconfirmed watermarks still help a recovery.
     let confirmed = admin.catch_up(admin.config.times.operator_deadline).await;
     admin
         .export(confirmed)
@@ -151,11 +149,10 @@ async fn bootstrap(
         initialized = bootstrapped.initialized,
         "bound to a cluster"
     );
-    // On the last node of the cluster, this waits for the first leader.
-    let until = Instant::now()
-        .checked_add(admin.config.times.leader_wait)
-        .unwrap_or_else(Instant::now);
-    let leader = admin.cluster.wait_for_leader(until).await;
+
+    // If this was the last node to be bootstrapped, the first election is about to happen.
+    let deadline = after(admin.config.times.leader_wait);
+    let leader = admin.cluster.wait_for_leader(deadline).await;
     let cluster_id = hex::encode(binding.cluster_id);
     Ok(Json(BootstrapResponse {
         cluster_id,
@@ -170,9 +167,11 @@ async fn set_address(
 ) -> Result<Json<()>, ApiError> {
     let known = admin.cluster.view().borrow().peers.contains_key(&node);
     if !known {
-        let text = format!("there is no other node {node}; see `quorate cluster status`");
-        return Err(ApiError::new(StatusCode::CONFLICT, text));
+        return Err(ApiError::conflict(format!(
+            "there is no other node {node}; see `quorate cluster status`"
+        )));
     }
+
     let records = admin.cluster.data_dir().peer_records();
     records.set_address(node, &address);
     Ok(Json(()))
@@ -187,7 +186,8 @@ async fn propose(
     }
     checks::check(&admin, &command)
         .await
-        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
+        .map_err(ApiError::conflict)?;
+
     let text = command.to_string();
     let committed = admin.cluster.propose(command, admin.deadline()).await?;
     tracing::info!(
@@ -196,6 +196,7 @@ async fn propose(
         outcome = ?committed.outcome,
         "operator command"
     );
+
     match committed.outcome {
         ApplyOutcome::Refused(refusal) => Err(refusal.into()),
         ApplyOutcome::Applied { .. } => Ok(Json(committed)),
@@ -220,12 +221,12 @@ async fn outstanding(
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    Ok(Json(
-        admin
-            .cluster
-            .outstanding(entry.index, admin.deadline())
-            .await,
-    ))
+
+    let grants = admin
+        .cluster
+        .outstanding(entry.index, admin.deadline())
+        .await;
+    Ok(Json(grants))
 }
 
 async fn reload(
@@ -233,19 +234,22 @@ async fn reload(
     Json(retry_pins): Json<bool>,
 ) -> Result<Json<ReloadResponse>, ApiError> {
     let keyring = Arc::clone(&admin.keyring);
-    let within = admin.config.times.operator_deadline;
-    // Decrypting keys takes processor time, and HSMs may be slow.
-    let reloaded = tokio::task::spawn_blocking(move || keyring.reload(retry_pins, within)).await;
-    let reloaded = reloaded.map_err(|ended| {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("the reload of the keys was aborted: {ended}"),
-        )
-    })?;
+    let timeout = admin.config.times.operator_deadline;
+    // Decrypting key files is CPU-intensive, and HSMs can be slow.
+    let reloaded = tokio::task::spawn_blocking(move || keyring.reload(retry_pins, timeout))
+        .await
+        .map_err(|error| {
+            ApiError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                format!("the reload of the keys was aborted: {error}"),
+            )
+        })?;
     let problems = reloaded.map_err(|error| {
-        let what = format!("{error}\nthe keys that were loaded before stay in use");
-        ApiError::new(StatusCode::CONFLICT, what)
+        ApiError::conflict(format!(
+            "{error}\nthe keys that were loaded before stay in use"
+        ))
     })?;
+
     Ok(Json(ReloadResponse {
         keys: admin.keyring.public_keys(),
         errors: problems.errors,
@@ -253,14 +257,16 @@ async fn reload(
     }))
 }
 
+/// Returns whether this node can open its key files. `keystores` is the `Debug` form of the
+/// caller's keystore settings, which must match the ones that this node is running with.
 async fn can_open_key_files(
     State(admin): State<Arc<Admin>>,
     Json(keystores): Json<String>,
 ) -> Json<bool> {
-    Json(
-        keystores == format!("{:?}", admin.config.keystores)
-            && run_blocking(|| admin.keyring.check_files()).is_ok(),
-    )
+    if keystores != format!("{:?}", admin.config.keystores) {
+        return Json(false);
+    }
+    Json(run_blocking(|| admin.keyring.check_files()).is_ok())
 }
 
 async fn key_statuses(
@@ -276,19 +282,23 @@ async fn shares(
 ) -> Json<BTreeMap<u64, Result<NodeShares, String>>> {
     let cluster = &admin.cluster;
     let own = cluster.own_shares(&admin.keyring, delete_old);
-    let (own, mut all) = tokio::join!(own, cluster.shares_of_peers(delete_old));
-    all.extend(cluster.view().borrow().me.map(|me| (me, Ok(own))));
-    Json(all)
+    let (own, mut by_node) = tokio::join!(own, cluster.shares_of_peers(delete_old));
+
+    if let Some(own_id) = cluster.view().borrow().me {
+        by_node.insert(own_id, Ok(own));
+    }
+    Json(by_node)
 }
 
 async fn send_keys(
     State(admin): State<Arc<Admin>>,
     Json((nodes, keys)): Json<(Vec<Fingerprint>, Vec<PublicKeyHash>)>,
 ) -> Result<Json<Vec<String>>, ApiError> {
-    let failures = admin.send_keys(&nodes, &keys).await;
-    failures
+    admin
+        .send_keys(&nodes, &keys)
+        .await
         .map(Json)
-        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+        .map_err(ApiError::conflict)
 }
 
 async fn invitation(State(admin): State<Arc<Admin>>) -> Json<Option<Invitation>> {
@@ -299,10 +309,10 @@ async fn replace_invitation(
     State(admin): State<Arc<Admin>>,
     Json([seen, new]): Json<[Option<Invitation>; 2]>,
 ) -> Result<Json<()>, ApiError> {
-    let replaced = admin.replace_invitation(seen.as_ref(), new);
-    replaced
+    admin
+        .replace_invitation(seen.as_ref(), new)
         .map(Json)
-        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+        .map_err(ApiError::conflict)
 }
 
 async fn prove(
@@ -319,28 +329,14 @@ async fn prove(
         requester: Requester::Operator,
         authorized_only: false,
     };
+
     match keys.sign(SignerRequest::Prove(request), None).await {
         Reply::Proven { proof } => Ok(Json(proof)),
         Reply::Signed { .. } => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal error: the proof of possession is a signature",
         )),
-        Reply::Refused(refused) => Err(ApiError::new(
-            StatusCode::CONFLICT,
-            refused.text(Known::default()),
-        )),
+        Reply::Refused(refused) => Err(ApiError::conflict(refused.text(Known::default()))),
         Reply::Failed(failed) => Err(ApiError::new(StatusCode::BAD_GATEWAY, failed.to_string())),
-    }
-}
-
-impl Admin {
-    pub(super) fn deadline(&self) -> Instant {
-        after(self.config.times.operator_deadline)
-    }
-
-    /// Waits until this node has applied everything that was committed before, or for `within`. A node that
-    /// has just started does not reach the leader yet, so it tries again.
-    pub(super) async fn catch_up(&self, within: Duration) -> bool {
-        self.cluster.catch_up(after(within)).await.is_ok()
     }
 }

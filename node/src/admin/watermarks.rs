@@ -1,4 +1,4 @@
-//! `GET /watermarks`: the high watermarks of all keys, as a backup or for another signer.
+//! Exports the high watermarks of all keys, as a backup or for migration to another signer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,44 +12,44 @@ use raft_store::state_machine::run_blocking;
 use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
 use serde::{Deserialize, Serialize};
+use status::OldNode;
 use tezos::{PublicKey, PublicKeyHash};
 
 use super::Admin;
 use super::types::KeyPolicyReport;
 use crate::cluster::Cluster;
 use crate::keys::shared_keys::{SharedKeys, Splits};
-use status::OldNode;
 
 /// The version of the export. A reader refuses a version that it does not know.
 pub const FORMAT: u16 = 1;
 
-/// All keys with their policies and high watermarks after one entry of the log (R42). A new cluster
-/// can be created from it.
+/// Every key's policy and high watermarks as of one log entry (R42). This is enough to recover into
+/// a new cluster.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct WatermarkExport {
-    /// The version of the export.
     pub format: u16,
     /// The id of the cluster, in hexadecimal.
     pub cluster_id: String,
-    /// The node that wrote it.
+    /// The node that made the export.
     pub node: u64,
-    /// Whether it was read from the disk of a stopped node.
+    /// Whether the export was read from a stopped node's disk.
     pub from_disk: bool,
     /// The voters, by id.
     pub voters: BTreeMap<u64, Member>,
-    /// When it was written, in seconds since 1970.
+    /// The Unix time of the export.
     pub at_s: u64,
     /// The index of the last applied entry.
     pub applied: u64,
-    /// Whether a majority confirmed that no committed entry is missing. Otherwise there may be
-    /// higher watermarks.
+    /// Whether a quorum confirmed that no committed entry is missing. If not, the cluster's real
+    /// watermarks may be higher.
     pub confirmed: bool,
     /// Every key that was ever enrolled, by hash.
     pub keys: Vec<ExportedKey>,
     /// The nodes of clusters that this one has replaced, if they may still sign.
     #[serde(default)]
     pub old_nodes: Vec<OldNode>,
-    /// Those that have stopped, and the removed nodes of this cluster. These have no fingerprint, because they may be stolen.
+    /// Nodes of replaced clusters that have stopped, and nodes removed from this cluster. Removed
+    /// nodes are listed without a fingerprint, because their keys may be compromised.
     #[serde(default)]
     pub stopped_nodes: Vec<OldNode>,
 }
@@ -57,41 +57,42 @@ pub struct WatermarkExport {
 /// A key with its policy and its high watermarks.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ExportedKey {
-    /// The hash of the public key.
     pub public_key_hash: PublicKeyHash,
-    /// The public key.
     pub public_key: PublicKey,
-    /// Whether it is shared.
+    /// Whether this is a threshold key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
-    /// Its splits, if it is shared.
+    /// How the key has been split into shares, if it is a threshold key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub splits: Option<Splits>,
-    /// Its policy and its watermarks.
     #[serde(flatten)]
     pub enrolled: KeyPolicyReport,
 }
 
 impl WatermarkExport {
-    /// Exports the state of a node, if it is in a cluster. Unless a majority has `confirmed` it, the state may
-    /// lack the last signatures, so the rest of the log counts too.
-    pub fn of_cluster(node: &Cluster, confirmed: bool) -> Option<Self> {
-        let (replica, peers) = (node.replica()?, node.data_dir().peer_records());
-        let cluster = (node.view().borrow().cluster?, replica.node_id());
-        let (state, applied) = match confirmed {
-            true => {
-                let state = replica.state();
-                (state.clone(), state.applied().map_or(0, |id| id.index))
-            }
-            false => node.state_with_whole_log()?,
+    /// Exports a running node's state, or returns `None` if the node isn't in a cluster.
+    ///
+    /// Unless a quorum has `confirmed` it, the applied state may lack the latest signatures, so the
+    /// export then includes the log entries that haven't been applied yet.
+    pub fn of_cluster(cluster: &Cluster, confirmed: bool) -> Option<Self> {
+        let replica = cluster.replica()?;
+        let peers = cluster.data_dir().peer_records();
+        let cluster_id = cluster.view().borrow().cluster?;
+
+        let (state, applied) = if confirmed {
+            let state = replica.state();
+            (state.clone(), state.applied().map_or(0, |id| id.index))
+        } else {
+            cluster.state_with_whole_log()?
         };
         Some(Self {
             confirmed,
-            ..Self::of(&state, applied, cluster, peers)
+            ..Self::of(&state, applied, (cluster_id, replica.node_id()), peers)
         })
     }
 
-    /// Adds what a node knows of shared keys. What its peers only claim could block a recovery, so it is left out.
+    /// Adds this node's own records of threshold keys. Peers' claims are left out, because a false
+    /// one could block a recovery.
     #[must_use]
     pub fn with_shared(mut self, records: &SharedKeys) -> Self {
         for key in &mut self.keys {
@@ -104,8 +105,7 @@ impl WatermarkExport {
         self
     }
 
-    /// Exports `state` after the entry at `applied`, as `node` of this cluster has it. `peers` has
-    /// the last addresses of the others.
+    /// Exports `state` as of log index `applied`. `peers` supplies the latest known addresses.
     pub fn of(
         state: &State,
         applied: u64,
@@ -119,20 +119,21 @@ impl WatermarkExport {
             splits: None,
             enrolled: KeyPolicyReport::of(key),
         });
-        let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);
+
         let voters = state
             .nodes
             .iter()
-            .filter(|(_, node)| votes(node.status))
+            .filter(|(_, node)| matches!(node.status, NodeStatus::Voter | NodeStatus::Leaving))
             .map(|(id, node)| (*id, peers.present(*id, &node.member)));
         let removed = state
             .nodes
             .iter()
-            .filter(|(_, node)| node.status == NodeStatus::Removed);
-        let removed = removed.map(|(id, node)| OldNode {
-            fingerprint: Fingerprint::default(),
-            ..OldNode::new(cluster_id, *id, peers.present(*id, &node.member))
-        });
+            .filter(|(_, node)| node.status == NodeStatus::Removed)
+            .map(|(id, node)| OldNode {
+                fingerprint: Fingerprint::default(),
+                ..OldNode::new(cluster_id, *id, peers.present(*id, &node.member))
+            });
+
         Self {
             format: FORMAT,
             cluster_id: hex::encode(cluster_id),
@@ -148,18 +149,19 @@ impl WatermarkExport {
         }
     }
 
-    /// Returns the beginning of the name of each backup from this source.
+    /// Returns the file name prefix shared by all backups from the same source.
     pub fn prefix(&self) -> String {
         let source = if self.from_disk { "disk" } else { "node" };
         format!("watermarks-{:.8}-{source}{}-", self.cluster_id, self.node)
     }
 
-    /// Writes a backup into a directory, and returns its path. The names of later backups sort later.
+    /// Writes a backup into `dir` and returns its path. File names sort by log index.
     pub fn write_into(&self, dir: &Path) -> io::Result<PathBuf> {
         let file = dir.join(format!("{}{:012}.json", self.prefix(), self.applied));
         let text = serde_json::to_vec_pretty(self)?;
         disk::write_atomically(&file, &[&text, b"\n"])?;
-        // Scripts for the first builds copy these, and must not copy an old backup.
+
+        // Scripts written for the earliest builds copy these fixed names, so keep them current.
         for name in ["marks.json", "watermarks.json"] {
             if dir.join(name).exists() {
                 disk::write_atomically(&dir.join(name), &[&text, b"\n"])?;
@@ -177,33 +179,48 @@ impl Admin {
     }
 }
 
-/// Writes a backup after each change of the members or their addresses, if the directory for backups exists. A recovery
-/// looks for the nodes that its backup names. Runs until it is aborted.
+/// Writes a backup whenever the members or their addresses change, because a recovery looks for the
+/// old nodes at the addresses in its backup. Runs until aborted.
 pub(crate) async fn back_up_members(admin: Arc<Admin>) {
-    let (dir, peers) = (
-        &admin.config.backup_dir,
-        admin.cluster.data_dir().peer_records(),
-    );
-    let mut known = None;
+    let peers = admin.cluster.data_dir().peer_records();
+    let mut previous = None;
+
     loop {
         admin
             .cluster
             .ticker()
             .next(admin.config.times.hello_interval)
             .await;
+
         let nodes = admin.cluster.view().borrow().nodes.clone();
-        let nodes = nodes
+        let members: Vec<_> = nodes
             .iter()
-            .map(|(id, node)| (peers.present(*id, &node.member), node.status));
-        let nodes: Vec<_> = nodes.collect();
-        if known
-            .replace(nodes.clone())
-            .is_some_and(|known| known != nodes)
-            && run_blocking(|| dir.is_dir())
-            && let Some(export) = admin.export(false).filter(|export| !export.keys.is_empty())
-            && let Err(error) = run_blocking(|| export.write_into(dir))
-        {
-            tracing::warn!(%error, "cannot back up the new members; run `quorate watermarks export --out DIR`");
+            .map(|(id, node)| (peers.present(*id, &node.member), node.status))
+            .collect();
+        if previous.is_some_and(|previous| previous != members) {
+            back_up(&admin);
         }
+        previous = Some(members);
+    }
+}
+
+/// Writes a backup, unless there is no backup directory or no key to back up.
+fn back_up(admin: &Admin) {
+    let dir = &admin.config.backup_dir;
+    if !run_blocking(|| dir.is_dir()) {
+        return;
+    }
+    let Some(export) = admin.export(false) else {
+        return;
+    };
+    if export.keys.is_empty() {
+        return;
+    }
+
+    if let Err(error) = run_blocking(|| export.write_into(dir)) {
+        tracing::warn!(
+            %error,
+            "cannot back up the new members; run `quorate watermarks export --out DIR`"
+        );
     }
 }
