@@ -1,4 +1,4 @@
-//! Reads the body of a request, with limits for its size and time.
+//! Reads request bodies within the configured size limit and timeout.
 
 use axum::body::{Body, HttpBody as _};
 use bytes::{Bytes, BytesMut};
@@ -11,7 +11,7 @@ use super::error::RequestError;
 use crate::config::Limits;
 use crate::http::DeclaredSize;
 
-/// Reads the whole body. One that is too large by its headers or the size of a chunk is not read.
+/// Reads the whole body. Fails early if `Content-Length` or a chunk size exceeds the limit.
 pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Bytes, RequestError> {
     let bytes_max = limits.body_bytes_max;
     let declared_size = usize::try_from(request.body().size_hint().lower()).unwrap_or(usize::MAX);
@@ -19,26 +19,31 @@ pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Byte
         discard(request, limits);
         return Err(RequestError::BodyTooLarge(bytes_max));
     }
-    let chunks = request.extensions().get::<DeclaredSize>().cloned();
+
+    let chunk_sizes = request.extensions().get::<DeclaredSize>().cloned();
+    let oversized_chunk = async { chunk_sizes?.exceeds(bytes_max).await };
     let mut body = request.into_body();
-    let read = tokio::select! {
+    let result = tokio::select! {
         biased;
-        read = timeout(limits.body_time, collect(&mut body, bytes_max)) => {
-            read.unwrap_or(Err(RequestError::BodyTimeout(limits.body_time)))
+        collected = timeout(limits.body_time, collect(&mut body, bytes_max)) => {
+            collected.unwrap_or(Err(RequestError::BodyTimeout(limits.body_time)))
         }
-        Some(_) = async { chunks?.exceeds(bytes_max).await } => Err(RequestError::BodyTooLarge(bytes_max)),
+        Some(_) = oversized_chunk => Err(RequestError::BodyTooLarge(bytes_max)),
     };
-    if let Err(RequestError::BodyTooLarge(_)) = read {
+
+    if let Err(RequestError::BodyTooLarge(_)) = result {
         drain(body, limits);
     }
-    read
+    result
 }
 
 async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, RequestError> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| RequestError::UnreadableBody(error.to_string()))?;
-        bytes.extend_from_slice(frame.data_ref().unwrap_or(&Bytes::new()));
+        if let Some(data) = frame.data_ref() {
+            bytes.extend_from_slice(data);
+        }
         if bytes.len() > bytes_max {
             return Err(RequestError::BodyTooLarge(bytes_max));
         }
@@ -46,20 +51,21 @@ async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, RequestErro
     Ok(bytes.freeze())
 }
 
-/// Discards the body of a request that gets an error response, unless the client waits for
-/// `100 Continue`. Such a client sends no body after the response.
+/// Discards the body of a rejected request. A client that is waiting for `100 Continue` won't send
+/// one.
 pub(crate) fn discard(request: Request<Body>, limits: &Limits) {
     if !request.headers().contains_key(header::EXPECT) {
         drain(request.into_body(), limits);
     }
 }
 
-/// Reads the rest of a body while the error response is sent. Closing a socket with unread bytes would
-/// reset the connection, and the client might not get the response.
+/// Reads the rest of a body while the error response is sent. Closing a socket with unread bytes
+/// would reset the connection, and the client might not get the response.
 fn drain(mut body: Body, limits: &Limits) {
     if body.is_end_stream() {
         return;
     }
+
     runtime::spawn(timeout(limits.body_time, async move {
         let mut length: usize = 0;
         while let Some(Ok(frame)) = body.frame().await

@@ -2,15 +2,13 @@
 
 use serde_json::error::Category;
 
-/// Returns the bytes to sign.
-///
-/// # Errors
-/// Returns an error that says what is wrong, and where. It never repeats the message, because errors may be
-/// logged.
+/// Returns the bytes to sign. Errors may be logged, so they give a position and never quote the
+/// body.
 pub(crate) fn parse(body: &[u8]) -> Result<Vec<u8>, String> {
     let text: String = serde_json::from_slice(body).map_err(|error| describe(&error, body))?;
+
     if text.is_empty() {
-        // The text of octez-signer.
+        // This is octez-signer's wording.
         return Err("can't sign empty data".to_owned());
     }
     if text.starts_with("0x") || text.starts_with("0X") {
@@ -21,19 +19,20 @@ pub(crate) fn parse(body: &[u8]) -> Result<Vec<u8>, String> {
             "no hexadecimal digit at position {position} of the string"
         ));
     }
+
     hex::decode(&text).map_err(|_odd| {
         let digits = text.len();
         format!("{digits} hexadecimal digits are not a whole number of bytes")
     })
 }
 
-/// Returns the position and kind of a JSON error. The text of serde_json would repeat the value.
+/// Describes a JSON error in our own words, because serde_json's message would quote the value.
 fn describe(error: &serde_json::Error, body: &[u8]) -> String {
+    if body.iter().all(u8::is_ascii_whitespace) {
+        return "expected one JSON string of hexadecimal digits, found an empty body".to_owned();
+    }
+
     let found = match error.classify() {
-        _ if body.iter().all(u8::is_ascii_whitespace) => {
-            return "expected one JSON string of hexadecimal digits, found an empty body"
-                .to_owned();
-        }
         Category::Data => "another JSON value",
         Category::Eof => "its end missing",
         Category::Syntax | Category::Io => "something else",
@@ -87,31 +86,38 @@ mod tests {
             ),
             (
                 b"11ff",
-                "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 2",
+                "expected one JSON string of hexadecimal digits, found another JSON value at line \
+                 1 column 2",
             ),
             (
                 b"{\"data\":\"11\"}",
-                "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 0",
+                "expected one JSON string of hexadecimal digits, found another JSON value at line \
+                 1 column 0",
             ),
             (
                 b"null",
-                "expected one JSON string of hexadecimal digits, found another JSON value at line 1 column 4",
+                "expected one JSON string of hexadecimal digits, found another JSON value at line \
+                 1 column 4",
             ),
             (
                 b"\"11\" \"22\"",
-                "expected one JSON string of hexadecimal digits, found something else at line 1 column 6",
+                "expected one JSON string of hexadecimal digits, found something else at line 1 \
+                 column 6",
             ),
             (
                 b"\"11\"x",
-                "expected one JSON string of hexadecimal digits, found something else at line 1 column 5",
+                "expected one JSON string of hexadecimal digits, found something else at line 1 \
+                 column 5",
             ),
             (
                 b"\"11",
-                "expected one JSON string of hexadecimal digits, found its end missing at line 1 column 3",
+                "expected one JSON string of hexadecimal digits, found its end missing at line 1 \
+                 column 3",
             ),
             (
                 b"\"\xff\"",
-                "expected one JSON string of hexadecimal digits, found something else at line 1 column 2",
+                "expected one JSON string of hexadecimal digits, found something else at line 1 \
+                 column 2",
             ),
         ] {
             let error = parse(body).unwrap_err();

@@ -1,13 +1,15 @@
-//! Checks content types. Octez clients also know BSON and a binary format, but all of them accept JSON.
+//! Content negotiation. Octez clients also support BSON and a binary format, but all of them accept
+//! JSON, so that is all we implement.
 
 use hyper::header::{self, HeaderMap, HeaderValue};
 
-/// The only media type that this signer supports.
 const JSON: &str = "application/json";
 
-/// Returns whether a body of this content type can be read. A missing one counts as JSON, but not from
-/// a browser: any web page can send a body without a type to a signer on its reader's machine. A
-/// browser names the page in `Origin`, and asks for permission before it sends JSON.
+/// Returns whether the request body is declared as JSON.
+///
+/// A missing content type counts as JSON, except from a browser, which we recognize by `Origin`.
+/// Any web page can post an untyped body to a signer on the visitor's machine, whereas posting JSON
+/// requires a CORS preflight.
 pub(crate) fn has_json_body(headers: &HeaderMap) -> bool {
     match headers.get(header::CONTENT_TYPE) {
         Some(value) => media_type(value).is_some_and(is_json),
@@ -15,23 +17,32 @@ pub(crate) fn has_json_body(headers: &HeaderMap) -> bool {
     }
 }
 
-/// Returns whether the client accepts JSON. A missing header means yes. Weights do not matter, except for
-/// zero, which means no. (Octez sends `q=1000`, which is not valid in HTTP.)
+/// Returns whether the client accepts a JSON response.
+///
+/// Weights are ignored unless they are zero, because Octez sends the invalid `q=1000`.
 pub(crate) fn accepts_json(headers: &HeaderMap) -> bool {
-    let values = headers.get_all(header::ACCEPT).iter();
-    let accepts_json = values
+    if !headers.contains_key(header::ACCEPT) {
+        return true;
+    }
+
+    headers
+        .get_all(header::ACCEPT)
+        .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
-        .any(|range| {
-            let mut parts = range.split(';').map(str::trim);
-            let covers = parts.next().is_some_and(|range| {
-                is_json(range) || range == "*/*" || range.eq_ignore_ascii_case("application/*")
-            });
-            covers && !parts.any(is_zero_weight)
-        });
-    accepts_json || !headers.contains_key(header::ACCEPT)
+        .any(range_allows_json)
 }
 
+/// Evaluates one item of an `Accept` header, such as `application/*;q=0.5`.
+fn range_allows_json(range: &str) -> bool {
+    let mut parts = range.split(';').map(str::trim);
+    let covers = parts.next().is_some_and(|range| {
+        is_json(range) || range == "*/*" || range.eq_ignore_ascii_case("application/*")
+    });
+    covers && !parts.any(is_zero_weight)
+}
+
+/// Returns a content type without its parameters.
 fn media_type(value: &HeaderValue) -> Option<&str> {
     value.to_str().ok()?.split(';').next().map(str::trim)
 }

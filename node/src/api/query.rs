@@ -1,16 +1,13 @@
 //! The query string of a request. Unknown and repeated parameters are errors: if a misspelled
 //! `authentication` were ignored, it would look like a missing one.
 
-use form_urlencoded::parse;
-
-/// The parameters of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Query {
     /// `authentication=`, a signature in base58check.
     pub(crate) authentication: Option<String>,
     /// `version=`: the signature version that the client supports. It matters for tz4 only.
     pub(crate) version: Option<u8>,
-    /// `bls_pk=`, the public key to prove instead of that of the key.
+    /// `bls_pk=`, a public key for the proof of possession to cover instead of the key's own.
     pub(crate) bls_pk: Option<String>,
 }
 
@@ -25,7 +22,7 @@ impl Query {
     /// Parses a query string. `known` lists the allowed parameters.
     pub(crate) fn parse(text: Option<&str>, known: &[&str]) -> Result<Self, String> {
         let mut query = Self::default();
-        for (name, value) in parse(text.unwrap_or_default().as_bytes()) {
+        for (name, value) in form_urlencoded::parse(text.unwrap_or_default().as_bytes()) {
             if !known.contains(&&*name) {
                 let name = truncated(&name);
                 let known = match known {
@@ -39,10 +36,11 @@ impl Query {
             if value.is_empty() {
                 return Err(format!("parameter {name:?} is empty"));
             }
+
             let repeated = match &*name {
                 "authentication" => query.authentication.replace(value.into_owned()).is_some(),
                 "bls_pk" => query.bls_pk.replace(value.into_owned()).is_some(),
-                _version => query.version.replace(version(&value)?).is_some(),
+                _version => query.version.replace(parse_version(&value)?).is_some(),
             };
             if repeated {
                 return Err(format!("parameter {name:?} appears more than once"));
@@ -52,14 +50,15 @@ impl Query {
     }
 }
 
-/// Reads a version. Newer releases of Octez send higher numbers.
-fn version(text: &str) -> Result<u8, String> {
-    let number: Option<u64> = text.parse().ok();
-    let number = number.map(|number| u8::try_from(number).unwrap_or(u8::MAX));
-    number.ok_or_else(|| format!("version {:?} is not a number", truncated(text)))
+/// Saturates instead of failing on a large number, so that future Octez releases keep working.
+fn parse_version(text: &str) -> Result<u8, String> {
+    let Ok(version) = text.parse::<u64>() else {
+        return Err(format!("version {:?} is not a number", truncated(text)));
+    };
+    Ok(u8::try_from(version).unwrap_or(u8::MAX))
 }
 
-/// Returns the start of a text, to keep the response short.
+/// Limits how much of the client's input an error message echoes.
 fn truncated(text: &str) -> String {
     text.chars().take(40).collect()
 }

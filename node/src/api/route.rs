@@ -1,5 +1,5 @@
-//! The routes of octez-signer. Only the last segments of a path count, because octez allows any path before
-//! them (`http://host:port/path/to/signer/tz1...`).
+//! Maps a URL path to one of octez-signer's routes. Only the last segments matter, because Octez
+//! allows any prefix (`http://host:port/path/to/signer/tz1...`).
 
 use tezos::PublicKeyHash;
 
@@ -19,18 +19,22 @@ pub(crate) enum Route {
 }
 
 impl Route {
-    /// Returns the route of `path`, which must start with `base_path`. Empty segments do not count, as in
-    /// octez.
+    /// Matches `path`, which must start with `base_path`. Like Octez, this ignores empty segments.
     pub(crate) fn find(path: &str, base_path: &str) -> Result<Self, RequestError> {
-        let below = path.strip_prefix(base_path).unwrap_or_default();
-        let below = if below.starts_with('/') { below } else { "" };
-        let mut backwards = below.rsplit('/').filter(|segment| !segment.is_empty());
-        match (backwards.next(), backwards.next()) {
-            (Some("authorized_keys"), _) => Ok(Self::AuthorizedKeys),
-            (Some("known_keys"), _) => Ok(Self::KnownKeys),
-            (Some(key), Some(after @ "keys")) => parse_key(after, key).map(Self::Key),
-            (Some(key), Some(after @ "bls_prove_possession")) => {
-                parse_key(after, key).map(Self::ProvePossession)
+        let relative = path
+            .strip_prefix(base_path)
+            .filter(|rest| rest.starts_with('/'))
+            .unwrap_or_default();
+        let mut segments = relative.rsplit('/').filter(|segment| !segment.is_empty());
+        let last = segments.next();
+        let parent = segments.next();
+
+        match (parent, last) {
+            (_, Some("authorized_keys")) => Ok(Self::AuthorizedKeys),
+            (_, Some("known_keys")) => Ok(Self::KnownKeys),
+            (Some(parent @ "keys"), Some(key)) => parse_key(parent, key).map(Self::Key),
+            (Some(parent @ "bls_prove_possession"), Some(key)) => {
+                parse_key(parent, key).map(Self::ProvePossession)
             }
             _ => Err(RequestError::NoRoute {
                 base_path: base_path.to_owned(),
@@ -38,7 +42,7 @@ impl Route {
         }
     }
 
-    /// Returns the methods of this route, as in an `allow` header.
+    /// Returns the supported methods as the value of an `Allow` header.
     pub(crate) const fn allowed(&self) -> &'static str {
         match self {
             Self::Key(_) => "GET, POST",
@@ -47,7 +51,8 @@ impl Route {
     }
 }
 
-/// Parses the key in a path, with the error text of octez-signer.
+/// Parses the key that follows the segment `after`. The error copies octez-signer's wording,
+/// including its typo.
 fn parse_key(after: &str, text: &str) -> Result<PublicKeyHash, RequestError> {
     text.parse().map_err(|error| {
         let shown: String = text.chars().take(60).collect();

@@ -1,7 +1,7 @@
-//! The five routes of octez-signer.
+//! Handles requests to the signer API, and passes those that need a signature to [`SignPath`].
 //!
-//! `GET /keys/...` and `/authorized_keys` use the local state, so they work on every node and without a
-//! leader. An octez client needs them before every signature.
+//! Octez calls `GET /keys/...` and `GET /authorized_keys` before every signature. Both are served
+//! from local state, so they work on any node, even without a leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,12 +23,14 @@ use super::route::Route;
 use crate::config::{PlainHttp, SignerApi};
 use crate::http::Handler;
 use crate::metrics::Metrics;
-use crate::request::ClientAddress;
 use crate::request::reply::{self, Known, Refused, Reply};
-use crate::request::{SignRequest, SignerRequest};
+use crate::request::{ClientAddress, SignRequest, SignerRequest};
 use crate::sign::SignPath;
 
-/// An operation starts with its magic byte and a branch. Guides test a signer with fewer bytes than that.
+const OPERATION_MAGIC_BYTE: u8 = 0x03;
+
+/// The size of an operation's magic byte and branch. Every real operation is longer, but the
+/// payloads that setup guides use to test a signer aren't.
 const OPERATION_HEAD_BYTES: usize = 33;
 
 /// The signer API of one node.
@@ -40,7 +42,6 @@ pub struct SignerService {
 }
 
 impl SignerService {
-    /// Creates the routes that `config` allows.
     pub fn new(path: Arc<SignPath>, config: SignerApi, metrics: Arc<Metrics>) -> Arc<Self> {
         Arc::new(Self {
             path,
@@ -49,12 +50,11 @@ impl SignerService {
         })
     }
 
-    /// Handles a request.
     pub async fn respond(&self, request: Request<Body>) -> HttpResponse {
         let response = self
             .try_respond(request)
             .await
-            .unwrap_or_else(|error| error.http());
+            .unwrap_or_else(|error| error.to_response());
         self.metrics.count_response(response.status().as_u16());
         response
     }
@@ -67,6 +67,7 @@ impl SignerService {
                 return Err(error);
             }
         };
+
         match route {
             Route::AuthorizedKeys => Ok(self.authorized_keys()),
             Route::KnownKeys if self.config.allow_list_known_keys => Ok(self.known_keys()),
@@ -88,17 +89,20 @@ impl SignerService {
         }
     }
 
-    /// Checks everything but the body, in the order of octez-signer: path, argument, method, content types,
-    /// query.
+    /// Validates everything but the body. The checks run in the same order as octez-signer's, so
+    /// that a request with several problems gets the same error from both.
     fn parse_head(&self, request: &Request<Body>) -> Result<(Route, Query), RequestError> {
         if request.method() == Method::HEAD {
             return Err(RequestError::Head);
         }
+
         let route = Route::find(request.uri().path(), &self.config.base_path)?;
-        let (method, allowed) = (request.method().as_str(), route.allowed());
+        let method = request.method().as_str();
+        let allowed = route.allowed();
         if !allowed.split(", ").any(|allowed| allowed == method) {
             return Err(RequestError::Method { allowed });
         }
+
         let is_post = request.method() == Method::POST;
         if is_post && !negotiation::has_json_body(request.headers()) {
             return Err(RequestError::ContentType);
@@ -106,6 +110,7 @@ impl SignerService {
         if !negotiation::accepts_json(request.headers()) {
             return Err(RequestError::NotAcceptable);
         }
+
         let known = match route {
             Route::Key(_) if is_post => Query::SIGN,
             Route::ProvePossession(_) => Query::PROVE,
@@ -128,10 +133,13 @@ impl SignerService {
         let bytes = message::parse(&body).map_err(|error| {
             RequestError::Malformed(format!("Failed to parse the request body: {error}"))
         })?;
-        let is_test = bytes.starts_with(&[0x03]) && bytes.len() <= OPERATION_HEAD_BYTES;
+
+        let is_test =
+            bytes.starts_with(&[OPERATION_MAGIC_BYTE]) && bytes.len() <= OPERATION_HEAD_BYTES;
         if is_test && self.path.replica().state().keys.contains_key(&key) {
             return Err(RequestError::TestMessage);
         }
+
         let signer_request = SignerRequest::Sign(SignRequest {
             key,
             bytes,
@@ -151,10 +159,13 @@ impl SignerService {
         let bls_pk = query
             .bls_pk
             .map(|text| text.parse::<PublicKey>())
-            .transpose();
-        let bls_pk = bls_pk.map_err(|error| {
-            RequestError::Malformed(format!("Failed to parse the query string: bls_pk: {error}"))
-        })?;
+            .transpose()
+            .map_err(|error| {
+                RequestError::Malformed(format!(
+                    "Failed to parse the query string: bls_pk: {error}"
+                ))
+            })?;
+
         let signer_request = SignerRequest::Prove(ProveRequest {
             key,
             bls_pk,
@@ -170,6 +181,7 @@ impl SignerService {
         let key = request.key();
         let proves = matches!(request, SignerRequest::Prove(_));
         let reply = self.path.request_of(client, request).await;
+
         let state = self.path.replica().state();
         let enrolled = state.keys.get(&key);
         reply.http_with(Known {
@@ -180,6 +192,7 @@ impl SignerService {
         })
     }
 
+    /// Returns whether this listener serves only keys that require request authentication.
     fn authorized_only(&self) -> bool {
         self.config.allow_plain_http == PlainHttp::AuthorizedKeysOnly && self.config.tls.is_none()
     }
@@ -194,6 +207,7 @@ impl SignerService {
             };
             return Reply::from(refused).http();
         };
+
         let body = json!({ "public_key": enrolled.public_key });
         reply::json(StatusCode::OK, &body)
     }
@@ -204,18 +218,23 @@ impl SignerService {
         reply::json(StatusCode::OK, &json!({ "known_keys": keys }))
     }
 
-    /// Returns the authorized keys of all enabled keys, since the protocol has one list for all. `{}` means
-    /// that no authentication is needed. With an empty list, an octez client would fail.
+    /// Lists the authorized keys of all enabled keys together, since the protocol has only one
+    /// list.
     fn authorized_keys(&self) -> HttpResponse {
         let state = self.path.replica().state();
-        let enabled = state.keys.values().filter(|key| key.enabled);
-        let clients: BTreeSet<PublicKeyHash> = enabled
+        let clients: BTreeSet<PublicKeyHash> = state
+            .keys
+            .values()
+            .filter(|key| key.enabled)
             .flat_map(|key| &key.policy.authorized_keys)
             .map(PublicKey::hash)
             .collect();
-        let body = match clients.is_empty() {
-            true => json!({}),
-            false => json!({ "authorized_keys": clients }),
+
+        // `{}` means that no authentication is required. An empty list would make Octez fail.
+        let body = if clients.is_empty() {
+            json!({})
+        } else {
+            json!({ "authorized_keys": clients })
         };
         reply::json(StatusCode::OK, &body)
     }

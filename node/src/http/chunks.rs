@@ -1,7 +1,8 @@
-//! Notices chunks that announce more than a body may have.
+//! Detects an oversized chunked body before its data arrives.
 //!
-//! hyper does not pass on the size of a chunk, and waits for its bytes. So [`ChunkObserver`] follows the
-//! requests on their way to hyper. It changes no byte, and hyper alone decides what a request is.
+//! hyper doesn't expose a chunk's declared size, and simply waits for that many bytes. To reject
+//! such a request early, [`ChunkObserver`] observes the bytes on their way to hyper. It never
+//! modifies them, so hyper alone decides where a request begins and ends.
 
 use std::io;
 use std::pin::Pin;
@@ -10,19 +11,20 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::watch;
 
-/// How many bytes the chunks of the request that hyper waits for have announced. An extension of each request.
+/// The total size that the current request's chunks have declared. Handlers receive this as a
+/// request extension.
 #[derive(Clone, Debug)]
 pub struct DeclaredSize(watch::Receiver<usize>);
 
 impl DeclaredSize {
-    /// Waits until more than `bytes_max` are announced. Returns `None` if the connection ends before.
+    /// Waits until the size exceeds `bytes_max`. Returns `None` if the connection closes first.
     pub async fn exceeds(mut self, bytes_max: usize) -> Option<usize> {
-        let exceeds = self.0.wait_for(|bytes| *bytes > bytes_max).await;
-        exceeds.ok().map(|bytes| *bytes)
+        let size = self.0.wait_for(|bytes| *bytes > bytes_max).await.ok()?;
+        Some(*size)
     }
 }
 
-/// The reading half of a connection.
+/// Wraps the read half of a connection and publishes its [`DeclaredSize`].
 #[derive(Debug)]
 pub(super) struct ChunkObserver<S> {
     stream: S,
@@ -41,7 +43,8 @@ impl<S> ChunkObserver<S> {
         (chunks, DeclaredSize(receiver))
     }
 
-    /// Wakes the request only after a change, because it is in the same task as this reader.
+    /// Notifies only on a change. The handler runs in the same task as this reader, so notifying on
+    /// every poll would make that task spin.
     fn publish(&self, bytes: usize) {
         self.declared_size
             .send_if_modified(|old| std::mem::replace(old, bytes) != bytes);
@@ -54,10 +57,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for ChunkObserver<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // hyper reads when it has used all earlier bytes. Before that, it may be at an earlier request.
+        // hyper reads only after consuming its buffer, so it has now caught up with our parser.
         self.publish(self.parser.declared_size);
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+
+        // The new bytes may span several pipelined requests. Withhold the size until hyper catches
+        // up again, so that it isn't attributed to an earlier request.
         self.publish(0);
         for byte in buffer.filled().iter().skip(before) {
             self.parser.advance(*byte);
@@ -66,22 +72,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for ChunkObserver<S> {
     }
 }
 
-/// A place in a sequence of requests.
+/// Parses just enough HTTP/1.1 to find the chunk sizes in a stream of requests.
 #[derive(Debug, Default)]
 struct FramingParser {
     /// The start of the current line, in lower case.
     line: String,
-    /// The bytes of a body or chunk before the next line.
+    /// The number of body bytes left before the next line.
     skip: usize,
-    /// What the headers so far say about the body.
+    /// The `Content-Length` of the request whose headers are being read.
     content_length: usize,
     chunked: bool,
-    /// Whether lines are sizes of chunks, not headers.
+    /// Whether the headers have ended and each line is now a chunk size.
     in_chunks: bool,
     declared_size: usize,
 }
 
-/// More than a line with a size needs.
+/// Longer lines are truncated, which leaves plenty of room for a size.
 const LINE_BYTES_MAX: usize = 64;
 
 impl FramingParser {

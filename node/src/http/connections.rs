@@ -1,8 +1,9 @@
 //! Limits the open connections on one port (R43).
 //!
-//! Each connection uses a file, and a node without a free file cannot write its rollback guard. So there is
-//! a limit for all addresses together, and one for each. At a limit, a new connection replaces the one that
-//! has been idle longest, so a client cannot block others with idle connections.
+//! Every connection uses a file descriptor, and a node that runs out of them can't write its
+//! rollback guard. Connections are therefore limited both in total and per address. At either
+//! limit, a new connection evicts the one that has been idle longest, so that idle connections
+//! can't lock other clients out.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,13 +23,13 @@ pub(super) struct ConnectionLimiter {
 
 struct OpenConnection {
     address: IpAddr,
-    /// Since when it has been idle. None during a request.
+    /// `None` while a request is in progress.
     idle_since: Option<Instant>,
-    /// Dropped when another connection takes this place.
+    /// Dropping this tells the connection's task that it has been evicted.
     _eviction: oneshot::Sender<()>,
 }
 
-/// The place of one connection. Dropping it frees the place.
+/// Counts a connection toward the limits until dropped.
 pub(super) struct ConnectionPermit {
     id: u64,
     limiter: Arc<ConnectionLimiter>,
@@ -38,30 +39,36 @@ impl ConnectionLimiter {
     pub(super) fn new(max: usize) -> Self {
         Self {
             max,
-            // A load balancer connects for all bakers from one address, so that gets most places.
+            // A load balancer connects from one address on behalf of all bakers, so be generous.
             max_per_address: max.saturating_mul(3).div_ceil(4),
             next_id: AtomicU64::default(),
             open: Mutex::default(),
         }
     }
 
-    /// Returns a place, and a receiver that resolves when another connection takes it. Returns `None` if
-    /// no connection that could be replaced is idle.
-    pub(super) fn open(
+    /// Returns a permit and a receiver that resolves on eviction, or `None` if a limit has been
+    /// reached and there is no idle connection to evict.
+    pub(super) fn acquire(
         self: &Arc<Self>,
         address: IpAddr,
     ) -> Option<(ConnectionPermit, oneshot::Receiver<()>)> {
         let mut open = self.open.lock();
-        let of_one = open.values().filter(|it| it.address == address).count();
-        let one_is_full = of_one >= self.max_per_address;
-        if one_is_full || open.len() >= self.max {
-            let idle = open.iter().filter_map(|(id, it)| {
-                let replaceable = !one_is_full || it.address == address;
-                Some((it.idle_since.filter(|_| replaceable)?, *id))
-            });
-            let (_, longest) = idle.min()?;
-            open.remove(&longest);
+        let from_address = open
+            .values()
+            .filter(|entry| entry.address == address)
+            .count();
+        let address_is_full = from_address >= self.max_per_address;
+
+        if address_is_full || open.len() >= self.max {
+            // An address at its own limit can only evict its own connections.
+            let (_, longest_idle) = open
+                .iter()
+                .filter(|(_, entry)| !address_is_full || entry.address == address)
+                .filter_map(|(id, entry)| Some((entry.idle_since?, *id)))
+                .min()?;
+            open.remove(&longest_idle);
         }
+
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, evicted) = oneshot::channel();
         let entry = OpenConnection {
@@ -70,13 +77,14 @@ impl ConnectionLimiter {
             _eviction: sender,
         };
         open.insert(id, entry);
+
         let limiter = Arc::clone(self);
         Some((ConnectionPermit { id, limiter }, evicted))
     }
 }
 
 impl ConnectionPermit {
-    /// Marks the connection as busy while a request is handled.
+    /// Protects the connection from eviction while `request` runs.
     pub(super) async fn while_busy<T>(&self, request: impl Future<Output = T>) -> T {
         self.set_idle(None);
         let response = request.await;

@@ -1,5 +1,7 @@
-//! An HTTP/1 server with limits and a graceful shutdown. The signer API and the health routes use it on
-//! separate ports, so that overload of one does not affect the other (R43).
+//! An HTTP/1 server with connection limits, timeouts and graceful shutdown.
+//!
+//! The signer API and the health checks each run their own instance, so that overloading one
+//! doesn't affect the other (R43).
 
 mod chunks;
 mod connections;
@@ -36,15 +38,14 @@ use crate::config::Limits;
 
 /// Handles the requests on one port. It always returns a response.
 pub trait Handler: Send + Sync + 'static {
-    /// Handles one request.
     fn handle(
         self: Arc<Self>,
         request: Request<Incoming>,
     ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 }
 
-/// Serves `listener` until `stop` is true, then waits until the requests in progress are finished. The
-/// caller must limit that time.
+/// Serves `listener` until `stop` becomes true, then waits for the requests in progress. That wait
+/// has no timeout, so the caller must impose one.
 pub async fn serve<H: Handler>(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
@@ -52,45 +53,51 @@ pub async fn serve<H: Handler>(
     handler: Arc<H>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let open = Arc::new(ConnectionLimiter::new(limits.connections_max));
-    let mut connections = JoinSet::new();
+    let limiter = Arc::new(ConnectionLimiter::new(limits.connections_max));
+    let mut tasks = JoinSet::new();
+
     loop {
         let accepted = tokio::select! {
             () = stopped(&mut stop) => break,
             accepted = listener.accept() => accepted,
         };
-        while connections.try_join_next().is_some() {}
-        match accepted {
-            Ok((stream, peer)) => {
-                // Load balancers try another node if a connection closes without a response.
-                let Some((permit, evicted)) = open.open(peer.ip()) else {
-                    warn!(%peer, "connection closed: too many requests are in progress");
-                    continue;
-                };
-                let connection = Connection {
-                    limits: limits.clone(),
-                    stop: stop.clone(),
-                    permit,
-                };
-                let run = connection.run(stream, peer, tls.clone(), Arc::clone(&handler));
-                connections.spawn(async move {
-                    tokio::select! {
-                        // In this order, so that a finished response is still written.
-                        biased;
-                        () = run => {}
-                        _ = evicted => debug!(%peer, "an idle connection was replaced"),
-                    }
-                });
-            }
+        // Reap the tasks of closed connections.
+        while tasks.try_join_next().is_some() {}
+
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
-                // Usually the process has no free file, so trying again would only use the CPU.
+                // We're probably out of file descriptors, so retrying at once would only spin.
                 sleep(Duration::from_millis(50)).await;
+                continue;
             }
-        }
+        };
+
+        // Load balancers try another node if a connection closes without a response.
+        let Some((permit, evicted)) = limiter.acquire(peer.ip()) else {
+            warn!(%peer, "connection closed: too many requests are in progress");
+            continue;
+        };
+
+        let connection = Connection {
+            limits: limits.clone(),
+            stop: stop.clone(),
+            permit,
+        };
+        let run = connection.run(stream, peer, tls.clone(), Arc::clone(&handler));
+        tasks.spawn(async move {
+            tokio::select! {
+                // Poll the connection first, so that a finished response is still written.
+                biased;
+                () = run => {}
+                _ = evicted => debug!(%peer, "an idle connection was replaced"),
+            }
+        });
     }
+
     drop(listener);
-    while connections.join_next().await.is_some() {}
+    while tasks.join_next().await.is_some() {}
 }
 
 /// Waits until `stop` is true, or its sender is gone.
@@ -98,7 +105,7 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
     drop(stop.wait_for(|stopped| *stopped).await);
 }
 
-/// The maximum number of headers in a request; more get status 431. Octez sends six, a proxy a few more.
+/// Requests with more headers get a 431. Octez sends six, and a proxy adds a few.
 const HEADER_LINES_MAX: usize = 64;
 
 /// A connection, which counts toward [`Limits::connections_max`].
@@ -120,6 +127,7 @@ impl Connection {
         if let Err(error) = stream.set_nodelay(true) {
             debug!(%peer, %error, "cannot set TCP_NODELAY");
         }
+
         let Some(tls) = tls else {
             return self.serve(stream, peer, handler).await;
         };
@@ -139,8 +147,9 @@ impl Connection {
         let (reader, writer) = tokio::io::split(stream);
         let (reader, declared_size) = ChunkObserver::new(reader);
         let stream = tokio::io::join(reader, writer);
+
         let service = service_fn(move |mut request: Request<Incoming>| {
-            // For the log and the status.
+            // Handlers report the client's address in logs and on the status page.
             request.extensions_mut().insert(peer);
             request.extensions_mut().insert(declared_size.clone());
             let response = Arc::clone(&handler).handle(request);
@@ -152,6 +161,7 @@ impl Connection {
             .max_headers(HEADER_LINES_MAX)
             .max_header_size(self.limits.header_bytes_max)
             .serve_connection(ParseErrors::new(TokioIo::new(stream)), service);
+
         let mut connection = pin!(connection);
         let result = tokio::select! {
             result = connection.as_mut() => result,

@@ -1,7 +1,7 @@
 //! Adds a body to the errors that hyper sends itself.
 //!
-//! hyper reads the head of a request. If it cannot, it answers 400, 414 or 431 without a body, and
-//! has no setting for that. So [`ParseErrors`] sits between hyper and the connection.
+//! When hyper can't parse a request head, it responds with an empty 400, 414 or 431, and offers no
+//! way to customize that. [`ParseErrors`] therefore rewrites these responses as they're written.
 
 use std::io;
 use std::pin::Pin;
@@ -12,11 +12,12 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 
 use crate::request::reply::trace_body;
 
-/// A connection on which each error has a body.
+/// Wraps a connection to give hyper's own error responses a JSON body.
 #[derive(Debug)]
 pub(super) struct ParseErrors<S> {
     stream: S,
-    /// The rest of an error response. It is the last response on its connection.
+    /// The unsent part of a rewritten response. It can wait for the next flush, because no other
+    /// response follows it.
     error: Bytes,
 }
 
@@ -29,9 +30,10 @@ impl<S> ParseErrors<S> {
     }
 }
 
-/// Returns a response with a body if `written` is an error of hyper. Our own handlers never send these
-/// statuses without a body.
+/// Rewrites `written` if it is one of hyper's errors. Our handlers never send these statuses with
+/// an empty body, so their responses can't be mistaken for one.
 fn with_body(written: &[u8]) -> Option<Bytes> {
+    // The status code follows "HTTP/1.1 ".
     let message = match written.get(9..12)? {
         b"400" => {
             "the request is not valid HTTP/1.1; check the client, and any proxy before this node"
@@ -40,6 +42,7 @@ fn with_body(written: &[u8]) -> Option<Bytes> {
         b"431" => "the request has too many or too long headers; send fewer",
         _ => return None,
     };
+
     let head = std::str::from_utf8(written).ok()?;
     let (before, after) = head.split_once("content-length: 0\r\n")?;
     let body = format!("{}\n", trace_body(message));

@@ -1,7 +1,7 @@
 //! HTTPS for the signer API, with a certificate and a key from PEM files.
 //!
-//! A renewed certificate is used without a restart. While the new files are wrong, the old certificate
-//! stays in use.
+//! A renewed certificate takes effect without a restart. If the new files are invalid, the old
+//! certificate stays in use.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -30,13 +30,12 @@ use crate::exit::{Exit, ExitError};
 use crate::input::{self, WRITTEN_BYTES_MAX};
 use crate::metrics::Faults;
 
-/// How often the files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long before the end of a certificate its operator is warned.
+/// How long before a certificate expires to start warning the operator.
 const EXPIRY_WARNING_S: u64 = 14 * 24 * 60 * 60;
 
-/// The certificate that new connections get.
+/// The server certificate, which can be replaced while the node runs.
 #[derive(Debug)]
 pub struct Certificate {
     files: TlsFiles,
@@ -44,10 +43,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// Returns an error if the files cannot be used. Its text never contains the key.
+    /// Loads the certificate and its private key. Errors never contain the key.
     pub fn open(files: &TlsFiles) -> Result<Self, ExitError> {
         Ok(Self {
             files: files.clone(),
@@ -55,26 +51,27 @@ impl Certificate {
         })
     }
 
-    /// Creates a TLS acceptor that always uses the current certificate. There are no client
-    /// certificates, because requests are authenticated themselves.
+    /// Creates an acceptor that always presents the current certificate. It doesn't ask for client
+    /// certificates, because the signer API authenticates individual requests.
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor, ExitError> {
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions();
-        let config = config.map_err(|error| ExitError::failed(format!("no TLS: {error}")))?;
-        let certificate = Arc::clone(self);
-        let mut config = config.with_no_client_auth().with_cert_resolver(certificate);
+        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| ExitError::failed(format!("no TLS: {error}")))?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::<Self>::clone(self));
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// Uses renewed files, after SIGHUP or when they have changed, and warns before the certificate
-    /// ends. Runs until it is aborted.
+    /// Reloads the files periodically and on SIGHUP, and warns when the certificate is about to
+    /// expire. Runs until aborted.
     pub async fn watch(self: Arc<Self>, mut hangup: Signal, faults: Faults, seconds_left: Gauge) {
         let mut ticks = interval(RELOAD_INTERVAL);
         loop {
-            let (left, ending) = self.ending();
-            seconds_left.set(left);
-            report(&faults, "certificate", ending);
+            let (remaining_s, warning) = self.ending();
+            seconds_left.set(remaining_s);
+            report(&faults, "certificate", warning);
+
             let requested = tokio::select! {
                 _ = ticks.tick() => false,
                 Some(()) = hangup.recv() => true,
@@ -84,6 +81,7 @@ impl Certificate {
             let Ok(renewed) = spawn_blocking(move || certificate.renew()).await else {
                 continue;
             };
+
             match &renewed {
                 Ok(true) => tracing::info!("using the new HTTPS certificate"),
                 Ok(false) if requested => tracing::info!("the HTTPS certificate is still the same"),
@@ -99,12 +97,13 @@ impl Certificate {
         }
     }
 
-    /// Reads the files again, and returns whether they have a new certificate.
+    /// Reloads the files, and returns whether the certificate has changed.
     fn renew(&self) -> Result<bool, ExitError> {
         let new = read(&self.files)?;
         if new.cert == self.current.read().cert {
             return Ok(false);
         }
+
         if let Err(error) = check_validity_period(&new, UnixTime::now()) {
             return Err(key_pair_error(&self.files, &error));
         }
@@ -112,19 +111,23 @@ impl Certificate {
         Ok(true)
     }
 
-    /// Returns the seconds until the certificate ends, and a warning if that is soon.
+    /// Returns the seconds until the certificate expires (negative if it already has), and a
+    /// warning if expiry is near.
     pub fn ending(&self) -> (i64, Option<Fault>) {
-        let (now, end) = (UnixTime::now().as_secs(), end(&self.current.read()));
-        let left = end.saturating_sub(now);
-        // In whole hours, because each new text is logged.
+        let now = UnixTime::now().as_secs();
+        let expiry = expires_at(&self.current.read());
+        let seconds_left = expiry.checked_signed_diff(now).unwrap_or(i64::MAX);
+        let valid_for_s = expiry.saturating_sub(now);
+        if valid_for_s >= EXPIRY_WARNING_S {
+            return (seconds_left, None);
+        }
+
+        // Round to hours, because the warning is logged whenever it changes.
         let fault = Fault::Certificate {
             path: self.files.certificate.display().to_string(),
-            hours: left.div_ceil(3600),
+            hours: valid_for_s.div_ceil(3600),
         };
-        (
-            end.checked_signed_diff(now).unwrap_or(i64::MAX),
-            (left < EXPIRY_WARNING_S).then_some(fault),
-        )
+        (seconds_left, Some(fault))
     }
 }
 
@@ -135,50 +138,67 @@ impl ResolvesServerCert for Certificate {
 }
 
 /// Sets or removes a fault, and logs it when it is new.
-fn report(faults: &Faults, part: &'static str, fault: Option<Fault>) {
-    let before = faults.set(part, fault.clone());
-    if let Some(fault) = fault.filter(|fault| before.as_ref() != Some(fault)) {
+fn report(faults: &Faults, component: &'static str, fault: Option<Fault>) {
+    let previous = faults.set(component, fault.clone());
+    if fault != previous
+        && let Some(fault) = fault
+    {
         tracing::warn!("{fault}");
     }
 }
 
 fn read(files: &TlsFiles) -> Result<CertifiedKey, ExitError> {
-    let TlsFiles { certificate, key } = files;
-    let text = pem(certificate)?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.map_err(|error| pem_error(certificate, &error))?;
+    let chain = read_chain(&files.certificate)?;
+    let private_key = read_private_key(&files.key)?;
+    CertifiedKey::from_der(chain, private_key, &default_provider())
+        .map_err(|error| key_pair_error(files, &error))
+}
+
+fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, ExitError> {
+    let text = read_pem(path)?;
+    let chain = CertificateDer::pem_slice_iter(text.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| pem_error(path, &error))?;
+
     if chain.is_empty() {
-        let message = "contains no certificate; write the chain in PEM format, starting with the node's own \
-                    certificate";
-        return Err(config_error(format!("{} {message}", certificate.display())));
+        return Err(config_error(format!(
+            "{} contains no certificate; write the chain in PEM format, starting with the node's \
+             own certificate",
+            path.display()
+        )));
     }
-    let text = pem(key)?;
+    Ok(chain)
+}
+
+fn read_private_key(key: &Path) -> Result<PrivateKeyDer<'static>, ExitError> {
+    let text = read_pem(key)?;
     if text.contains("ENCRYPTED") {
         let key = shell(key);
         return Err(config_error(format!(
-            "the key {key} is encrypted, and a node cannot ask for its password; write a copy without a \
-             password with `openssl pkey -in {key} -out FILE`, and use that"
+            "the key {key} is encrypted, and a node cannot ask for its password; write a copy \
+             without a password with `openssl pkey -in {key} -out FILE`, and use that"
         )));
     }
-    let private_key = match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
-        Some(private_key) => private_key.map_err(|error| pem_error(key, &error))?,
-        None => {
-            let key = key.display();
-            let message = "contains no private key; write the key of the certificate in PEM format";
-            return Err(config_error(format!("{key} {message}")));
-        }
-    };
-    let read = CertifiedKey::from_der(chain, private_key, &default_provider());
-    read.map_err(|error| key_pair_error(files, &error))
+
+    match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
+        Some(parsed) => parsed.map_err(|error| pem_error(key, &error)),
+        None => Err(config_error(format!(
+            "{} contains no private key; write the key of the certificate in PEM format",
+            key.display()
+        ))),
+    }
 }
 
-/// Checks that a certificate has started and has not ended. Who signed it does not matter here.
+/// Checks that `time` is within the certificate's validity period, regardless of its issuer.
 fn check_validity_period(certificate: &CertifiedKey, time: UnixTime) -> Result<(), Error> {
     use CertificateError::{ExpiredContext, NotValidYetContext};
-    let own = ParsedCertificate::try_from(certificate.end_entity_cert()?)?;
+
+    let leaf = ParsedCertificate::try_from(certificate.end_entity_cert()?)?;
     let algorithms = default_provider().signature_verification_algorithms.all;
-    let nobody = RootCertStore::empty();
-    match verify_server_cert_signed_by_trust_anchor(&own, &nobody, &[], time, algorithms) {
+    let no_roots = RootCertStore::empty();
+
+    // Verification always fails without roots, but rustls checks the dates before the issuer.
+    match verify_server_cert_signed_by_trust_anchor(&leaf, &no_roots, &[], time, algorithms) {
         Err(Error::InvalidCertificate(
             error @ (ExpiredContext { .. } | NotValidYetContext { .. }),
         )) => Err(error.into()),
@@ -186,9 +206,9 @@ fn check_validity_period(certificate: &CertifiedKey, time: UnixTime) -> Result<(
     }
 }
 
-/// Returns the end of a certificate, in seconds since 1970.
-fn end(certificate: &CertifiedKey) -> u64 {
-    // rustls only says when a certificate has ended, and at this time each has.
+/// Returns the Unix time at which a certificate expires.
+fn expires_at(certificate: &CertifiedKey) -> u64 {
+    // rustls reveals the date only in an expiry error, so verify at a time in the far future.
     let time = UnixTime::since_unix_epoch(Duration::MAX);
     match check_validity_period(certificate, time) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
@@ -203,29 +223,29 @@ fn config_error(message: String) -> ExitError {
     ExitError::new(Exit::Config, message)
 }
 
-/// Reads a PEM file. If its line breaks were lost in an environment variable or in YAML, it gets new ones.
-fn pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
+/// Reads a PEM file, restoring line breaks that were lost or escaped on their way through an
+/// environment variable or YAML.
+fn read_pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
     let text = input::file(file, WRITTEN_BYTES_MAX).map_err(|error| {
         let advice = "give the node's user access to it, or correct [signer.tls]";
         config_error(format!("{error}; {advice}"))
     })?;
+
+    // Allocate up front, because growing the buffer would leave copies of the key in memory.
     let mut lines = Zeroizing::new(String::with_capacity(text.len().saturating_mul(2)));
     for part in text.split("-----") {
-        let is_label = ["BEGIN ", "END "]
-            .iter()
-            .any(|start| part.starts_with(start));
-        match is_label {
-            true => lines.extend(["\n-----", part, "-----\n"]),
-            false => lines.extend(
-                part.split("\\n")
-                    .flat_map(|line| [line.trim_end_matches("\\r"), "\n"]),
-            ),
+        if part.starts_with("BEGIN ") || part.starts_with("END ") {
+            lines.extend(["\n-----", part, "-----\n"]);
+        } else {
+            for line in part.split("\\n") {
+                lines.extend([line.trim_end_matches("\\r"), "\n"]);
+            }
         }
     }
     Ok(lines)
 }
 
-/// Returns the error for a wrong PEM file. That of the parser can contain the key.
+/// Describes a PEM error in our own words, because the parser's message can quote the key.
 fn pem_error(file: &Path, error: &pem::Error) -> ExitError {
     let message = match error {
         pem::Error::MissingSectionEnd { .. } => "its last line `-----END ...` is missing",
@@ -240,7 +260,8 @@ fn pem_error(file: &Path, error: &pem::Error) -> ExitError {
 }
 
 fn key_pair_error(files: &TlsFiles, error: &dyn Display) -> ExitError {
-    let (certificate, key) = (files.certificate.display(), files.key.display());
+    let certificate = files.certificate.display();
+    let key = files.key.display();
     config_error(format!(
         "the certificate {certificate} and the key {key} cannot be used: {error}; write both again"
     ))

@@ -3,6 +3,7 @@
 
 use super::*;
 
+/// A raw request, the expected status and the expected start of the error message.
 type Case = (String, u16, &'static str);
 
 const JSON: &str = "Content-Type: application/json\r\n";
@@ -13,6 +14,7 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
     let path = format!("/keys/{}", server.signer.key().hash());
     let good = json_hex(&attestation(10, 1));
     let metrics = server.world.nodes[&1].metrics.text().unwrap();
+
     for (request, code, text) in
         [invalid_heads(&path, &good), invalid_bodies(&path, &good)].concat()
     {
@@ -28,6 +30,7 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
             "{request}\n{response}"
         );
     }
+
     assert_eq!(server.signer.signed(), 0);
     let state = server.world.nodes[&1].path.replica().state();
     assert!(state.keys.values().all(|key| key.watermarks.is_empty()));
@@ -36,7 +39,8 @@ async fn each_invalid_request_gets_a_clear_error_r44() {
 /// Errors that do not depend on the body.
 fn invalid_heads(path: &str, good: &str) -> Vec<Case> {
     let row = |target: &str, headers: &str, code, text| (post(target, headers, good), code, text);
-    let not_json = "the content type of the request is not JSON; send the header `Content-Type: application/json` (with curl: -H 'Content-Type: application/json')";
+    let not_json = "the content type of the request is not JSON; send the header `Content-Type: \
+        application/json` (with curl: -H 'Content-Type: application/json')";
     let query = |query: &str, text| row(&format!("{path}?{query}"), JSON, 400, text);
     vec![
         row("/sign", JSON, 404, "no such path; use /keys/tz..., "),
@@ -45,7 +49,8 @@ fn invalid_heads(path: &str, good: &str) -> Vec<Case> {
             "/keys/tz1nonsense",
             JSON,
             400,
-            "Failed to parsed an argument in path. After \"keys\", the value \"tz1nonsense\" is not acceptable for type \"pkh\"",
+            "Failed to parsed an argument in path. After \"keys\", the value \"tz1nonsense\" is \
+             not acceptable for type \"pkh\"",
         ),
         query(
             "version=new",
@@ -159,13 +164,15 @@ async fn an_unsupported_method_gets_an_allow_header() {
             let expected = format!("wrong method; use {}", allowed.replace(", ", " or "));
             assert_eq!(message(&response), expected);
         }
+
         let response = server
             .exchange(format!("HEAD {target} HTTP/1.0\r\n\r\n"))
             .await;
         assert_eq!(status(&response), 501, "as octez-signer: {response}");
         if allowed == "GET" {
             let request = format!(
-                "POST {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\r\n\"11\""
+                "POST {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\
+                 \r\n\"11\""
             );
             assert_eq!(status(&server.exchange(request).await), 405);
         }
@@ -188,7 +195,8 @@ async fn invalid_http_gets_an_error() {
         ),
         format!("POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: gzip\r\n\r\n{good}"),
         format!(
-            "POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n{good}\r\n0\r\n\r\n"
+            "POST /keys/{key} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n{good}\r\n0\r\n\
+             \r\n"
         ),
     ] {
         let response = server.exchange(&request).await;

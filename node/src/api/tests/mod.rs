@@ -1,4 +1,5 @@
-//! Sends the requests of octez, taquito and load balancers to a one-node cluster, as raw bytes.
+//! Tests the signer API of a one-node cluster with the raw bytes that Octez, Taquito and load
+//! balancers send.
 
 mod invalid_requests;
 mod sizes;
@@ -33,7 +34,6 @@ struct TestServer {
     task: JoinHandle<()>,
 }
 
-/// The time after which a test fails.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn config(change: impl FnOnce(&mut SignerApi)) -> SignerApi {
@@ -52,12 +52,14 @@ async fn start_server(change: impl FnOnce(&mut SignerApi)) -> TestServer {
     world
         .enroll(&signer.key(), SignatureMode::Deterministic)
         .await;
+
     let node = &world.nodes[&1];
     let service = SignerService::new(
         Arc::clone(&node.path),
         config.clone(),
         Arc::clone(&node.metrics),
     );
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = watch::channel(false);
@@ -153,6 +155,7 @@ async fn key_routes_work_under_any_base_path() {
         let response = server.get(&format!("{base}/authorized_keys")).await;
         assert_eq!(body(&response), "{}\n");
     }
+
     let unknown = TestSigner::deterministic(Curve::P256).key().hash();
     let response = server.get(&format!("/keys/{unknown}")).await;
     assert_eq!(status(&response), 404);
@@ -168,9 +171,10 @@ async fn key_list_and_proofs_of_possession_are_off_by_default() {
     assert_eq!(status(&response), 403);
     assert_eq!(
         message(&response),
-        "List known keys request not allowed. Set `allow_list_known_keys = true` under `[signer]` in \
-         node.toml to allow it"
+        "List known keys request not allowed. Set `allow_list_known_keys = true` under `[signer]` \
+         in node.toml to allow it"
     );
+
     let response = off.get(&format!("/bls_prove_possession/{key}")).await;
     assert_eq!(status(&response), 403);
     assert_eq!(
@@ -193,17 +197,22 @@ async fn key_list_and_proofs_of_possession_are_off_by_default() {
         body(&response),
         format!("{{\"known_keys\":[\"{}\",\"{}\"]}}\n", keys[0], keys[1])
     );
+
     let response = on
         .get(&format!("/bls_prove_possession/{}", on.signer.key().hash()))
         .await;
-    assert_eq!(status(&response), 403, "tz1 has none: {response}");
+    assert_eq!(
+        status(&response),
+        403,
+        "only tz4 keys have proofs: {response}"
+    );
     let response = on
         .get(&format!("/bls_prove_possession/{}", bls.hash()))
         .await;
     assert_eq!(
         status(&response),
         500,
-        "this node has no secret of it: {response}"
+        "this node doesn't hold the secret key: {response}"
     );
 }
 
@@ -226,6 +235,7 @@ async fn a_proof_of_possession_needs_an_authorized_signature() {
         &key.hash(),
         other.as_raw(),
     ));
+
     let chosen = format!("bls_pk={other}&");
     let missing = "missing authentication signature field";
     let invalid = "invalid authentication signature";
@@ -267,11 +277,13 @@ async fn authorized_keys_lists_the_clients_of_all_enabled_keys() {
         .world
         .command(OperatorCommand::Enroll(Box::new(authenticated)))
         .await;
+
     let response = server.get("/authorized_keys").await;
     assert_eq!(
         body(&response),
         format!("{{\"authorized_keys\":[\"{}\"]}}\n", client.hash())
     );
+
     let disable = OperatorCommand::Disable {
         key: other.hash(),
         generation: 1,
@@ -299,10 +311,12 @@ async fn a_conflicting_message_is_refused_with_octez_wording() {
         body(&response),
         "digits of either case"
     );
+
     let conflict = server.post(&json_hex(&attestation(10, 2))).await;
     assert_eq!(status(&conflict), 409);
     let expected = "attestation level 10 and round 0 already signed with different data";
     assert!(message(&conflict).starts_with(expected), "{conflict}");
+
     let below = server.post(&json_hex(&attestation(9, 1))).await;
     assert!(
         message(&below).starts_with("attestation level 9 below high watermark 10"),
@@ -311,6 +325,6 @@ async fn a_conflicting_message_is_refused_with_octez_wording() {
     assert_eq!(
         server.signer.signed(),
         2,
-        "the repeat was signed again to the same bytes"
+        "the retry should be signed again"
     );
 }

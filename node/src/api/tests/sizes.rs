@@ -8,7 +8,7 @@ async fn a_body_that_is_too_large_is_refused_unread() {
     let server = start_server(|config| {
         config.limits.body_bytes_max = 2_048;
         // Waiting for a body would fail this test.
-        config.limits.body_time = TEST_TIMEOUT.saturating_mul(2);
+        // Long enough that the test times out if the server waits for the body.
     })
     .await;
     let long = format!("\"{}\"", "1".repeat(4_000));
@@ -38,7 +38,8 @@ async fn a_body_that_is_too_large_is_refused_unread() {
     let chunks = format!("800\r\n{}\r\n", "1".repeat(0x800)).repeat(3);
     let response = server
         .exchange(format!(
-            "POST /keys/{} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n",
+            "POST /keys/{} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\
+             \r\n",
             server.signer.key().hash()
         ))
         .await;
@@ -57,11 +58,16 @@ async fn a_chunk_that_is_too_large_is_refused_unread_r44() {
     let head =
         format!("POST /keys/{key} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
     let text = json_hex(&attestation(10, 1));
-    // Its pieces look like sizes.
-    let pieces = text.as_bytes().chunks(8).map(String::from_utf8_lossy);
-    let pieces = pieces.map(|piece| format!("{:x}\r\n{piece}\r\n", piece.len()));
+    // The data in these chunks is hexadecimal, so it could be mistaken for chunk sizes.
+    let pieces = text
+        .as_bytes()
+        .chunks(8)
+        .map(String::from_utf8_lossy)
+        .map(|piece| format!("{:x}\r\n{piece}\r\n", piece.len()));
     let good = format!("{head}{}0\r\n\r\n", pieces.collect::<String>());
+
     let before = [server.post_request(&text, ""), good].concat();
+
     for chunks in [
         "ffffffffffffffff\r\n",
         "801\r\n\"13",

@@ -1,11 +1,12 @@
-//! The forms in which requests arrive.
+//! HTTP framing, connection handling and TLS.
 
 use super::*;
 
 #[tokio::test]
 async fn octez_gets_the_expected_bytes() {
     let server = start_server(|_config| {}).await;
-    // The check of HAProxy, then octez, which opens a connection for each request and sends chunks.
+    // First HAProxy's health check, then Octez, which sends each request chunked on a new
+    // connection.
     let probe = server
         .exchange("GET /authorized_keys HTTP/1.0\r\nConnection: close\r\n\r\n")
         .await;
@@ -54,6 +55,7 @@ async fn connections_stay_open_only_for_keep_alive() {
         .exchange("GET /authorized_keys HTTP/1.0\r\n\r\n")
         .await;
     assert_eq!(status(&plain), 200);
+
     let mut stream = server.connect().await;
     for _request in 0..3 {
         let request = "GET /authorized_keys HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
@@ -75,6 +77,7 @@ async fn pipelined_requests_get_responses_in_order() {
         stream.write_all(request.as_bytes()).await.unwrap();
         assert_eq!(status(&read_response(&mut stream).await), 200);
     }
+
     let pipelined = [
         server.post_request(&json_hex(&attestation(13, 1)), ""),
         server.post_request(&json_hex(&attestation(13, 2)), ""),
@@ -97,10 +100,12 @@ async fn a_client_that_expects_100_continue_gets_it() {
     let text = json_hex(&attestation(10, 1));
     let request = server.post_request(&text, "Expect: 100-continue\r\nConnection: close\r\n");
     let (head, tail) = request.split_at(request.len() - text.len());
+
     let mut stream = server.connect().await;
     stream.write_all(head.as_bytes()).await.unwrap();
     let interim = read_response(&mut stream).await;
     assert_eq!(interim, "HTTP/1.1 100 Continue\r\n\r\n");
+
     stream.write_all(tail.as_bytes()).await.unwrap();
     assert_eq!(status(&read_until_closed(&mut stream).await), 200);
 }
@@ -130,7 +135,8 @@ async fn slow_headers_and_bodies_time_out_r44() {
     assert_eq!(status(&response), 408, "{response}");
     assert_eq!(
         message(&response),
-        "the request body took longer than 300 ms; check the network between the baker and this node"
+        "the request body took longer than 300 ms; check the network between the baker and this \
+         node"
     );
 
     let mut idle = server.connect().await;
@@ -153,6 +159,7 @@ async fn headers_have_a_maximum_number_and_size_r44() {
         message(&response),
         "the request has too many or too long headers; send fewer"
     );
+
     let long = "z".repeat(20_000);
     let response = server
         .exchange(format!(
@@ -188,8 +195,10 @@ async fn a_request_in_progress_keeps_its_connection_r43() {
     busy.write_all(head.as_bytes()).await.unwrap();
     // The node waits for the body.
     assert_eq!(status(&read_response(&mut busy).await), 100);
+
     let mut other = server.connect().await;
     assert_eq!(read_until_closed(&mut other).await, "");
+
     busy.write_all(body.as_bytes()).await.unwrap();
     assert_eq!(status(&read_response(&mut busy).await), 200);
 }
@@ -237,6 +246,7 @@ async fn a_drain_finishes_requests_in_progress_r33() {
         .await
         .unwrap()
         .unwrap();
+
     server.stop.send_replace(true);
     server.signer.resume();
     assert_eq!(
@@ -266,6 +276,7 @@ async fn a_request_is_signed_after_its_client_hung_up_r23() {
         .await
         .unwrap()
         .unwrap();
+
     drop(stream);
     server.signer.resume();
     timeout(TEST_TIMEOUT, in_progress.wait_for(|count| *count == 0))
@@ -278,10 +289,8 @@ async fn a_request_is_signed_after_its_client_hung_up_r23() {
 #[tokio::test]
 async fn the_signer_api_works_over_https() {
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (
-        directory.path().join("tls.pem"),
-        directory.path().join("tls.key"),
-    );
+    let certificate = directory.path().join("tls.pem");
+    let key = directory.path().join("tls.key");
     let issued = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     raft_store::disk::write_atomically(&certificate, &[issued.cert.pem().as_bytes()]).unwrap();
     raft_store::disk::write_atomically(&key, &[issued.signing_key.serialize_pem().as_bytes()])
@@ -303,6 +312,7 @@ async fn the_signer_api_works_over_https() {
         .connect(name, server.connect().await)
         .await
         .unwrap();
+
     let request = server.post_request(&json_hex(&attestation(10, 1)), "Connection: close\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
@@ -330,16 +340,16 @@ async fn the_signer_api_works_over_https() {
 #[test]
 fn certificate_errors_name_the_file_and_the_problem() {
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (
-        directory.path().join("tls.pem"),
-        directory.path().join("tls.key"),
-    );
+    let certificate = directory.path().join("tls.pem");
+    let key = directory.path().join("tls.key");
     let files = crate::config::TlsFiles {
         certificate: certificate.clone(),
         key,
     };
+
     let fault = Certificate::open(&files).err().unwrap().to_string();
     assert!(fault.contains("tls.pem"), "{fault}");
+
     raft_store::disk::write_atomically(&certificate, &[b"nothing of the kind\n"]).unwrap();
     let fault = Certificate::open(&files).err().unwrap().to_string();
     assert!(fault.contains("contains no certificate"), "{fault}");
@@ -355,6 +365,7 @@ pub(super) async fn read_response(stream: &mut TcpStream) -> String {
             .expect("an answer")
             .unwrap();
         response.extend(byte);
+
         let text = String::from_utf8_lossy(&response);
         let Some((head, body)) = text.split_once("\r\n\r\n") else {
             continue;
