@@ -1,4 +1,4 @@
-//! Checks addresses that have a host and a port.
+//! Parses `host:port` settings and suggests corrections for common mistakes.
 
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -8,20 +8,21 @@ use serde::{Deserialize, Deserializer};
 
 use super::checker::Checker;
 
-/// Returns an IPv6 address with the brackets that it lacks, and with a port.
-pub(super) fn with_brackets(address: &str, port: &str) -> Option<String> {
-    let with_port = address.rsplit_once(':').and_then(|(host, port)| {
-        let host: Ipv6Addr = host.parse().ok()?;
-        Some((host, port.parse::<u16>().ok()?.to_string()))
-    });
-    let (host, port) = match with_port {
-        Some(found) => found,
-        None => (address.parse().ok()?, port.to_owned()),
-    };
-    Some(format!("[{host}]:{port}"))
+/// If `address` is an IPv6 address without brackets, returns it as `[host]:port`.
+pub(super) fn with_brackets(address: &str, default_port: &str) -> Option<String> {
+    if let Some((host, port)) = address.rsplit_once(':')
+        && let Ok(host) = host.parse::<Ipv6Addr>()
+        && let Ok(port) = port.parse::<u16>()
+    {
+        return Some(format!("[{host}]:{port}"));
+    }
+
+    let host: Ipv6Addr = address.parse().ok()?;
+    Some(format!("[{host}]:{default_port}"))
 }
 
-/// Returns the address that other nodes connect to. Default: `listen`, if that has a host and a port.
+/// Validates `peers.address`, which defaults to `listen`. On failure, records an error and returns
+/// a placeholder.
 pub(super) fn peers_address(
     address: Option<String>,
     listen: SocketAddr,
@@ -29,21 +30,22 @@ pub(super) fn peers_address(
 ) -> Address {
     let is_set = address.is_some();
     let address = address.unwrap_or_else(|| listen.to_string());
-    let wrong = match address.parse::<Address>() {
+    let problem = match address.parse::<Address>() {
         Ok(address) if address.is_specific() => return address,
         _ if !is_set => format!("is missing, and peers.listen ({listen}) has no host or port"),
         Ok(_) => format!("{address:?} is not the address of a machine"),
         Err(_) => format!("{address:?} is not host:port"),
     };
+
     let suggestion = with_brackets(&address, "7101").unwrap_or_else(|| "HOST:7101".to_owned());
     let text = format!(
-        "{wrong}; write address = \"{suggestion}\", under which other nodes can reach this one"
+        "{problem}; write address = \"{suggestion}\", under which other nodes can reach this one"
     );
     checker.error("peers.address", text);
     Address::default()
 }
 
-/// Reads an address to listen on, for a setting that may be optional.
+/// Deserializes a listen address into a `SocketAddr` or an `Option<SocketAddr>`.
 pub(super) fn listen<'de, T: From<SocketAddr>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -98,6 +100,7 @@ mod tests {
                 .to_string();
             assert!(found.contains(expected), "{text}: {found}");
         }
+
         let config = Config::parse(&peers("[fd00::2]:7101"), Path::new("node.toml")).unwrap();
         assert_eq!(&*config.peers_address, "[fd00::2]:7101");
     }

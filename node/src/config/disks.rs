@@ -1,4 +1,4 @@
-//! Checks that the disks of a node keep what it stores.
+//! Checks that a node's state is stored on durable file systems.
 
 use std::env;
 use std::path::Path;
@@ -12,16 +12,19 @@ use super::Config;
 pub const PARENT_PID: &str = "QUORATE_PARENT_PID";
 
 impl Config {
-    /// Checks that the files of the data directory and the rollback guard survive a power cut.
+    /// Checks that the data directory and the rollback guard would survive a power failure.
     ///
-    /// The nodes of `quorate dev` and of tests never bake, so they may be anywhere.
+    /// Nodes started by `quorate dev` or a test never bake, so they are exempt.
     pub fn check_disks(&self) -> Result<(), DataDirError> {
         if env::var_os(PARENT_PID).is_some() {
             return Ok(());
         }
+
         self.check_disk("data_dir", &self.data_dir)?;
-        let guard = self.rollback_guard_file.as_deref();
-        guard.map_or(Ok(()), |file| self.check_disk("rollback_guard_file", file))
+        if let Some(file) = &self.rollback_guard_file {
+            self.check_disk("rollback_guard_file", file)?;
+        }
+        Ok(())
     }
 
     fn check_disk(&self, field: &str, path: &Path) -> Result<(), DataDirError> {
@@ -32,6 +35,7 @@ impl Config {
         if !risk.is_certain && self.data_dir_survives_reboots {
             return Ok(());
         }
+
         let mut advice = format!("set `{field}` to a place on another disk");
         if let Some(remedy) = risk.remedy {
             advice = format!("{remedy}, or {advice}");
@@ -46,6 +50,7 @@ impl Config {
                  `data_dir_survives_reboots = true`",
             );
         }
+
         let reason = format!(
             "{}, so files here can be missing or old after a power cut; {advice}",
             risk.reason

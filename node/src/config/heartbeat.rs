@@ -1,38 +1,41 @@
-//! The setting `heartbeat_url`.
+//! The `heartbeat_url` setting, which enables monitoring pings.
 
 use std::fmt;
 
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-/// The URL that the leader requests while all is well. Its path is a secret, so texts show only its host.
+/// The URL that the leader pings while the cluster is healthy. Its path is a secret, so `Display`
+/// and `Debug` show only the origin.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HeartbeatUrl(Url);
 
 impl HeartbeatUrl {
-    /// Returns the whole URL.
+    /// Returns the full URL, which must not be logged.
     pub const fn secret(&self) -> &Url {
         &self.0
     }
 
-    /// Checks that its path has no placeholder. Earlier versions have started with one, so this one does too.
+    /// Rejects a URL that still contains a placeholder from an example. This isn't part of parsing,
+    /// because configurations that earlier versions accepted must keep loading.
     pub fn check(&self) -> Result<(), String> {
         let path = self.0.path();
         let is_variable = path
             .rsplit_once("/$")
             .is_some_and(|(_, name)| !name.contains(char::is_lowercase));
-        // The others are `…`, `<` and `{`.
-        match is_variable
-            || ["...", "%E2%80%A6", "%3C", "%7B"]
-                .iter()
-                .any(|mark| path.contains(mark))
-        {
-            true => Err(format!(
-                "the URL at {self} has a placeholder; copy the whole ping or push URL of your service"
-            )),
-            false => Ok(()),
+        // The percent-encoded markers are `…`, `<` and `{`.
+        let has_marker = ["...", "%E2%80%A6", "%3C", "%7B"]
+            .iter()
+            .any(|marker| path.contains(marker));
+
+        if is_variable || has_marker {
+            return Err(format!(
+                "the URL at {self} has a placeholder; copy the whole ping or push URL of your \
+                 service"
+            ));
         }
+        Ok(())
     }
 }
 
@@ -41,12 +44,18 @@ impl TryFrom<String> for HeartbeatUrl {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let text = tezos::typed::trim(&text);
-        // A space in the middle is from a copied command, such as `curl URL`.
-        let is_one = |url: &Url| {
-            matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace)
-        };
-        let url = Url::parse(text).ok().filter(is_one).map(Self);
-        url.ok_or("this is not one URL with http:// or https://; copy the ping or push URL of your service")
+        // Whitespace suggests that part of a command was pasted, as in `URL > /dev/null`.
+        if let Ok(url) = Url::parse(text)
+            && matches!(url.scheme(), "http" | "https")
+            && !text.contains(char::is_whitespace)
+        {
+            return Ok(Self(url));
+        }
+
+        Err(
+            "this is not one URL with http:// or https://; copy the ping or push URL of your \
+             service",
+        )
     }
 }
 

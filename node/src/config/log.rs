@@ -1,4 +1,4 @@
-//! The log settings, `[log]`.
+//! The `[log]` table.
 
 use serde::{Deserialize, Deserializer};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -7,21 +7,19 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
-    /// Text or JSON.
     pub format: LogFormat,
-    /// What to log. Default `info,openraft=warn`. Earlier versions started with a wrong text, so only
-    /// `quorate config check` refuses it. The node reports it, and uses the default.
+    /// The log filter. Default `info,openraft=warn`.
+    ///
+    /// Earlier versions started despite an invalid filter, so the node only reports the error and
+    /// uses the default. `quorate config check` rejects it.
     #[serde(deserialize_with = "filter")]
     pub level: Result<Targets, String>,
 }
 
-/// The format of the log.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people. The default.
     Text,
-    /// For machines.
     Json,
 }
 
@@ -35,7 +33,7 @@ impl Default for Log {
 }
 
 impl Log {
-    /// Returns what to log.
+    /// Returns the configured filter, or the default if that is invalid.
     pub fn targets(&self) -> Targets {
         self.level
             .clone()
@@ -49,45 +47,68 @@ fn default_level() -> Targets {
     level.with_target("openraft", LevelFilter::WARN)
 }
 
-/// The modules whose names may stand alone, which logs everything in them.
+/// The crates that a filter can name without a level, which enables all of their events.
 const KNOWN_CRATES: [&str; 6] = ["client", "hsm", "node", "openraft", "raft_store", "tezos"];
 
-/// Reads a level such as `info`, or levels of modules. [`Targets`] takes an unknown word for a module, and
-/// then logs nothing else.
 fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<Targets, String>, D::Error> {
     let text = String::deserialize(deserializer)?;
-    let level = |word: &str| match word.to_lowercase().as_str() {
-        // This would parse as "error".
-        "" => None,
-        "warning" => Some("warn".to_owned()),
-        "err" => Some("error".to_owned()),
-        level => level.parse::<LevelFilter>().ok().map(|_| level.to_owned()),
-    };
-    let is_module = |name: &str| {
-        let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
-        !name.is_empty() && name.chars().all(plain)
-    };
-    let part = |part: &str| match part.split_once('=') {
-        Some((module, word)) => {
-            let module = Some(module.trim()).filter(|module| is_module(module))?;
-            Some(format!("{module}={}", level(word.trim())?))
-        }
-        None => level(part).or_else(|| {
-            let name = part.split("::").next()?;
-            (KNOWN_CRATES.contains(&name) && is_module(part)).then(|| part.to_owned())
-        }),
-    };
-    let parts: Option<Vec<String>> = text.split(',').map(str::trim).map(part).collect();
-    let filter = parts.and_then(|parts| parts.join(",").parse::<Targets>().ok());
-    // Modules that are not named still log their warnings.
-    let filter = filter.map(|filter| match filter.default_level() {
-        Some(_) => filter,
-        None => filter.with_default(LevelFilter::WARN),
-    });
-    Ok(filter.ok_or_else(|| {
+    Ok(parse_filter(&text).ok_or_else(|| {
         format!(
             "{text:?} is not a log level; write \"error\", \"warn\", \"info\", \"debug\" or \
              \"info,node::sign=debug\""
         )
     }))
+}
+
+/// Parses a filter such as `info,node::sign=debug`.
+///
+/// We validate each directive first, because [`Targets`] would take a misspelled level for a module
+/// name and silently disable all other logging.
+fn parse_filter(text: &str) -> Option<Targets> {
+    let directives = text
+        .split(',')
+        .map(|directive| normalize_directive(directive.trim()))
+        .collect::<Option<Vec<_>>>()?;
+    let targets: Targets = directives.join(",").parse().ok()?;
+
+    // Modules that the filter doesn't mention should still log their warnings.
+    if targets.default_level().is_none() {
+        return Some(targets.with_default(LevelFilter::WARN));
+    }
+    Some(targets)
+}
+
+/// Accepts `module=level`, `level` or a known module.
+fn normalize_directive(directive: &str) -> Option<String> {
+    if let Some((module, level)) = directive.split_once('=') {
+        let module = module.trim();
+        if !is_module_path(module) {
+            return None;
+        }
+        return Some(format!("{module}={}", normalize_level(level.trim())?));
+    }
+
+    let crate_name = directive.split("::").next()?;
+    if KNOWN_CRATES.contains(&crate_name) && is_module_path(directive) {
+        return Some(directive.to_owned());
+    }
+    normalize_level(directive)
+}
+
+fn normalize_level(word: &str) -> Option<String> {
+    match word.to_lowercase().as_str() {
+        // This would parse as "error".
+        "" => None,
+        "warning" => Some("warn".to_owned()),
+        "err" => Some("error".to_owned()),
+        level if level.parse::<LevelFilter>().is_ok() => Some(level.to_owned()),
+        _ => None,
+    }
+}
+
+fn is_module_path(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | ':'))
 }

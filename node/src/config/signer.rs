@@ -1,4 +1,4 @@
-//! The settings of the HTTP API for bakers, `[signer]`.
+//! The `[signer]` table, which configures the HTTP API for bakers.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -29,9 +29,8 @@ pub struct SignerApi {
     pub allow_list_known_keys: bool,
     /// Whether to serve `GET /bls_prove_possession/<pkh>`. Default false.
     pub allow_to_prove_possession: bool,
-    /// The keys whose requests this node signs with its shares of keys. Default: none.
+    /// The authorized keys that can request partial signatures for threshold keys. Default: none.
     pub bakers: Vec<PublicKey>,
-    /// Limits for clients.
     pub limits: Limits,
 }
 
@@ -57,30 +56,31 @@ pub enum PlainHttp {
     Anyone,
 }
 
-/// Limits for clients. Each has its own HTTP status.
+/// Limits on the resources that clients can use.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// The maximum size of a request body. Default 128 KiB; octez operations have at most 32 KiB, or 64 KiB
-    /// in hexadecimal.
+    /// The maximum size of a request body. Default 128 KiB; octez operations have at most 32 KiB,
+    /// or 64 KiB in hexadecimal.
     #[serde(deserialize_with = "number::<1_024, 16_777_216, _, _>")]
     pub body_bytes_max: usize,
-    /// The maximum size of a request header: at least hyper's read buffer. Default 16 KiB.
+    /// The maximum size of a request's headers, which can't be less than hyper's read buffer.
+    /// Default 16 KiB.
     #[serde(deserialize_with = "number::<8_192, 1_048_576, _, _>")]
     pub header_bytes_max: usize,
-    /// The time limit to send a request header. Default 5 s.
+    /// How long a client can take to send the headers. Default 5 s.
     #[serde(rename = "header_ms", deserialize_with = "milliseconds")]
     pub header_time: Duration,
-    /// The time limit to send a request body. Default 5 s.
+    /// How long a client can take to send the body. Default 5 s.
     #[serde(rename = "body_ms", deserialize_with = "milliseconds")]
     pub body_time: Duration,
-    /// The maximum number of connections. One address gets three quarters of them. Default 256.
+    /// The maximum number of connections, of which one address can use 75%. Default 256.
     #[serde(deserialize_with = "number::<1, 65_536, _, _>")]
     pub connections_max: usize,
     /// The maximum number of signing requests in progress. Default 256.
     #[serde(deserialize_with = "number::<1, 65_536, _, _>")]
     pub in_flight_max: usize,
-    /// The same for one key. Default 64.
+    /// The maximum number of signing requests in progress for one key. Default 64.
     #[serde(deserialize_with = "number::<1, 65_536, _, _>")]
     pub in_flight_per_key_max: usize,
 }
@@ -116,7 +116,7 @@ impl Default for SignerApi {
 }
 
 impl SignerApi {
-    /// Checks that plain HTTP is allowed if other machines can reach it.
+    /// Requires an explicit opt-in before plain HTTP is exposed to other machines.
     pub(super) fn check_plain_http(&self, checker: &mut Checker<'_>) {
         let listen = self.listen;
         let loopback_only = self.allow_plain_http == PlainHttp::Loopback;
@@ -130,21 +130,24 @@ impl SignerApi {
     }
 }
 
-/// Reads the prefix of every path, and removes its outer slashes.
+/// Normalizes the prefix to have a leading slash and no trailing one.
 fn base_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let text = String::deserialize(deserializer)?;
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '~');
-    let segments_fit = |segment: &str| {
-        !segment.is_empty() && segment != "." && segment != ".." && segment.chars().all(plain)
-    };
     match text.trim_matches('/') {
         "" => Ok(String::new()),
-        some if some.split('/').all(segments_fit) => Ok(format!("/{some}")),
+        path if path.split('/').all(is_plain_segment) => Ok(format!("/{path}")),
         other => Err(D::Error::custom(format!(
-            "{other:?} is not a plain URL path; write segments of letters, digits, '-', '_', '.' and \
-             '~', as in \"/signer/a\""
+            "{other:?} is not a plain URL path; write segments of letters, digits, '-', '_', '.' \
+             and '~', as in \"/signer/a\""
         ))),
     }
+}
+
+fn is_plain_segment(segment: &str) -> bool {
+    !matches!(segment, "" | "." | "..")
+        && segment
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '~'))
 }
 
 fn milliseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {

@@ -1,4 +1,4 @@
-//! The keystores, `[[keystore]]`: where this node finds secret keys.
+//! The `[[keystore]]` tables, which tell a node where to find its secret keys.
 
 mod password;
 mod signer;
@@ -25,7 +25,6 @@ pub enum KeystoreConfig {
     File {
         /// The directory; default `<data_dir>/keys`.
         dir: PathBuf,
-        /// The password of the files.
         password: PasswordSource,
     },
     /// An HSM token.
@@ -34,16 +33,15 @@ pub enum KeystoreConfig {
     Sealed {
         /// The directory; default `<data_dir>/sealed`.
         dir: PathBuf,
-        /// The token.
         token: TokenSource,
         /// The label of the sealing key in the token.
         sealing_key: String,
     },
-    /// Another signer on this machine.
+    /// An upstream signer on this machine, in front of a hardware signer or a KMS.
     Signer(DeviceConfig),
 }
 
-/// A table `[[keystore]]`. Its backend decides which settings it may have.
+/// A `[[keystore]]` table before validation, with the settings of every backend.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Table {
@@ -83,11 +81,41 @@ enum Backend {
     Signer,
 }
 
+impl Backend {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::File => "file",
+            Self::Pkcs11 => "pkcs11",
+            Self::Sealed => "sealed",
+            Self::Signer => "signer",
+        }
+    }
+
+    /// Returns the settings that apply only to other backends.
+    fn unsupported_settings(self) -> Vec<&'static str> {
+        let groups: [&[&str]; 3] = match self {
+            Self::File => [&token::SETTINGS, &signer::SETTINGS, &["sealing_key"]],
+            Self::Pkcs11 => [
+                &password::SETTINGS,
+                &signer::SETTINGS,
+                &["dir", "sealing_key"],
+            ],
+            Self::Sealed => [&password::SETTINGS, &signer::SETTINGS, &["key", "sessions"]],
+            Self::Signer => [
+                &password::SETTINGS,
+                &token::SETTINGS,
+                &["dir", "sealing_key"],
+            ],
+        };
+        groups.concat()
+    }
+}
+
 /// The default of `sealing_key`.
 pub const SEALING_KEY: &str = "quorate-seal";
 
 impl KeystoreConfig {
-    /// Returns the directory of its files, if it has one.
+    /// Returns the directory of a file-based keystore.
     pub fn dir(&self) -> Option<&Path> {
         match self {
             Self::File { dir, .. } | Self::Sealed { dir, .. } => Some(dir),
@@ -95,7 +123,7 @@ impl KeystoreConfig {
         }
     }
 
-    /// Returns its signer, if it is one.
+    /// Returns the settings of an upstream signer.
     pub const fn device(&self) -> Option<&DeviceConfig> {
         if let Self::Signer(device) = self {
             Some(device)
@@ -122,7 +150,8 @@ impl KeystoreConfig {
     }
 }
 
-/// Checks all keystores. `data_dir` has the directories that are not set, and `timeout` is that of a device.
+/// Validates all keystores. Their directories default to ones under `data_dir`, and `timeout`
+/// applies to upstream signers.
 pub(super) fn check(
     tables: Vec<Table>,
     data_dir: &Path,
@@ -135,6 +164,7 @@ pub(super) fn check(
         let Some(keystore) = table.check(&prefix, data_dir, timeout, checker) else {
             continue;
         };
+
         if let Some(dir) = keystore.dir()
             && keystores.iter().any(|other| other.dir() == Some(dir))
         {
@@ -153,6 +183,7 @@ pub(super) fn check(
 }
 
 impl Table {
+    /// `prefix` is this table's dotted path in error messages, such as `keystore.0`.
     fn check(
         self,
         prefix: &str,
@@ -167,33 +198,9 @@ impl Table {
             );
             return None;
         };
-        let (name, foreign): (_, &[&[&str]]) = match backend {
-            Backend::File => (
-                "file",
-                &[&token::SETTINGS, &signer::SETTINGS, &["sealing_key"]],
-            ),
-            Backend::Pkcs11 => (
-                "pkcs11",
-                &[
-                    &password::SETTINGS,
-                    &signer::SETTINGS,
-                    &["dir", "sealing_key"],
-                ],
-            ),
-            Backend::Sealed => (
-                "sealed",
-                &[&password::SETTINGS, &signer::SETTINGS, &["key", "sessions"]],
-            ),
-            Backend::Signer => (
-                "signer",
-                &[
-                    &password::SETTINGS,
-                    &token::SETTINGS,
-                    &["dir", "sealing_key"],
-                ],
-            ),
-        };
-        for setting in foreign.concat() {
+
+        let name = backend.name();
+        for setting in backend.unsupported_settings() {
             let field = format!("{prefix}.{setting}");
             if checker.is_set(&field) {
                 let text = format!(
@@ -202,8 +209,8 @@ impl Table {
                 checker.error(&field, text);
             }
         }
+
         let dir = self.dir.as_ref().map(|dir| checker.path(dir));
-        let dir = |default| dir.unwrap_or_else(|| data_dir.join(default));
         match backend {
             Backend::File => {
                 let sources = [
@@ -212,7 +219,7 @@ impl Table {
                     self.password_variable.map(PasswordSource::Variable),
                 ];
                 Some(KeystoreConfig::File {
-                    dir: dir("keys"),
+                    dir: dir.unwrap_or_else(|| data_dir.join("keys")),
                     password: password::check("password", sources, prefix, checker)?,
                 })
             }
@@ -221,7 +228,7 @@ impl Table {
                 signer::check(self, prefix, timeout, checker).map(KeystoreConfig::Signer)
             }
             Backend::Sealed => Some(KeystoreConfig::Sealed {
-                dir: dir("sealed"),
+                dir: dir.unwrap_or_else(|| data_dir.join("sealed")),
                 sealing_key: self
                     .sealing_key
                     .clone()

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::super::checker::Checker;
+use crate::config::checker::Checker;
 
-/// The source of a password or PIN. Never an argument or the configuration itself.
+/// Where to read a password or PIN. Secrets are never accepted on the command line or in
+/// `node.toml` itself, where other users could read them.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum PasswordSource {
     /// The first line of a file with mode 0600.
@@ -26,11 +27,10 @@ impl fmt::Display for PasswordSource {
     }
 }
 
-/// The settings of a password.
 pub(super) const SETTINGS: [&str; 3] =
     ["password_file", "password_credential", "password_variable"];
 
-/// Returns the source of the secret `name`, which is `password` or `pin`. There must be exactly one.
+/// Requires exactly one of `sources` to be set. `name` is `password` or `pin`.
 pub(super) fn check(
     name: &str,
     sources: impl IntoIterator<Item = Option<PasswordSource>>,
@@ -53,6 +53,7 @@ pub(super) fn check(
         (None, _) => ("file", format!("the source of the {name} is missing")),
         (Some(_), Some(_)) => ("file", format!("the {name} has more than one source")),
     };
+
     checker.error(
         &format!("{prefix}.{name}_{setting}"),
         format!("{problem}; write one of {name}_file, {name}_credential and {name}_variable"),
@@ -60,7 +61,7 @@ pub(super) fn check(
     None
 }
 
-/// Returns whether this is a valid name of a credential, which is also a file name.
+/// A credential's name is also its file name, so it must not be able to escape its directory.
 fn is_valid_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     !name.is_empty() && name != "." && name != ".." && name.chars().all(plain)

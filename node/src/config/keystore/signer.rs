@@ -1,4 +1,7 @@
-//! The settings of another signer on this machine, `backend = "signer"`.
+//! The settings of `backend = "signer"`, which uses an upstream signer on this machine.
+//!
+//! A baker that reached the upstream signer directly would bypass the cluster's watermarks. Its
+//! address must therefore be local, and not one that an old wallet is likely to point to.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,11 +22,10 @@ pub(super) const SETTINGS: [&str; 2] = ["address", "keys"];
 /// A signer in front of a device or a KMS.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DeviceConfig {
-    /// Where it listens. It has passed [`SignerAddress::check_port`].
+    /// Has passed [`SignerAddress::check_port`].
     pub address: SignerAddress,
-    /// The keys that this node asks it for.
     pub keys: BTreeSet<PublicKeyHash>,
-    /// The time limit of one request.
+    /// The timeout for one request.
     pub timeout: Duration,
 }
 
@@ -33,19 +35,19 @@ pub struct DeviceConfig {
 pub enum SignerAddress {
     /// Octez's HTTP protocol.
     Http(SocketAddr),
-    /// Its socket protocol, on a port.
+    /// Octez's socket protocol over TCP.
     Tcp(SocketAddr),
-    /// The same on a Unix socket.
+    /// Octez's socket protocol over a Unix socket.
     Unix(PathBuf),
 }
 
 impl SignerAddress {
-    /// The default ports of octez-signer and Signatory, of octez-signer's socket, of tacoinfra's signer, and of TezBake
+    /// The default ports of octez-signer (HTTP and socket), Signatory, tacoinfra's signer, TezBake
     /// and TezSign.
     pub const USUAL_PORTS: [u16; 5] = [6732, 7732, 5000, 20090, 20091];
-    /// The port that the manual gives a signer behind Quorate.
+    /// The port that the manual recommends for an upstream signer.
     pub const PORT: u16 = 20190;
-    /// A device that is its own signer has this address, at the other end of its USB cable.
+    /// The link-local address of a USB device that runs its own signer.
     pub const CABLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)), 7732);
 
     /// Returns its IP address and port, unless it is a Unix socket.
@@ -56,58 +58,66 @@ impl SignerAddress {
         }
     }
 
-    /// Checks that the address in an old wallet does not lead to this signer.
+    /// Rejects the default ports of common signers, which a baker's wallet may still point to.
     pub fn check_port(&self) -> Result<(), String> {
-        let port = self
-            .socket()
-            .filter(|it| *it != Self::CABLE)
-            .map(|it| it.port());
-        port.filter(|port| Self::USUAL_PORTS.contains(port)).map_or(Ok(()), |port| {
-            Err(format!(
-                "{port} is a usual port of a signer, so a baker may still use it; move the signer to {}",
+        let Some(socket) = self.socket() else {
+            return Ok(());
+        };
+
+        let port = socket.port();
+        if socket != Self::CABLE && Self::USUAL_PORTS.contains(&port) {
+            return Err(format!(
+                "{port} is a usual port of a signer, so a baker may still use it; move the signer \
+                 to {}",
                 Self::PORT
-            ))
-        })
+            ));
+        }
+        Ok(())
     }
 }
 
 impl FromStr for SignerAddress {
     type Err = String;
 
-    /// The errors do not repeat the text, because a URL may have a password.
+    /// Errors don't quote the input, because a URL can contain a password.
     fn from_str(text: &str) -> Result<Self, String> {
-        let problem = || {
-            "this is no address of a signer on this machine; write http://127.0.0.1:PORT, tcp://127.0.0.1:PORT or \
-             unix:/PATH, with nothing after it"
-                .to_owned()
-        };
+        const INVALID: &str = "this is no address of a signer on this machine; write \
+            http://127.0.0.1:PORT, tcp://127.0.0.1:PORT or unix:/PATH, with nothing after it";
+
         let (scheme, rest) = trim(text)
             .trim_end_matches('/')
             .split_once(':')
-            .ok_or_else(problem)?;
-        let socket = rest
-            .strip_prefix("//")
-            .and_then(|it| it.replace("localhost:", "127.0.0.1:").parse().ok());
-        match (
-            &*scheme.to_lowercase(),
-            socket.filter(|it: &SocketAddr| it.port() != 0),
-        ) {
-            ("unix", _)
-                if rest.starts_with('/') && !rest.contains(|c| c == '?' || is_hidden(c)) =>
-            {
-                Ok(Self::Unix(PathBuf::from(rest).components().collect()))
+            .ok_or(INVALID)?;
+        let scheme = scheme.to_lowercase();
+
+        if scheme == "unix" {
+            if !rest.starts_with('/') || rest.contains(|c| c == '?' || is_hidden(c)) {
+                return Err(INVALID.to_owned());
             }
-            ("http", Some(socket)) if socket.ip().is_loopback() => Ok(Self::Http(socket)),
-            ("tcp", Some(socket)) if socket.ip().is_loopback() || socket == Self::CABLE => {
-                Ok(Self::Tcp(socket))
-            }
-            ("http" | "tcp", Some(socket)) => Err(format!(
-                "a baker could ask a signer at {} directly; run it on this machine, and let it listen only on 127.0.0.1",
+            return Ok(Self::Unix(PathBuf::from(rest).components().collect()));
+        }
+
+        let socket = parse_authority(rest).ok_or(INVALID)?;
+        match scheme.as_str() {
+            "http" if socket.ip().is_loopback() => Ok(Self::Http(socket)),
+            "tcp" if socket.ip().is_loopback() || socket == Self::CABLE => Ok(Self::Tcp(socket)),
+            "http" | "tcp" => Err(format!(
+                "a baker could ask a signer at {} directly; run it on this machine, and let it \
+                 listen only on 127.0.0.1",
                 socket.ip()
             )),
-            _ => Err(problem()),
+            _ => Err(INVALID.to_owned()),
         }
     }
+}
+
+/// Parses `//IP:PORT` or `//localhost:PORT`.
+fn parse_authority(text: &str) -> Option<SocketAddr> {
+    text.strip_prefix("//")?
+        .replace("localhost:", "127.0.0.1:")
+        .parse::<SocketAddr>()
+        .ok()
+        .filter(|socket| socket.port() != 0)
 }
 
 impl fmt::Display for SignerAddress {
@@ -140,7 +150,8 @@ pub(super) fn check(
     timeout: Duration,
     checker: &mut Checker<'_>,
 ) -> Option<DeviceConfig> {
-    let [address, keys] = SETTINGS.map(|setting| format!("{prefix}.{setting}"));
+    let address = format!("{prefix}.address");
+    let keys = format!("{prefix}.keys");
     checker.require(
         &address,
         &format!(
@@ -152,6 +163,7 @@ pub(super) fn check(
         &keys,
         "write keys = [\"tz...\"], with each key that the signer has for your baker",
     );
+
     if table.keys.as_ref().is_some_and(BTreeSet::is_empty) {
         checker.error(
             &keys,
@@ -161,6 +173,7 @@ pub(super) fn check(
     if let Err(error) = table.address.as_ref()?.check_port() {
         checker.error(&address, error);
     }
+
     Some(DeviceConfig {
         address: table.address?,
         keys: table.keys?,
@@ -168,18 +181,18 @@ pub(super) fn check(
     })
 }
 
-/// Checks that no earlier keystore has a key at another address. That signer would never be asked.
+/// Rejects a key that an earlier keystore lists at another address, because only the first signer
+/// would ever be used.
 pub(super) fn check_duplicate_keys(
     new: &DeviceConfig,
     earlier: &[KeystoreConfig],
     prefix: &str,
     checker: &mut Checker<'_>,
 ) {
-    for other in earlier
-        .iter()
-        .filter_map(KeystoreConfig::device)
-        .filter(|it| it.address != new.address)
-    {
+    for other in earlier.iter().filter_map(KeystoreConfig::device) {
+        if other.address == new.address {
+            continue;
+        }
         if let Some(key) = other.keys.intersection(&new.keys).next() {
             let text = format!(
                 "this node already asks {} for {key}; give a second device to another node",

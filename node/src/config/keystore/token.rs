@@ -1,4 +1,4 @@
-//! The settings of an HSM token.
+//! The settings that select an HSM token, for the `pkcs11` and `sealed` backends.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,28 +9,27 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use tezos::PublicKeyHash;
 
-use super::super::checker::Checker;
 use super::Table;
 use super::password::{self, PasswordSource};
+use crate::config::checker::Checker;
 
 /// An HSM token, and the keys to use in it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TokenSource {
-    /// The PKCS#11 module, a shared library of the HSM's vendor.
+    /// The HSM vendor's PKCS#11 library.
     pub module: PathBuf,
-    /// The token. Exactly one must match.
+    /// Must match exactly one token.
     pub token: TokenName,
-    /// The keys; if empty, all that can sign for Tezos.
+    /// If empty, every Tezos-compatible key in the token is used.
     pub keys: Vec<WantedKey>,
-    /// The number of signatures at the same time, 1 to 64. Default 4.
+    /// The number of concurrent signatures, from 1 to 64. Default 4.
     pub sessions: usize,
-    /// The PIN of the normal user. A token without a login needs none.
+    /// The user PIN, if the token requires a login.
     pub pin: Option<PasswordSource>,
     /// Environment variables for the module.
     pub environment: BTreeMap<String, String>,
 }
 
-/// The settings of a token.
 pub(super) const SETTINGS: [&str; 11] = [
     "module",
     "uri",
@@ -45,7 +44,7 @@ pub(super) const SETTINGS: [&str; 11] = [
     "key",
 ];
 
-/// A table in `key`.
+/// An item of the `key` array.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Key {
@@ -61,23 +60,26 @@ pub(super) const fn sessions() -> usize {
 }
 
 pub(super) fn uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uri, D::Error> {
-    let uri = String::deserialize(deserializer)?.parse();
-    uri.map_err(|error: hsm::ParseUriError| {
-        let write = "write uri = \"pkcs11:token=LABEL;id=%01\" (RFC 7512)";
-        D::Error::custom(format!("{error}; {write}"))
-    })
+    String::deserialize(deserializer)?
+        .parse()
+        .map_err(|error: hsm::ParseUriError| {
+            D::Error::custom(format!(
+                "{error}; write uri = \"pkcs11:token=LABEL;id=%01\" (RFC 7512)"
+            ))
+        })
 }
 
 fn id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
     let bytes = hex::decode(String::deserialize(deserializer)?).unwrap_or_default();
-    match bytes.is_empty() {
-        true => Err(D::Error::custom(
+    if bytes.is_empty() {
+        return Err(D::Error::custom(
             "is not hexadecimal; write id = \"01\", the bytes of CKA_ID",
-        )),
-        false => Ok(Some(bytes)),
+        ));
     }
+    Ok(Some(bytes))
 }
 
+/// Merges the table's individual settings with its `uri`, and validates the result.
 pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Option<TokenSource> {
     let uri = table.uri;
     let module = table.module.map(|path| checker.path(&path));
@@ -88,6 +90,7 @@ pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Op
             "write module = \"/usr/lib/softhsm/libsofthsm2.so\", the library of the HSM",
         );
     }
+
     let token = TokenName {
         label: setting_or_uri(table.token, uri.token.label, prefix, "token", checker),
         serial: setting_or_uri(table.serial, uri.token.serial, prefix, "serial", checker),
@@ -100,25 +103,31 @@ pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Op
             "write token = \"LABEL\", serial = \"..\" or slot = 0",
         );
     }
+
     let pins = [
         uri.pin_file.map(PasswordSource::File),
         table.pin_file.map(PasswordSource::File),
         table.pin_credential.map(PasswordSource::Credential),
         table.pin_variable.map(PasswordSource::Variable),
     ];
-    let has_pin = pins.iter().any(Option::is_some);
-    let pin = has_pin.then(|| password::check("pin", pins, prefix, checker));
+    let pin = if pins.iter().any(Option::is_some) {
+        password::check("pin", pins, prefix, checker)
+    } else {
+        None
+    };
+    let keys = keys(uri.key, table.key, prefix, checker);
+
     Some(TokenSource {
-        keys: keys(uri.key, table.key, prefix, checker),
+        keys,
         module: module?,
         token,
         sessions: table.sessions,
-        pin: pin.flatten(),
+        pin,
         environment: table.environment,
     })
 }
 
-/// Returns a setting that can be in its own line or in the uri, but not in both.
+/// Returns a value that can be set on its own or in the URI, and records an error if it is in both.
 fn setting_or_uri<T>(
     own: Option<T>,
     in_uri: Option<T>,
@@ -147,6 +156,7 @@ fn keys(
             public_key_hash: None,
         });
     }
+
     for (index, table) in tables.into_iter().enumerate() {
         let prefix = format!("{prefix}.key.{index}");
         let key = WantedKey {
@@ -156,6 +166,7 @@ fn keys(
             },
             public_key_hash: table.public_key_hash,
         };
+
         if key.name.is_empty() {
             checker.require(
                 &format!("{prefix}.id"),

@@ -1,4 +1,4 @@
-//! The example file, and those of all released versions.
+//! Checks the current example file, and those of all released versions, against the parser.
 
 use std::fmt::Write as _;
 
@@ -10,15 +10,16 @@ const CURRENT: &str = "../deploy/node.toml";
 /// Returns the example file, and those of all released versions.
 fn examples() -> Vec<(PathBuf, String)> {
     let current = Path::new(env!("CARGO_MANIFEST_DIR")).join(CURRENT);
-    let released = releases()
+    releases()
         .into_iter()
-        .map(|release| release.join("node.toml"));
-    let files = released.chain([current]);
-    let examples = files.map(|file| (file.clone(), std::fs::read_to_string(file).unwrap()));
-    examples.collect()
+        .map(|release| release.join("node.toml"))
+        .chain([current])
+        .map(|file| (file.clone(), std::fs::read_to_string(file).unwrap()))
+        .collect()
 }
 
-/// A default stays in all later versions. The file of 5d0fd31 sets its own, because two have changed.
+/// Released defaults never change. Two did change after build 5d0fd31, so its file sets them
+/// explicitly.
 #[test]
 fn the_example_files_show_the_defaults_r34() {
     for (file, text) in examples() {
@@ -26,6 +27,7 @@ fn the_example_files_show_the_defaults_r34() {
     }
 }
 
+/// Asserts that uncommenting the documented defaults doesn't change the configuration.
 fn assert_shows_defaults(file: &Path, text: &str) {
     let config = Config::parse(text, Path::new(FILE)).unwrap();
     let mut uncommented = String::new();
@@ -55,6 +57,7 @@ fn assert_shows_defaults(file: &Path, text: &str) {
             None => writeln!(uncommented, "{line}").unwrap(),
         }
     }
+
     assert!(
         uncommented.contains("\nheartbeat_ms = 100\n")
             && uncommented.contains("\nformat = \"text\"\n")
@@ -72,8 +75,8 @@ pub(super) fn settings(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the dotted paths of all settings and tables, which serde lists when it rejects an unknown
-/// field. `table` wraps a line of TOML in the table to explore.
+/// Returns the dotted paths of all settings and tables, which serde lists when it rejects an
+/// unknown field. `table` wraps a line of TOML in the table to explore.
 pub(super) fn setting_paths(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
     let reported = parse(&table("unknown = 1")).unwrap_err();
     let texts = reported.errors.iter().map(|error| error.text.as_str());

@@ -109,6 +109,7 @@ level = "a=b=c"
         "30 log.format",
         "31 log.level",
     ];
+
     let mut reported: Vec<&str> = reported.iter().map(String::as_str).collect();
     reported.sort_by_key(|error| {
         let (line, field) = error.split_once(' ').unwrap();
@@ -153,6 +154,7 @@ fn plain_http_beyond_loopback_needs_permission_r44() {
             [""; 0]
         );
     }
+
     let tls = "[signer.tls]\ncertificate = \"a\"\nkey = \"b\"\n";
     assert_eq!(errors(&with(tls)), [""; 0]);
     assert_eq!(
@@ -161,7 +163,7 @@ fn plain_http_beyond_loopback_needs_permission_r44() {
     );
 }
 
-/// Each row breaks one rule about the order of the times.
+/// Each row violates one constraint on the timeouts.
 #[test]
 fn times_that_make_a_failover_too_slow_are_refused() {
     for (line, field) in [
@@ -182,8 +184,10 @@ fn times_that_make_a_failover_too_slow_are_refused() {
         let expected = if line.starts_with(field) { 5 } else { 4 };
         assert_eq!(reported, [format!("{expected} times.{field}")], "{line}");
     }
-    let wan = "[times]\nheartbeat_ms = 400\nelection_min_ms = 2000\nelection_max_ms = 3000\n\
-               rpc_timeout_ms = 1500\nleader_wait_ms = 6000\ndeadline_ms = 9000\nno_leader_grace_ms = 12000\n";
+
+    let wan = "[times]\nheartbeat_ms = 400\nelection_min_ms = 2000\nelection_max_ms = \
+        3000\nrpc_timeout_ms = 1500\nleader_wait_ms = 6000\ndeadline_ms = 9000\nno_leader_grace_ms \
+        = 12000\n";
     let config = parse(&format!("{MINIMAL}{wan}")).unwrap();
     assert_eq!(config.times.leader_wait, Duration::from_secs(6));
 }
@@ -192,12 +196,14 @@ fn times_that_make_a_failover_too_slow_are_refused() {
 fn two_listeners_on_one_port_are_refused() {
     let reported = errors(&format!("{MINIMAL}[ops]\nlisten = \"127.0.0.1:6732\"\n"));
     assert_eq!(reported, ["5 ops.listen"]);
+
     let reported = errors(&format!("{MINIMAL}[signer]\nlisten = \"127.0.0.1:7101\"\n"));
     assert_eq!(
         reported,
         ["5 signer.listen"],
         "0.0.0.0:7101 takes that port on every address"
     );
+
     let free = "[ops]\nlisten = \"127.0.0.1:0\"\n[signer]\nlisten = \"127.0.0.1:0\"\n";
     assert_eq!(
         errors(&format!("{MINIMAL}{free}")),
@@ -215,6 +221,7 @@ fn the_peer_address_is_required_if_listen_has_no_host() {
     );
     let config = parse("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:7\"\n").unwrap();
     assert_eq!(&*config.peers_address, "10.0.0.1:7");
+
     for invalid in ["n1", "n1:", "n1:0", ":7101", "n1:7101#x", "a@b:1"] {
         let text = format!("data_dir = \"/d\"\n[peers]\naddress = \"{invalid}\"\n");
         assert_eq!(errors(&text), ["3 peers.address"], "{invalid}");
@@ -236,6 +243,7 @@ fn a_keystore_has_exactly_one_password_source() {
             panic!("{other:?}")
         }
     };
+
     let keys = PathBuf::from("/var/lib/quorate/keys");
     let path = PasswordSource::File(PathBuf::from("/etc/quorate/p"));
     assert_eq!(password("password_file = \"p\"\n"), (keys.clone(), path));
@@ -246,11 +254,13 @@ fn a_keystore_has_exactly_one_password_source() {
     );
     let variable = PasswordSource::Variable("K".to_owned());
     assert_eq!(password("password_variable = \"K\"\n"), (keys, variable));
+
     assert!(with("password_credential = \"../k\"\n").is_err());
     assert!(
         with("password = \"secret\"\n").is_err(),
         "a password in the file itself"
     );
+
     let twice = "password_file = \"p\"\n[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n";
     assert!(
         with(twice)
@@ -270,9 +280,11 @@ fn a_pkcs11_keystore_needs_a_module_and_a_token() {
             Err(errors) => Err(errors.to_string()),
         }
     };
+
     let token = source(
-        "module = \"/m.so\"\ntoken = \"one\"\nserial = \"07\"\npin_credential = \"pin\"\n\
-         environment = { SOFTHSM2_CONF = \"/s.conf\" }\nkey = [{ id = \"01ff\" }, { label = \"b\" }]\n",
+        "module = \"/m.so\"\ntoken = \"one\"\nserial = \"07\"\npin_credential = \
+         \"pin\"\nenvironment = { SOFTHSM2_CONF = \"/s.conf\" }\nkey = [{ id = \"01ff\" }, { label \
+         = \"b\" }]\n",
     )
     .unwrap();
     assert_eq!(token.module, PathBuf::from("/m.so"));
@@ -400,8 +412,10 @@ fn snapshot_settings_follow_from_one_number() {
         purge_batch,
     } = config.snapshots;
     assert_eq!((every, keep, purge_batch), (300, 300, 30));
+
     let default = Snapshots::default();
     assert_eq!((default.every, default.keep), (2_000, 20_000));
+
     for invalid in [0, 99, 1_000_001] {
         let text = format!("{MINIMAL}\n[snapshots]\nevery_entries = {invalid}\n");
         let errors = parse(&text).unwrap_err().to_string();

@@ -1,8 +1,9 @@
 //! Generates `docs/configuration.md` from `deploy/node.toml`.
 //!
-//! Blank lines divide the example file into paragraphs. Each is either a `## Heading`, or a Markdown
-//! comment followed by the TOML that it describes. `# name = value` is presented as a default, which
-//! the tests in `examples.rs` verify. `#   name = value` and uncommented settings are examples.
+//! Blank lines divide the example file into paragraphs. Each is either a `## Heading`, or a
+//! Markdown comment followed by the TOML that it describes. `# name = value` is presented as a
+//! default, which the tests in `examples.rs` verify. `#   name = value` and uncommented settings
+//! are examples.
 
 use std::collections::BTreeSet;
 

@@ -23,32 +23,30 @@ fn an_upstream_signer_must_be_local_and_avoid_default_ports() {
         ("tcp://169.254.1.1:7732", "tcp://169.254.1.1:7732"),
         ("unix:///run/signer/socket", "unix:/run/signer/socket"),
     ] {
-        assert_eq!(
-            parse(&table(written))
-                .unwrap()
-                .devices()
-                .next()
-                .unwrap()
-                .address
-                .to_string(),
-            read
-        );
+        let config = parse(&table(written)).unwrap();
+        let device = config.devices().next().unwrap();
+        assert_eq!(device.address.to_string(), read);
     }
+
     for (addresses, expected) in [
         (
-            "http://10.0.0.1:20190 http://0.0.0.0:20190 tcp://[::]:1 http://169.254.1.1:7732 tcp://169.254.1.2:7732",
+            "http://10.0.0.1:20190 http://0.0.0.0:20190 tcp://[::]:1 http://169.254.1.1:7732 \
+             tcp://169.254.1.2:7732",
             "directly",
         ),
         (
-            "http://127.0.0.1:6732 tcp://[::1]:7732 http://127.0.0.2:5000 http://localhost:20090 tcp://127.0.0.1:20091",
+            "http://127.0.0.1:6732 tcp://[::1]:7732 http://127.0.0.2:5000 http://localhost:20090 \
+             tcp://127.0.0.1:20091",
             "usual port",
         ),
         (
-            "127.0.0.1:20190 http://127.0.0.1 https://127.0.0.1:1 http://signer:1 http://127.0.0.1:0 unix: unix:socket",
+            "127.0.0.1:20190 http://127.0.0.1 https://127.0.0.1:1 http://signer:1 \
+             http://127.0.0.1:0 unix: unix:socket",
             "no address",
         ),
         (
-            "http://u:secret@127.0.0.1:1 http://127.0.0.1:1@example.org http://127.0.0.1:1/tz1 unix:/socket?pkh=tz1",
+            "http://u:secret@127.0.0.1:1 http://127.0.0.1:1@example.org http://127.0.0.1:1/tz1 \
+             unix:/socket?pkh=tz1",
             "no address",
         ),
         ("http://127.0.0.1:7201", "also used"),

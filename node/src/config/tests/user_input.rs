@@ -1,4 +1,4 @@
-//! `node.toml` as people save it: from Windows, from a web page, or with the habits of a shell.
+//! Files that were saved on Windows, pasted from a web page or written in shell syntax.
 
 use super::*;
 
@@ -8,7 +8,8 @@ fn load(bytes: &[u8]) -> Result<Config, String> {
     let file = dir.path().join("node.toml");
     raft_store::disk::write_atomically(&file, &[bytes]).unwrap();
     let config = Config::load(&file).map_err(|error| error.what)?;
-    let backup_dir = "backups".into(); // each file is in another directory
+    // Each call uses a new temporary directory, which would make the results differ.
+    let backup_dir = "backups".into();
     Ok(Config {
         backup_dir,
         ..config
@@ -30,6 +31,7 @@ fn encoding_and_stray_whitespace_do_not_change_the_config() {
     ] {
         assert_eq!(load(&saved).as_ref(), Ok(&clean));
     }
+
     for (invalid, expected) in [
         (MINIMAL.replace('"', "”"), "1: has the character ” instead"),
         (
@@ -41,6 +43,7 @@ fn encoding_and_stray_whitespace_do_not_change_the_config() {
         let error = load(invalid.as_bytes()).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+
     let latin = load(b"# Z\xfcrich\n").unwrap_err();
     assert!(latin.contains("save the file as UTF-8"), "{latin}");
 }
@@ -60,6 +63,7 @@ fn a_tilde_is_expanded_and_a_shell_variable_is_rejected() {
     let password = PasswordSource::File(home.join("p"));
     let dir = home.join("quorate/keys");
     assert_eq!(config.keystores, [KeystoreConfig::File { dir, password }]);
+
     for (invalid, name) in [
         ("n1:7101", "$HOST"),
         ("/var/lib", "${DATA}"),
@@ -84,6 +88,7 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
     ] {
         parse(&format!("{line}\n{MINIMAL}")).unwrap();
     }
+
     for line in [
         "heartbeat_url = 'hc-ping.com/Tr0ub4dor'",
         "heartbeat_url = 'curl https://hc-ping.com/Tr0ub4dor'",
@@ -95,23 +100,19 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
             .to_string();
         assert!(!error.contains("Tr0ub4dor"), "{error}");
     }
+
     for end in ["...", "…", "<uuid>", "${UUID}", "$UUID"] {
         let config = parse(&format!(
             "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor/{end}'\n{MINIMAL}"
         ))
         .unwrap();
-        assert!(
-            !config
-                .heartbeat_url
-                .unwrap()
-                .check()
-                .unwrap_err()
-                .contains("Tr0ub4dor")
-        );
+        let error = config.heartbeat_url.unwrap().check().unwrap_err();
+        assert!(!error.contains("Tr0ub4dor"));
     }
 }
 
-/// Earlier versions created a directory with the name `~`. The node in it is still found.
+/// Earlier versions created a directory literally named `~`, and a node stored there must still
+/// start.
 #[test]
 fn an_existing_literal_path_is_not_expanded_r34() {
     let dir = tempfile::tempdir().unwrap();
@@ -138,8 +139,9 @@ fn a_top_level_setting_inside_a_table_is_explained() {
             "{error}"
         );
     }
-    let one = format!("{MINIMAL}[keystore]\nbackend = \"file\"\n");
-    let error = parse(&one).unwrap_err().to_string();
+
+    let single_brackets = format!("{MINIMAL}[keystore]\nbackend = \"file\"\n");
+    let error = parse(&single_brackets).unwrap_err().to_string();
     assert!(error.contains("[[keystore]]"), "{error}");
 }
 
@@ -167,6 +169,7 @@ fn a_log_level_never_turns_the_log_off_by_mistake() {
             .log
             .level
     };
+
     let info = level("info").unwrap();
     for same in ["INFO", " info", "info "] {
         assert_eq!(level(same).unwrap(), info);
@@ -178,6 +181,7 @@ fn a_log_level_never_turns_the_log_off_by_mistake() {
     );
     level("off").unwrap();
     assert_eq!(level("node::sign=debug"), level("warn,node::sign=debug"));
+
     for invalid in [
         "",
         "notice",
