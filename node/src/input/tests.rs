@@ -1,27 +1,22 @@
+use std::env;
+
 use super::*;
 
-fn utf16(text: &str, mark: bool, little: bool) -> Vec<u8> {
-    let units = mark
-        .then_some(0xfeff)
-        .into_iter()
-        .chain(text.encode_utf16());
-    let bytes = units.flat_map(|unit| match little {
-        true => unit.to_le_bytes(),
-        false => unit.to_be_bytes(),
-    });
-    bytes.collect()
+fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(to_bytes).collect()
 }
 
 #[test]
 fn utf8_and_utf16_are_decoded_with_or_without_a_bom() {
     let clean = "{ \"name\": \"Zoë\" }\r\n";
+    let with_bom = format!("\u{feff}{clean}");
     for saved in [
         clean.as_bytes().to_vec(),
-        format!("\u{feff}{clean}").into_bytes(),
-        utf16(clean, true, true),
-        utf16(clean, true, false),
-        utf16(clean, false, true),
-        utf16(clean, false, false),
+        with_bom.as_bytes().to_vec(),
+        utf16(&with_bom, u16::to_le_bytes),
+        utf16(&with_bom, u16::to_be_bytes),
+        utf16(clean, u16::to_le_bytes),
+        utf16(clean, u16::to_be_bytes),
     ] {
         assert_eq!(*text(&bytes(&*saved, 100).unwrap()).unwrap(), *clean);
     }
@@ -43,6 +38,7 @@ fn a_file_that_is_not_text_is_explained() {
         assert!(error.contains(expected), "{error}");
         assert!(error.starts_with(&path.display().to_string()), "{error}");
     }
+
     let error = file(dir.path(), 100).unwrap_err();
     assert!(error.contains("directory"), "{error}");
     let error = file(&dir.path().join("none"), 100).unwrap_err();
@@ -69,13 +65,15 @@ fn json_is_extracted_from_terminal_output() {
         let text = format!("{around}{export}\r\nConnection to n1 closed.\r\n");
         assert_eq!(json(&text), Ok(export));
     }
-    // A row that was cut is never taken for a message.
+
+    // A truncated row must never be mistaken for terminal output and dropped.
     for truncated in [
         "{\"Item\":1}\n{\"Item\":{\"S\":\"Bak",
         "\"S\":2}}\n{\"Item\":1}",
     ] {
         assert!(json(truncated).is_ok_and(|json| json == truncated) || json(truncated).is_err());
     }
+
     for (text, expected) in [
         ("", "is empty"),
         ("\r\n", "is empty"),
@@ -99,6 +97,7 @@ fn paths_expand_a_tilde_and_reject_variables() {
     ] {
         assert_eq!(path(typed), Ok(expected.into()));
     }
+
     for (typed, name) in [
         ("$HOME/a", "$HOME"),
         ("/a/${X}/b", "${X}"),

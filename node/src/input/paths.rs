@@ -1,0 +1,65 @@
+//! Interprets paths that were written in shell syntax but never expanded by a shell.
+
+use std::env;
+use std::path::{Path, PathBuf};
+
+use tezos::typed::trim;
+
+/// Trims a path and expands a leading `~` or `~user`. Rejects unexpanded variables such as `$HOME`.
+pub fn path(typed: &str) -> Result<PathBuf, String> {
+    let text = trim(typed);
+    if let Some(name) = find_shell_variable(text) {
+        return Err(format!(
+            "{name} has a meaning only in a shell, which did not replace it; write its value"
+        ));
+    }
+
+    let Some(rest) = text.strip_prefix('~') else {
+        return Ok(text.into());
+    };
+    let (user, relative) = rest.split_once('/').unwrap_or((rest, ""));
+    let home = home(user)
+        .filter(|home| home.is_absolute())
+        .ok_or_else(|| format!("~{user} has no home directory; write the full path"))?;
+    Ok(home.join(relative.trim_start_matches('/')))
+}
+
+/// Returns the home directory of `user`, or of the current user if the name is empty.
+fn home(user: &str) -> Option<PathBuf> {
+    if user.is_empty() {
+        return env::home_dir();
+    }
+
+    let users = std::fs::read_to_string("/etc/passwd").ok()?;
+    let entry = users
+        .lines()
+        .find(|line| line.split(':').next() == Some(user))?;
+    entry.split(':').nth(5).map(PathBuf::from)
+}
+
+/// Like [`path`], but for a command-line argument. It accepts an existing file with `$` in its
+/// name.
+pub fn argument(typed: &str) -> Result<PathBuf, String> {
+    match path(typed) {
+        Ok(_) if typed.is_empty() => Err("the path is empty; is its variable set?".to_owned()),
+        Err(_) if Path::new(typed).exists() => Ok(typed.into()),
+        result => result,
+    }
+}
+
+/// Describes the first shell variable in `text`, for use in an error message.
+fn find_shell_variable(text: &str) -> Option<String> {
+    let name = text
+        .split('$')
+        .skip(1)
+        .find(|rest| rest.starts_with(|c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '{')))?
+        .split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '{' | '}'))
+        .next()?;
+
+    // Quote only uppercase names. Anything else could be part of a misplaced password.
+    if name.contains(char::is_lowercase) {
+        Some("a name after `$`".to_owned())
+    } else {
+        Some(format!("${name}"))
+    }
+}
