@@ -1,18 +1,20 @@
-//! Watches what this node can do, for its peers and for its own health.
+//! Tracks this node's capabilities: which keys it can sign with, and the state of its disk and
+//! power supply. They feed into leader selection and the node's own health checks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::state_machine::run_blocking;
 use rules::member::{DiskHealth, Power};
+use rules::state::SignatureMode;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::keys::Keyring;
 
-/// Updates the capabilities of `cluster` at this interval, and when a token is connected or removed
-/// or the drain starts. Runs until it is aborted.
+/// Publishes this node's capabilities every `interval`, and immediately when a keystore changes or
+/// a drain starts. Runs until aborted.
 pub async fn watch(
     cluster: Cluster,
     keyring: Arc<Keyring>,
@@ -23,18 +25,22 @@ pub async fn watch(
     let mut changes = keyring.changes();
     let mut disk = DiskSpeed::default();
     let mut space = FreeSpace::default();
+
     loop {
         let health = space.health(|| run_blocking(|| cluster.data_dir().check_disk()));
+        // Mark changes as seen before reading the keyring, so that a later one wakes us again.
         changes.borrow_and_update();
         let draining_now = *draining.borrow_and_update();
         let mut capabilities = current(&cluster, &keyring, draining_now, health);
-        if disk.is_slow(&cluster.view().borrow(), interval) && capabilities.disk != DiskHealth::Full
-        {
+
+        disk.observe(&cluster.view().borrow(), interval);
+        if disk.is_slow() && capabilities.disk != DiskHealth::Full {
             capabilities.disk = DiskHealth::Slow;
         }
         capabilities.power = *power.borrow();
         cluster.set_keystore_timing(keyring.timing());
         cluster.set_capabilities(capabilities);
+
         tokio::select! {
             () = cluster.ticker().next(interval) => {}
             // The keyring exists as long as this task.
@@ -57,7 +63,8 @@ struct FreeSpace {
 impl FreeSpace {
     const INTERVAL: Duration = Duration::from_secs(2);
 
-    /// A disk that is running low is checked on every call, so that its reserve is released before a write fails.
+    /// A disk that is running low is checked on every call, so that its reserve is released before
+    /// a write fails.
     fn health(&mut self, check: impl FnOnce() -> DiskHealth) -> DiskHealth {
         if self
             .healthy_at
@@ -72,30 +79,34 @@ impl FreeSpace {
     }
 }
 
-/// The last fsyncs of the log.
+/// Detects a disk whose fsyncs are slow enough to delay heartbeats.
 #[derive(Debug, Default)]
 struct DiskSpeed {
-    /// The last entry, and how long its fsync took.
-    last: (Option<u64>, Duration),
-    /// How many fsyncs in a row were slow.
-    slow: u32,
+    /// The last log index and fsync time observed, so that each fsync is counted only once.
+    last_sample: (Option<u64>, Duration),
+    consecutive_slow: u32,
 }
 
 /// A disk is slow after this number of slow fsyncs. Every disk has one now and then.
 const SLOW_FSYNCS: u32 = 5;
 
 impl DiskSpeed {
-    /// Returns whether fsyncs take so long that they delay heartbeats.
-    fn is_slow(&mut self, view: &View, heartbeat: Duration) -> bool {
-        let last = (view.last_log, view.last_fsync);
-        if last != self.last {
-            self.last = last;
-            self.slow = match view.last_fsync.saturating_mul(2) > heartbeat {
-                true => self.slow.saturating_add(1),
-                false => 0,
-            };
+    fn observe(&mut self, view: &View, heartbeat: Duration) {
+        let sample = (view.last_log, view.last_fsync);
+        if sample == self.last_sample {
+            return;
         }
-        self.slow >= SLOW_FSYNCS
+        self.last_sample = sample;
+
+        if view.last_fsync.saturating_mul(2) > heartbeat {
+            self.consecutive_slow = self.consecutive_slow.saturating_add(1);
+        } else {
+            self.consecutive_slow = 0;
+        }
+    }
+
+    const fn is_slow(&self) -> bool {
+        self.consecutive_slow >= SLOW_FSYNCS
     }
 }
 
@@ -108,35 +119,41 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
         votes_only: keyring.votes_only(),
         ..Capabilities::default()
     };
+
     if let Some(replica) = cluster.replica() {
         keyring.follow(replica, &[]);
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
             let holding = keyring.usable_holding(hash, &key.policy);
-            let can_sign = match holding.as_ref().filter(|holding| !holding.has_whole_key) {
-                Some(holding) => view.has_partners(hash, holding),
-                None => keyring.signer(hash, key.policy.signatures).is_ok(),
+            let can_sign = match &holding {
+                // A share of a threshold key is only useful if enough peers hold the others.
+                Some(holding) if !holding.has_whole_key => view.has_partners(hash, holding),
+                _ => keyring.signer(hash, key.policy.signatures).is_ok(),
             };
             capabilities.can_sign.insert(*hash, can_sign);
-            if key.policy.signatures == rules::state::SignatureMode::Auto
-                && keyring.is_deterministic(hash)
-            {
+
+            if key.policy.signatures == SignatureMode::Auto && keyring.is_deterministic(hash) {
                 capabilities.deterministic_keys.insert(*hash);
             }
-            capabilities
-                .shares
-                .extend(holding.map(|holding| (*hash, holding)));
+            if let Some(holding) = holding {
+                capabilities.shares.insert(*hash, holding);
+            }
         }
     }
+
+    // Stop advertising the keys that our device failed to sign with, unless this node is the one
+    // that should try next.
     capabilities.add_devices(keyring);
-    let failed = Vec::from_iter(
-        capabilities
-            .device_keys
-            .iter()
-            .filter_map(|(key, failure)| failure.map(|_| (*key, false))),
-    );
+    let failed: Vec<_> = capabilities
+        .device_keys
+        .iter()
+        .filter(|(_, failure)| failure.is_some())
+        .map(|(key, _)| *key)
+        .collect();
     if !failed.is_empty() && cluster.leaves_failed_keys(&capabilities) {
-        capabilities.can_sign.extend(failed);
+        for key in failed {
+            capabilities.can_sign.insert(key, false);
+        }
     }
     capabilities
 }
@@ -175,8 +192,10 @@ mod tests {
                 last_fsync: Duration::from_millis(ms),
                 ..View::default()
             };
-            disk.is_slow(&view, heartbeat)
+            disk.observe(&view, heartbeat);
+            disk.is_slow()
         };
+
         assert!((1..=4).all(|entry| !fsync(entry, 60)));
         assert!(!fsync(4, 60), "the same fsync counts once");
         assert!(fsync(5, 60));

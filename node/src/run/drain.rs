@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::{Cluster, TransferError};
 use crate::config::Times;
 
-/// The steps of a drain. Cheap to clone.
+/// Coordinates a graceful shutdown. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Drain {
     times: Times,
@@ -18,20 +18,18 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Creates a drain that has not started.
     pub fn new(times: Times) -> Self {
-        let step = || watch::Sender::new(false);
         Self {
             times,
-            started: step(),
-            stop_signing: step(),
-            in_progress: step(),
-            ended: step(),
+            started: watch::Sender::new(false),
+            stop_signing: watch::Sender::new(false),
+            in_progress: watch::Sender::new(false),
+            ended: watch::Sender::new(false),
         }
     }
 
-    /// Becomes true when the drain starts. The node is not ready from then on, and does not want to
-    /// lead.
+    /// Becomes true when the drain starts. From then on, the node reports that it isn't ready and
+    /// avoids leadership.
     pub fn started(&self) -> watch::Receiver<bool> {
         self.started.subscribe()
     }
@@ -46,24 +44,27 @@ impl Drain {
         self.in_progress.send_replace(in_progress);
     }
 
-    /// Becomes true when no request is in progress any longer, so that health and admin can stop
-    /// too.
+    /// Becomes true once the last request has finished, so that the health and admin servers can
+    /// stop.
     pub fn ended(&self) -> watch::Receiver<bool> {
         self.ended.subscribe()
     }
 
-    /// Drains the node, and ends its part in the cluster. Each step has a time limit.
+    /// Drains the node and stops its cluster tasks. Every step has a timeout.
     pub async fn run(&self, cluster: &Cluster) {
+        // Keep serving until load balancers have noticed that this node is no longer ready.
         self.started.send_replace(true);
         sleep(self.times.drain_wait).await;
         transfer_leadership(cluster, &self.times).await;
+
+        // No request outlives its deadline, so there is no point in waiting longer than that.
         self.stop_signing.send_replace(true);
-        // A request ends at its deadline at the latest.
         let mut in_progress = self.in_progress.subscribe();
         let finished = in_progress.wait_for(|in_progress| !*in_progress);
         if timeout(cluster.deadline(), finished).await.is_err() {
             tracing::warn!("requests were still in progress at their deadline");
         }
+
         self.ended.send_replace(true);
         cluster.end().await;
     }
@@ -73,10 +74,11 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
     if !cluster.view().borrow().is_leader {
         return;
     }
+
     let now = Instant::now();
-    let deadline =
-        now.checked_add(cluster.plus_round_trips(times.election_max.saturating_mul(2), 4));
-    match cluster.transfer(deadline.unwrap_or(now)).await {
+    let timeout = cluster.plus_round_trips(times.election_max.saturating_mul(2), 4);
+    let deadline = now.checked_add(timeout).unwrap_or(now);
+    match cluster.transfer(deadline).await {
         Ok(leader) => tracing::info!(leader, "transferred leadership"),
         Err(TransferError::NotLeader) => {}
         Err(error) => tracing::warn!(%error, "stopping without a transfer of leadership"),

@@ -1,7 +1,7 @@
-//! Opens keystores whose files are missing at the start, for example because their volume is not
-//! mounted yet. Until then, the node votes and forwards requests.
+//! Opens the keystores, and keeps retrying those that are unavailable at startup, for example
+//! because their volume isn't mounted yet. In the meantime, the node still votes and forwards
+//! requests.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,44 +17,48 @@ use crate::keys::Keyring;
 use crate::keys::device::listeners::open_to_others;
 use crate::metrics::Faults;
 
-/// How often the files are looked for.
+/// How often to check whether the keystores' files have appeared or been replaced.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the keystores are opened again if nothing has changed. That can take seconds.
+/// How often to retry a failed keystore if its files haven't changed. An attempt can take seconds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long the tokens may take to open again.
+/// How long to wait for HSM tokens during a reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keystores of a node, some of which may still be missing.
 pub(super) struct LateKeys {
     config: Arc<[KeystoreConfig]>,
     pub(super) keyring: Arc<Keyring>,
-    /// The files when the keystores were opened.
+    /// The identities of the keystores' files at the last attempt to open them.
     files: Vec<Option<FileId>>,
-    /// Why not all of them are open.
+    /// The error from that attempt.
     error: Option<String>,
 }
 
 impl LateKeys {
-    /// Opens the keystores. Only under systemd, some of them may be missing.
+    /// Opens the keystores. Transient errors are tolerated only under systemd.
     pub(super) fn open(node: &Config) -> Result<Self, ExitError> {
         let config = node.keystores.as_slice();
-        let files = files(config);
+        let files = file_ids(config);
         let (keyring, opened) = Keyring::open(config);
+
         let error = match opened {
-            // systemd gives a process its credentials when it starts, so it must start again.
+            Ok(()) => None,
+            // systemd passes credentials only at startup, so exit with a code that causes a
+            // restart.
             Err(error) if systemd::is_supervisor() && lacks_credential(config) => {
                 return Err(ExitError::io(error.what));
             }
             Err(error) if systemd::is_supervisor() && is_transient(&error, config) => {
                 Some(error.what)
             }
-            opened => opened.map(|()| None)?,
+            Err(error) => return Err(error),
         };
         if let Some(error) = &error {
             tracing::error!("this node cannot use all its keys yet, and tries again: {error}");
         }
+
         Ok(Self {
             config: config.into(),
             keyring: Arc::new(keyring.with_records(node)?),
@@ -63,7 +67,8 @@ impl LateKeys {
         })
     }
 
-    /// Opens the keystores again when their files have changed, and reports an open signer. Runs until it is aborted.
+    /// Reloads the keystores when their files change, and reports any upstream signer that others
+    /// can reach. Runs until aborted.
     pub(super) async fn watch(mut self, faults: Faults, ticker: Ticker) {
         let mut opened_at = Instant::now();
         loop {
@@ -72,18 +77,20 @@ impl LateKeys {
                 self.error.clone().map(|error| Fault::Keystore { error }),
             );
             ticker.next(POLL_INTERVAL).await;
+
             let config = Arc::clone(&self.config);
-            // Looking at a file can hang, for example on a network share.
-            let Ok((files, open)) =
-                spawn_blocking(move || (files(&config), find_exposed_signer(&config))).await
-            else {
+            // Even a `stat` can hang, for example on a network share.
+            let probe = spawn_blocking(move || (file_ids(&config), find_exposed_signer(&config)));
+            let Ok((files, exposed_signer)) = probe.await else {
                 return;
             };
-            faults.set("signers", open);
+            faults.set("signers", exposed_signer);
+
             let is_due = self.error.is_some() && opened_at.elapsed() > RETRY_INTERVAL;
             if files == self.files && !is_due {
                 continue;
             }
+
             let keyring = Arc::clone(&self.keyring);
             let Ok(opened) = spawn_blocking(move || keyring.reload(false, RELOAD_TIMEOUT)).await
             else {
@@ -97,53 +104,60 @@ impl LateKeys {
                 }
                 Some(_) => {}
             }
-            (self.files, self.error, opened_at) = (files, error, Instant::now());
+
+            self.files = files;
+            self.error = error;
+            opened_at = Instant::now();
         }
     }
 }
 
-/// Returns whether files are missing that may be on a volume which is not mounted yet.
+/// Returns whether `error` could be caused by a volume that isn't mounted yet.
 fn is_transient(error: &ExitError, config: &[KeystoreConfig]) -> bool {
     match error.exit {
         Exit::Io => true,
-        Exit::Config => files(config).contains(&None),
+        Exit::Config => file_ids(config).contains(&None),
         Exit::Failed | Exit::Damaged | Exit::Identity | Exit::Password => false,
     }
 }
 
-/// A signer may restart with other settings at any time.
+/// This is checked repeatedly, because an upstream signer can restart with different settings.
 fn find_exposed_signer(config: &[KeystoreConfig]) -> Option<Fault> {
-    let (what, advice) = config
+    let (problem, advice) = config
         .iter()
         .find_map(|keystore| open_to_others(&keystore.device()?.address))?;
     Some(Fault::OpenSigner {
-        error: format!("{what}. {advice}"),
+        error: format!("{problem}. {advice}"),
     })
 }
 
 fn lacks_credential(config: &[KeystoreConfig]) -> bool {
-    let mut secrets = config.iter().filter_map(KeystoreConfig::secret);
-    secrets.any(|secret| {
-        matches!(secret, PasswordSource::Credential(_))
-            && secret.path().is_none_or(|path| !path.exists())
-    })
+    config
+        .iter()
+        .filter_map(KeystoreConfig::secret)
+        .any(|secret| {
+            matches!(secret, PasswordSource::Credential(_))
+                && secret.path().is_none_or(|path| !path.exists())
+        })
 }
 
-/// Finds everything that the keystores need. A volume that is mounted on a directory changes its id.
-fn files(config: &[KeystoreConfig]) -> Vec<Option<FileId>> {
-    let paths = config.iter().flat_map(|keystore| {
-        let module = match keystore {
-            KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => None,
+/// Identifies each file and directory that the keystores need, with `None` for a missing one.
+/// Mounting a volume on a directory changes that directory's identity.
+fn file_ids(config: &[KeystoreConfig]) -> Vec<Option<FileId>> {
+    let mut ids = Vec::new();
+    for keystore in config {
+        if let Some(dir) = keystore.dir() {
+            ids.push(file_id(dir));
+        }
+        if let Some(path) = keystore.secret().and_then(PasswordSource::path) {
+            ids.push(file_id(&path));
+        }
+        match keystore {
+            KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => {}
             KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => {
-                Some(token.module.clone())
+                ids.push(file_id(&token.module));
             }
-        };
-        let dir = keystore.dir().map(Path::to_owned);
-        [
-            dir,
-            keystore.secret().and_then(PasswordSource::path),
-            module,
-        ]
-    });
-    paths.flatten().map(|path| file_id(&path)).collect()
+        }
+    }
+    ids
 }

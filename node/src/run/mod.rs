@@ -11,13 +11,14 @@
 //! | serve health, the admin socket and bakers       |                    |
 //! | on a signal: drain, then stop                   | 0                  |
 //!
-//! After a boot, a volume or an address may be missing for a while. Under systemd, the node then
-//! waits (`waiting`). Keystores open later, while the node runs (`late_keys`).
+//! Shortly after boot, a volume or an IP address may still be missing. Under systemd, the node
+//! waits for it (`retry`), or in the case of a keystore, starts without it (`late_keys`).
 
 pub mod audit;
 mod capabilities;
 mod drain;
 mod late_keys;
+mod listeners;
 mod log;
 mod power;
 mod process;
@@ -26,7 +27,6 @@ mod signing;
 mod systemd;
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +36,8 @@ use raft_store::audit::AuditSink;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::system_clock;
 use rules::member::Power;
-use rustix::io::Errno;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -53,27 +53,24 @@ use crate::ops::health::{Facts, Monitor};
 use crate::ops::{Ops, ProblemMetric, heartbeat_url, serve_ops};
 use crate::peers::guests::SharedHost;
 use crate::peers::tls_transport::TlsTransport;
-use crate::run::audit::AuditFile;
+use crate::run::audit::{AuditFile, reopen_audit};
 use crate::run::power::PowerGauges;
 use crate::sign::chain_head::ChainHead;
 pub use capabilities::watch as watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
-pub use process::Signals;
-use process::{catch_hangup, raise_open_file_limit, reopen_audit};
-pub use process::{die_with_parent, harden};
+use listeners::Listeners;
+pub use process::{Signals, die_with_parent, harden};
+use process::{catch_hangup, raise_open_file_limit};
 use retry::retry;
 pub use signing::Signing;
 
 /// How long the remaining tasks may take to end after a drain.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs a node until a signal stops it.
-///
-/// # Errors
-/// Returns an error with the exit code of the process.
+/// Runs the node configured in `file` until it is stopped, removed from its cluster or fails.
 pub fn node(file: &Path) -> Result<(), ExitError> {
-    // `systemctl status` shows the text also after the process has ended.
+    // `systemctl status` keeps showing this message after the process has exited.
     start(file).inspect_err(|error| systemd::notify(&systemd::status(&error.what)))
 }
 
@@ -83,70 +80,92 @@ fn start(file: &Path) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     raise_open_file_limit(&config.signer.limits)?;
     let _log = log::init(config.log.clone()).map_err(ExitError::failed)?;
-    // More workers would mostly wake each other up. The runtime must still be the multi-threaded kind, so that
-    // `run_blocking` can move the other tasks to a new thread while a disk hangs.
+
+    // More workers would mostly wake each other up. The runtime must still be the multi-threaded
+    // kind, so that `run_blocking` can move the other tasks to a new thread while a disk hangs.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
         .map_err(|error| io_error("cannot start threads", &error))?;
-    let hangup = runtime
-        .block_on(async { catch_hangup() })
-        .map_err(|error| io_error("cannot catch signals", &error))?;
 
-    let certificate = config.signer.tls.as_ref().map(|files| {
-        let is_missing = |_: &ExitError| !files.certificate.exists() || !files.key.exists();
-        retry(|| Certificate::open(files), is_missing)
-    });
-    let certificate = certificate.transpose()?.map(Arc::new);
-    let audit = config
-        .audit_file
-        .as_deref()
-        .map(|path| retry(|| AuditFile::open(path), |_| true))
-        .transpose()?
-        .map(Arc::new);
-    // Before the keystores, which may be in the data directory: if that is missing, the error says
-    // so (R9).
-    let guard = config.rollback_guard_file.as_deref();
-    let open = || {
-        // Without a node, the next step says that its disk may be missing.
-        if DataDir::owner(&config.data_dir).is_some() {
-            config.check_disks()?;
-        }
-        DataDir::open(&config.data_dir, guard)
-    };
-    let data_dir = retry(open, DataDirError::may_pass)?;
-    // Each takes about 20 ms, in which this node signs nothing.
-    let keys = data_dir.read_ahead(|| LateKeys::open(&config))?;
-    let listeners = retry(
-        || runtime.block_on(Listeners::bind(&config)),
-        |error| error.exit == Exit::Io,
-    )?;
-    let result = runtime.block_on(run(
-        config,
+    let resources = Resources::acquire(&config, &runtime)?;
+    let result = runtime.block_on(run(config, resources));
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    result
+}
+
+/// Everything that a node opens before it contacts its peers.
+struct Resources {
+    listeners: Listeners,
+    keys: LateKeys,
+    data_dir: DataDir,
+    audit: Option<Arc<AuditFile>>,
+    certificate: Option<Arc<Certificate>>,
+    hangup: Signal,
+}
+
+impl Resources {
+    fn acquire(config: &Config, runtime: &Runtime) -> Result<Self, ExitError> {
+        // The steps below can wait for minutes, and a reload must not kill the process meanwhile.
+        let hangup = runtime
+            .block_on(async { catch_hangup() })
+            .map_err(|error| io_error("cannot catch signals", &error))?;
+
+        let certificate = match &config.signer.tls {
+            Some(files) => {
+                let is_missing = |_: &ExitError| !files.certificate.exists() || !files.key.exists();
+                Some(Arc::new(retry(|| Certificate::open(files), is_missing)?))
+            }
+            None => None,
+        };
+        let audit = match &config.audit_file {
+            Some(path) => Some(Arc::new(retry(|| AuditFile::open(path), |_| true)?)),
+            None => None,
+        };
+
+        // The keystores may be inside the data directory. Open that first, so that a missing
+        // directory is reported as such (R9).
+        let data_dir = retry(|| open_data_dir(config), DataDirError::may_pass)?;
+        // Opening the keystores and reading the database take about 20 ms each, so overlap them.
+        let keys = data_dir.read_ahead(|| LateKeys::open(config))?;
+        let listeners = retry(
+            || runtime.block_on(Listeners::bind(config)),
+            |error| error.exit == Exit::Io,
+        )?;
+
+        Ok(Self {
+            listeners,
+            keys,
+            data_dir,
+            audit,
+            certificate,
+            hangup,
+        })
+    }
+}
+
+fn open_data_dir(config: &Config) -> Result<DataDir, DataDirError> {
+    // If the directory contains no node, let `open` report that its volume may be missing.
+    if DataDir::owner(&config.data_dir).is_some() {
+        config.check_disks()?;
+    }
+    DataDir::open(&config.data_dir, config.rollback_guard_file.as_deref())
+}
+
+/// Joins the cluster, starts the node's tasks, and stops them again at shutdown.
+async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
+    let Resources {
         hangup,
         certificate,
         audit,
         data_dir,
         keys,
         listeners,
-    ));
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    result
-}
-
-async fn run(
-    config: Config,
-    hangup: Signal,
-    certificate: Option<Arc<Certificate>>,
-    audit: Option<Arc<AuditFile>>,
-    data_dir: DataDir,
-    keys: LateKeys,
-    listeners: Listeners,
-) -> Result<(), ExitError> {
-    let signals = Signals::catch();
-    let mut signals = signals.map_err(|error| io_error("cannot catch signals", &error))?;
+    } = resources;
+    let mut signals = Signals::catch().map_err(|error| io_error("cannot catch signals", &error))?;
     let reopening = reopen_audit(hangup, audit.clone());
+
     let keyring = Arc::clone(&keys.keyring);
     let (cluster, host) = join(&config, data_dir, listeners.peers, audit.clone()).await?;
     keyring.start(&config.data_dir, config.times.sign_timeout);
@@ -167,6 +186,7 @@ async fn run(
     metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
     let faults = observer.faults.clone();
     faults.set_source("log.level", config.log.level.clone().err());
+
     let monitor = Monitor::start(Facts::source(&cluster), &config.times, cluster.ticker());
     let admin = Admin::new(Arc::clone(&observer));
     host.set(Arc::<Admin>::downgrade(&admin)).ok();
@@ -184,6 +204,7 @@ async fn run(
         in_cluster = cluster.replica().is_some(),
         "started"
     );
+
     let mut tasks = JoinSet::new();
     let power = watch::Sender::new(Power::Unknown);
     tasks.spawn(watch_capabilities(
@@ -197,29 +218,35 @@ async fn run(
         let gauges = PowerGauges::new(&metrics);
         tasks.spawn(power::watch(source, power, gauges, faults.clone()));
     }
+
     tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
     tasks.spawn(systemd::run_watchdog(monitor.clone(), faults.clone()));
     tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
+
     let tls = certificate
         .as_ref()
         .map(Certificate::acceptor)
         .transpose()?;
     if let Some(certificate) = certificate {
-        let (gauge, help) = (Gauge::default(), "Seconds until the HTTPS certificate ends");
+        let gauge = Gauge::default();
+        let help = "Seconds until the HTTPS certificate ends";
         metrics.register_one("https_certificate_seconds_left", help, &gauge);
         let hangup = catch_hangup().map_err(|error| io_error("cannot catch signals", &error))?;
         tasks.spawn(certificate.watch(hangup, faults.clone(), gauge));
     }
+
     tasks.spawn(Arc::clone(&observer).share());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
     let head = watch_chain(&observer, &mut tasks);
+
     let ended = drain.ended();
     tasks.spawn(async move {
         if let Err(error) = admin::serve(listeners.admin, admin, ended).await {
             tracing::error!(%error, "the admin socket failed");
         }
     });
+
     let signing = Signing {
         cluster: cluster.clone(),
         keyring,
@@ -231,42 +258,69 @@ async fn run(
     tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
-    // This function runs on the main thread, which would otherwise wake up at every change of the view.
+    let cause = wait_and_drain(&cluster, &drain, &mut signals).await?;
+    tasks.shutdown().await;
+    std::fs::remove_file(&socket).ok();
+    tracing::info!("stopped");
+
+    match cause {
+        StopCause::Signal(_) => Ok(()),
+        StopCause::Removed => Err(cluster.leave()),
+    }
+}
+
+#[derive(Clone, Copy)]
+enum StopCause {
+    Signal(&'static str),
+    Removed,
+}
+
+/// Waits for a reason to stop, then drains the node. A fatal error or a further signal cuts this
+/// short.
+async fn wait_and_drain(
+    cluster: &Cluster,
+    drain: &Drain,
+    signals: &mut Signals,
+) -> Result<StopCause, ExitError> {
+    // Watch for removal in a task. This function runs on the main thread, which would otherwise
+    // wake up whenever the view changes.
     let mut removal = JoinSet::new();
     let watched = cluster.clone();
     removal.spawn(async move { watched.left().await });
 
-    let (reason, left) = tokio::select! {
-        signal = signals.next() => (signal, false),
-        Some(Ok(())) = removal.join_next() => ("removed from the cluster", true),
+    let cause = tokio::select! {
+        signal = signals.next() => StopCause::Signal(signal),
+        Some(Ok(())) = removal.join_next() => StopCause::Removed,
         error = cluster.must_stop() => return Err(error),
     };
     removal.shutdown().await;
+
+    let reason = match cause {
+        StopCause::Signal(name) => name,
+        StopCause::Removed => "removed from the cluster",
+    };
     systemd::notify("STOPPING=1");
     tracing::info!(
         reason,
         "draining; send the signal again to stop immediately"
     );
+
     tokio::select! {
-        () = drain.run(&cluster) => {}
-        error = cluster.must_stop() => return Err(error),
+        () = drain.run(cluster) => Ok(cause),
+        error = cluster.must_stop() => Err(error),
         signal = signals.next() => {
-            return Err(ExitError::failed(format!("got {signal} again; stopped without draining")));
+            Err(ExitError::failed(format!("got {signal} again; stopped without draining")))
         }
-    }
-    tasks.shutdown().await;
-    std::fs::remove_file(&socket).ok();
-    tracing::info!("stopped");
-    match left {
-        true => Err(cluster.leave()),
-        false => Ok(()),
     }
 }
 
-/// Starts the tasks that ask the octez-node and send heartbeats. Returns the head that they keep current.
+/// Starts the chain monitor and the monitoring pings. Returns the chain head that they track.
 fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
-    let (config, cluster, witness) = (&observer.config, &observer.cluster, &observer.witness);
+    let config = &observer.config;
+    let cluster = &observer.cluster;
+    let witness = &observer.witness;
     let head = ChainHead::default();
+
     witness.register(&observer.metrics, cluster.clone());
     tasks.spawn(
         witness
@@ -278,8 +332,10 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
             .clone()
             .read_cards(cluster.clone(), config.times.clone()),
     );
+
     if let Some(node) = &config.octez_node {
-        let (metrics, faults) = (Arc::clone(&observer.metrics), observer.faults.clone());
+        let metrics = Arc::clone(&observer.metrics);
+        let faults = observer.faults.clone();
         let times = config.times.clone();
         tasks.spawn(
             head.clone()
@@ -288,56 +344,15 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
         let mempool = (node.clone(), head.clone());
         tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
     }
+
     if let Some(url) = config.heartbeat_url.clone() {
         tasks.spawn(heartbeat_url::send(url, Arc::clone(observer)));
     }
     head
 }
 
-/// All ports of a node. They are bound before the node joins its cluster, so that a port that is in
-/// use stops it before peers notice it.
-struct Listeners {
-    peers: TcpListener,
-    signer: TcpListener,
-    ops: TcpListener,
-    admin: UnixListener,
-}
-
-impl Listeners {
-    async fn bind(config: &Config) -> Result<Self, ExitError> {
-        let socket = config.admin_socket();
-        Ok(Self {
-            peers: bind("peers.listen", config.peers_listen).await?,
-            signer: bind("signer.listen", config.signer.listen).await?,
-            ops: bind("ops.listen", config.ops_listen).await?,
-            // The data directory is locked, so an existing socket is stale.
-            admin: admin::bind(&socket).map_err(|error| {
-                io_error(&format!("cannot listen on {}", socket.display()), &error)
-            })?,
-        })
-    }
-}
-
-async fn bind(field: &str, address: SocketAddr) -> Result<TcpListener, ExitError> {
-    TcpListener::bind(address).await.map_err(|error| {
-        let (ip, port) = (address.ip(), address.port());
-        let advice = match Errno::from_io_error(&error) {
-            Some(Errno::ADDRNOTAVAIL) => {
-                format!("if this machine has a new address, run `quorate setup`. Otherwise add {ip} to a network interface, or correct {field}")
-            }
-            Some(Errno::AFNOSUPPORT) => "turn on IPv6 in the kernel, or use an IPv4 address".to_owned(),
-            Some(Errno::ACCESS) => "use a port above 1023".to_owned(),
-            _ => format!("see what uses the port with `ss -ltnp 'sport = :{port}'`"),
-        };
-        let exit = match error.kind() == io::ErrorKind::PermissionDenied {
-            true => Exit::Config,
-            false => Exit::Io,
-        };
-        let text = format!("cannot listen on {address} ({field}): {error}; {advice}");
-        ExitError::new(exit, text)
-    })
-}
-
+/// Starts Raft and the peer transport. Also returns the slot for the handler of join requests,
+/// which can only be created once the cluster is running.
 async fn join(
     config: &Config,
     data_dir: DataDir,
@@ -349,6 +364,7 @@ async fn join(
         ExitError::new(Exit::Damaged, text)
     })?;
     let host = Arc::clone(&transport.host);
+
     let setup = Setup {
         data_dir,
         transport,

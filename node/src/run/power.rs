@@ -1,7 +1,8 @@
-//! Reads whether this machine runs on mains power or on a battery.
+//! Monitors whether this machine is running on mains power or on battery.
 //!
-//! A leader on a battery transfers leadership to a node on mains power. That is all: a node never stops because
-//! of its battery, so a failing grid cannot stop the last majority early.
+//! The only effect is that a leader on battery hands over to a node on mains power. A node never
+//! shuts down because of its battery, so the cluster keeps its quorum for as long as possible
+//! during an outage.
 
 use std::fs;
 use std::path::Path;
@@ -18,16 +19,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::{PowerSource, Ups};
 use crate::input;
-use crate::metrics::Faults;
-use crate::metrics::Metrics;
+use crate::metrics::{Faults, Metrics};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// More than any word that a file may have.
+/// A status file contains a single word.
 const FILE_BYTES_MAX: usize = 64;
 const SYSFS_DIR: &str = "/sys/class/power_supply";
 
-/// Publishes the power supply of this machine. Runs until it is aborted.
+/// Polls `source` and publishes the result to `power`. Runs until aborted.
 pub(super) async fn watch(
     source: PowerSource,
     power: watch::Sender<Power>,
@@ -37,18 +37,11 @@ pub(super) async fn watch(
     let mut previous = None;
     let mut files = FileReader::default();
     loop {
-        let read = async {
-            match &source {
-                PowerSource::Ups(ups) => {
-                    let status = query_ups(ups).await;
-                    status.map_err(|error| format!("the UPS {}@{}: {error}", ups.name, ups.address))
-                }
-                PowerSource::System | PowerSource::File(_) => files.read(&source).await,
-            }
-        };
-        let read = timeout(READ_TIMEOUT, read).await;
-        let reading = read.unwrap_or_else(|_elapsed| Err("it does not respond".to_owned()));
-        // The same answer twice, because a short dip is no reason for a transfer.
+        let reading = timeout(READ_TIMEOUT, read_source(&source, &mut files))
+            .await
+            .unwrap_or_else(|_elapsed| Err("it does not respond".to_owned()));
+
+        // Require two identical readings, so that a brief dip doesn't move the leadership.
         if previous.as_ref() == Some(&reading) {
             publish(&reading, &power, &gauges);
             faults.set_source("power", reading.as_ref().err().cloned());
@@ -58,14 +51,24 @@ pub(super) async fn watch(
     }
 }
 
+async fn read_source(source: &PowerSource, files: &mut FileReader) -> Result<Power, String> {
+    match source {
+        PowerSource::Ups(ups) => query_ups(ups)
+            .await
+            .map_err(|error| format!("the UPS {}@{}: {error}", ups.name, ups.address)),
+        PowerSource::System | PowerSource::File(_) => files.read(source).await,
+    }
+}
+
 fn publish(reading: &Result<Power, String>, power: &watch::Sender<Power>, gauges: &PowerGauges) {
     let previous = *power.borrow();
     let supply = match (reading, previous) {
         (Ok(supply), _) => *supply,
-        // A power cut can stop the program that reads the UPS. That does not bring the mains back.
+        // An outage can take down the UPS monitor too, so assume that we're still on battery.
         (Err(_), Power::Battery | Power::LowBattery) => previous,
         (Err(_), Power::Mains | Power::Unknown) => Power::Unknown,
     };
+
     gauges.set(supply, reading.is_err() || supply == Power::Unknown);
     if reading.is_ok() && supply != previous {
         tracing::warn!(?supply, "the power supply has changed");
@@ -73,7 +76,7 @@ fn publish(reading: &Result<Power, String>, power: &watch::Sender<Power>, gauges
     power.send_replace(supply);
 }
 
-/// The metrics of the power supply. A node without the setting `power` does not have them.
+/// The power metrics, which exist only if `power` is configured.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PowerGauges {
     on_battery: Gauge,
@@ -81,10 +84,10 @@ pub(super) struct PowerGauges {
 }
 
 impl PowerGauges {
-    /// Creates the metrics. Nothing is known at first.
     pub(super) fn new(metrics: &Metrics) -> Self {
         let gauges = Self::default();
         gauges.set(Power::Unknown, true);
+
         let help = "1 if the machine runs on a battery";
         metrics.register_one("power_on_battery", help, &gauges.on_battery);
         let help = "1 if the source in `power` does not say how the machine is powered";
@@ -99,30 +102,33 @@ impl PowerGauges {
     }
 }
 
-/// Reads files in a separate thread, one at a time. A read can hang for good, for example on a
-/// network share, and must not use up the threads that sign.
+/// Reads files on a dedicated thread, with at most one read outstanding. A read can hang forever,
+/// for example on a network share, so retries must not exhaust the blocking pool that signing
+/// needs.
 #[derive(Debug, Default)]
 struct FileReader {
-    reading: Option<oneshot::Receiver<Result<Power, String>>>,
+    pending: Option<oneshot::Receiver<Result<Power, String>>>,
 }
 
 impl FileReader {
     async fn read(&mut self, source: &PowerSource) -> Result<Power, String> {
-        if self.reading.is_none() {
-            let (done, reading) = oneshot::channel();
-            let source = source.clone();
-            let thread = thread::Builder::new().name("power".to_owned());
-            let spawned = thread.spawn(move || drop(done.send(read_files(&source))));
-            spawned.map_err(|error| format!("no thread to read it: {error}"))?;
-            self.reading = Some(reading);
-        }
-        let Some(reading) = &mut self.reading else {
-            return Err("it is not being read".to_owned());
+        let pending = match &mut self.pending {
+            Some(pending) => pending,
+            None => {
+                let (sender, receiver) = oneshot::channel();
+                let source = source.clone();
+                thread::Builder::new()
+                    .name("power".to_owned())
+                    .spawn(move || drop(sender.send(read_files(&source))))
+                    .map_err(|error| format!("no thread to read it: {error}"))?;
+                self.pending.insert(receiver)
+            }
         };
-        // If the caller stops waiting, the next call waits for the same read.
-        let read = reading.await;
-        self.reading = None;
-        read.unwrap_or_else(|_panic| Err("it cannot be read".to_owned()))
+
+        // If the caller times out here, the next call resumes waiting for the same read.
+        let result = pending.await;
+        self.pending = None;
+        result.unwrap_or_else(|_panic| Err("it cannot be read".to_owned()))
     }
 }
 
@@ -130,13 +136,14 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
     let PowerSource::File(path) = source else {
         return read_supplies(Path::new(SYSFS_DIR));
     };
+
     let text = input::file(path, FILE_BYTES_MAX)?;
     match trim(&text).to_lowercase().as_str() {
         "mains" => Ok(Power::Mains),
         "battery" => Ok(Power::Battery),
         "low" => Ok(Power::LowBattery),
         "unknown" => Ok(Power::Unknown),
-        // It may be the wrong file, with a password.
+        // Don't quote the content, in case the setting points to a password file by mistake.
         _ => Err(format!(
             "{} has another text; write mains, battery, low or unknown",
             path.display()
@@ -155,21 +162,26 @@ async fn query_ups(ups: &Ups) -> Result<Power, String> {
         Ok::<_, std::io::Error>(line)
     };
     let response = response.await.map_err(|error| error.to_string())?;
-    // VAR ups ups.status "OL CHRG"
+
+    // A successful response looks like `VAR ups ups.status "OL CHRG"`.
     match response.split('"').nth(1) {
         Some(status) if response.starts_with("VAR ") => parse_ups_status(status),
         _ => Err(response.trim().to_owned()),
     }
 }
 
-/// Reads the words of `ups.status`. A UPS that says nothing clear is unknown, and never on mains.
+/// Interprets NUT's status flags: `OL` (on line), `OB` (on battery), `LB` (low battery) and `FSD`
+/// (forced shutdown). An ambiguous status never counts as mains power.
 fn parse_ups_status(status: &str) -> Result<Power, String> {
     let has = |word| status.split_whitespace().any(|other| other == word);
-    match () {
-        () if has("OB") && (has("LB") || has("FSD")) => Ok(Power::LowBattery),
-        () if has("OB") => Ok(Power::Battery),
-        () if (has("OL") || has("BYPASS")) && !has("FSD") && !has("OFF") => Ok(Power::Mains),
-        () => Err(format!("its status is {status:?}")),
+    if has("OB") && (has("LB") || has("FSD")) {
+        Ok(Power::LowBattery)
+    } else if has("OB") {
+        Ok(Power::Battery)
+    } else if (has("OL") || has("BYPASS")) && !has("FSD") && !has("OFF") {
+        Ok(Power::Mains)
+    } else {
+        Err(format!("its status is {status:?}"))
     }
 }
 
@@ -183,7 +195,8 @@ fn read_supplies(dir: &Path) -> Result<Power, String> {
             let text = fs::read_to_string(path.join(name));
             text.unwrap_or_default().trim().to_owned()
         };
-        // The battery of a mouse, for example.
+
+        // Skip the batteries of peripherals, such as a mouse.
         if read("scope") == "Device" {
             continue;
         }
@@ -234,19 +247,22 @@ mod tests {
                 (name.trim() == "power").then_some(())
             })
         };
-        let (mut files, source) = (FileReader::default(), PowerSource::File(pipe.clone()));
+        let mut files = FileReader::default();
+        let source = PowerSource::File(pipe.clone());
+
         for _ in 0..5 {
             let read = timeout(Duration::from_millis(10), files.read(&source)).await;
             assert!(read.is_err(), "{read:?}");
             assert_eq!(threads().count(), 1);
         }
-        // The end of the pipe ends the read.
+
+        // Opening and closing the write end lets the read finish.
         drop(fs::OpenOptions::new().write(true).open(pipe).unwrap());
         assert!(files.read(&source).await.is_err());
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "a test needs no power cut")]
+    #[expect(clippy::disallowed_methods, reason = "test files needn't be durable")]
     fn linux_supplies_are_mains_battery_or_unknown() {
         let dir = tempfile::tempdir().unwrap();
         let write = |supply: &str, values: &[(&str, &str)]| {
@@ -257,6 +273,7 @@ mod tests {
             }
         };
         assert!(read_supplies(dir.path()).is_err());
+
         write(
             "mouse",
             &[
@@ -266,11 +283,14 @@ mod tests {
             ],
         );
         assert!(read_supplies(dir.path()).is_err());
+
         write("AC", &[("type", "Mains"), ("online", "1")]);
         write("BAT0", &[("type", "Battery"), ("capacity_level", "Normal")]);
         assert_eq!(read_supplies(dir.path()), Ok(Power::Mains));
+
         write("AC", &[("online", "0")]);
         assert_eq!(read_supplies(dir.path()), Ok(Power::Battery));
+
         write("BAT0", &[("capacity_level", "Critical")]);
         assert_eq!(read_supplies(dir.path()), Ok(Power::LowBattery));
     }

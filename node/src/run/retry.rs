@@ -1,8 +1,8 @@
-//! Waits at the start for what a machine may still lack after a boot: a volume, an address, or space
-//! on a disk.
+//! Retries startup steps that can fail shortly after boot, when a volume, an IP address or disk
+//! space may not be available yet.
 //!
-//! Only under systemd. A person in a terminal gets the error immediately, and other supervisors
-//! start the process again.
+//! This applies only under systemd. In a terminal, the user should see the error immediately, and
+//! other supervisors restart the process themselves.
 
 use std::fmt::Display;
 use std::thread::sleep;
@@ -11,16 +11,14 @@ use std::time::{Duration, Instant};
 use super::systemd;
 use crate::exit::ExitError;
 
-/// How often a step is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a process waits. A mount may be read-only for this process, and writable for the next one.
+/// When to give up and let systemd restart the node. A mount can be read-only for this process and
+/// still be writable for the next one.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Repeats a step of the start until it succeeds, or fails with an error that cannot pass.
-///
-/// # Errors
-/// Returns that error. After [`RETRY_TIMEOUT`], returns one after which systemd starts the node again.
+/// Repeats `step` until it succeeds or fails permanently. After [`RETRY_TIMEOUT`], fails with an
+/// exit code that makes systemd restart the node.
 pub(super) fn retry<T, E: Display + Into<ExitError>>(
     mut step: impl FnMut() -> Result<T, E>,
     is_transient: impl Fn(&E) -> bool,
@@ -35,7 +33,8 @@ pub(super) fn retry<T, E: Display + Into<ExitError>>(
         if started.elapsed() > RETRY_TIMEOUT {
             return Err(ExitError::io(error));
         }
-        // The boot and `systemctl start` do not wait for this node. They could delay what it needs.
+
+        // Report readiness now, because holding up the boot could delay what we're waiting for.
         systemd::notify(&format!("READY=1\nWATCHDOG=1\n{}", systemd::status(&error)));
         if error != logged {
             tracing::warn!("waiting to start: {error}");

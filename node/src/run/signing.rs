@@ -21,15 +21,10 @@ use crate::sign::chain_head::ChainHead;
 /// The signing side of a node, shared by `quorate node` and the simulator.
 #[derive(Debug)]
 pub struct Signing {
-    /// The cluster that must agree to each signature.
     pub cluster: Cluster,
-    /// The keys that this node can sign with.
     pub keyring: Arc<Keyring>,
-    /// The `[signer]` settings.
     pub api: SignerApi,
-    /// The `[times]` settings.
     pub times: Times,
-    /// Where requests are counted.
     pub metrics: Arc<Metrics>,
     /// The chain head that requested levels are checked against.
     pub head: ChainHead,

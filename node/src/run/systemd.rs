@@ -1,8 +1,9 @@
-//! Reports to systemd, if it started this node.
+//! Sends readiness, status and watchdog notifications to systemd, if it started this node.
 //!
-//! **Invariant:** no report waits. If systemd hangs, the node keeps signing.
+//! **Invariant:** notifications never block, so the node keeps signing even if systemd hangs.
 
 use std::env;
+use std::ffi::OsStr;
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -14,18 +15,16 @@ use tokio::time::interval;
 use crate::metrics::Faults;
 use crate::ops::health::Monitor;
 
-/// The environment variable with the socket for reports.
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// Reports that the node has started, and from then on that it is alive.
+/// Reports that the node is ready, then pings the watchdog for as long as the node is alive.
 pub(super) async fn run_watchdog(monitor: Monitor, faults: Faults) {
     notify(&format!("READY=1\n{}", status("")));
-    let limit = env::var("WATCHDOG_USEC").ok();
-    let Some(limit) = limit.and_then(|limit| limit.parse().ok()) else {
+
+    let Some(period) = watchdog_period() else {
         return;
     };
-    let quarter = Duration::from_micros(limit).checked_div(4);
-    let mut ticks = interval(quarter.unwrap_or_default().max(Duration::from_millis(100)));
+    let mut ticks = interval(period);
     loop {
         ticks.tick().await;
         if monitor.is_alive() {
@@ -40,34 +39,43 @@ pub(super) async fn run_watchdog(monitor: Monitor, faults: Faults) {
     }
 }
 
+/// Returns how often to ping the watchdog, or `None` if it is disabled.
+fn watchdog_period() -> Option<Duration> {
+    let timeout_us = env::var("WATCHDOG_USEC").ok()?.parse().ok()?;
+    let quarter = Duration::from_micros(timeout_us).checked_div(4)?;
+    Some(quarter.max(Duration::from_millis(100)))
+}
+
 /// Returns whether systemd started this node.
 pub(super) fn is_supervisor() -> bool {
     env::var_os(SOCKET_VARIABLE).is_some()
 }
 
-/// Returns the state that `systemctl status` shows as this text.
+/// Formats a notification that makes `systemctl status` show `text`.
 pub(super) fn status(text: &str) -> String {
-    // Each line is a state, so a text must have one.
+    // The protocol would treat each further line as another assignment.
     format!("STATUS={}", text.replace('\n', "; "))
 }
 
-/// Reports a state, as `sd_notify` describes it.
+/// Sends a notification in the format of `sd_notify(3)`.
 pub(super) fn notify(state: &str) {
     let Some(socket) = env::var_os(SOCKET_VARIABLE) else {
         return;
     };
-    let sent = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name),
-        None => SocketAddr::from_pathname(&socket),
-    };
-    let sent = sent.and_then(|address| send(state, &address));
-    if let Err(error) = sent {
+
+    if let Err(error) = send(state, &socket) {
         tracing::warn!(%error, state, "cannot report to systemd");
     }
 }
 
-fn send(state: &str, to: &SocketAddr) -> io::Result<()> {
+fn send(state: &str, socket_name: &OsStr) -> io::Result<()> {
+    let address = match socket_name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket_name)?,
+    };
+
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
-    socket.send_to_addr(state.as_bytes(), to).map(drop)
+    socket.send_to_addr(state.as_bytes(), &address)?;
+    Ok(())
 }

@@ -1,11 +1,12 @@
-//! The audit file: every decision of this node and what led to it, as one line of JSON each (R46).
+//! The audit file, which records this node's decisions as JSON lines (R46).
 //!
-//! Each line is written with one `write(2)` when the event happens, so that of a signature exists before
-//! the signature is released. Lines are not fsynced. They survive the process, but after a power cut the
-//! newest ones may be missing; the replicated log still has those decisions.
+//! Each event is written immediately with a single `write(2)`, so a signature's line exists before
+//! the signature is released. Lines aren't fsynced: they survive a crash, but a power failure can
+//! lose the latest ones. The replicated log still contains those decisions.
 //!
-//! **Invariant:** the file decides nothing. If a line cannot be written, it is counted and logged, and
-//! neither blocks nor allows a signature. If a write hangs, this node is stuck, and another one leads.
+//! **Invariant:** the audit file never affects a decision. A failed write is counted and logged,
+//! but neither blocks nor allows a signature. If a write hangs, this node counts as stuck and
+//! another one takes over as leader.
 
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -23,12 +26,17 @@ use raft_store::state_machine::run_blocking;
 use rustix::fs::{Access, access};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
+use tokio::signal::unix::Signal;
+use tokio::task::spawn_blocking;
+use tokio::time::interval;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use crate::exit::{Exit, ExitError};
 
-/// An open audit file.
+/// How often to check that the path still refers to the open file.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 #[derive(Debug)]
 pub struct AuditFile {
     path: PathBuf,
@@ -36,7 +44,7 @@ pub struct AuditFile {
     lost: Counter,
 }
 
-/// A line. The checker of the fault tests reads the same format.
+/// The format of a line, which the chaos checker also parses.
 #[derive(Serialize)]
 struct Line<'a> {
     /// Microseconds on `CLOCK_MONOTONIC`.
@@ -44,17 +52,16 @@ struct Line<'a> {
     node: u64,
     #[serde(flatten)]
     event: AuditEvent<'a>,
-    /// The time of day in UTC, for people. It may step back.
+    /// The wall-clock time in UTC, for human readers. It can jump backward.
     time: String,
 }
 
-/// Where the next line goes.
 #[derive(Debug)]
 struct Appender {
     file: File,
     /// The last line is incomplete, so the next one must start with a line feed.
     torn: bool,
-    /// Writing fails, and that has been logged.
+    /// The last write failed, so further failures aren't logged.
     failing: bool,
 }
 
@@ -72,8 +79,8 @@ impl AuditFile {
         })
     }
 
-    /// Checks that [`Self::open`] would succeed. Creates no file, because the configuration may be checked
-    /// by another user than that of the node.
+    /// Checks that [`Self::open`] would succeed. This doesn't create the file, because the caller
+    /// may be running as a different user than the node.
     pub fn check(path: &Path) -> Result<(), ExitError> {
         let writable = if path.exists() {
             OpenOptions::new().append(true).open(path).map(drop)
@@ -91,38 +98,32 @@ impl AuditFile {
     pub fn reopen(&self) -> Result<(), ExitError> {
         let file = append_to(&self.path)?;
         let mut appender = self.appender.lock();
-        (appender.file, appender.torn) = (file, false);
+        appender.file = file;
+        appender.torn = false;
         Ok(())
     }
 
     /// Returns whether the open file was moved or deleted, or a volume was mounted over it.
     pub fn is_hidden(&self) -> bool {
-        // Without the lock, because signatures wait for that.
-        let open = self.appender.lock().file.try_clone();
-        let open = open.and_then(|file| file.metadata()).ok();
-        let open = open.map(|file| (file.dev(), file.ino()));
-        file_id(&self.path) != open
+        // Signatures wait for this lock, so release it before a `stat` that could hang.
+        let file = self.appender.lock().file.try_clone();
+        let open_id = file
+            .and_then(|file| file.metadata())
+            .ok()
+            .map(|metadata| (metadata.dev(), metadata.ino()));
+        file_id(&self.path) != open_id
     }
 
     /// Returns the number of lines that could not be written.
     pub const fn lost(&self) -> &Counter {
         &self.lost
     }
-}
 
-impl AuditSink for AuditFile {
-    fn emit(&self, node: u64, event: AuditEvent<'_>) {
-        // If the file hangs, the other tasks must continue, so that this node gives way.
-        run_blocking(|| self.write_line(node, event));
-    }
-}
-
-impl AuditFile {
     fn write_line(&self, node: u64, event: AuditEvent<'_>) {
-        // The time is read while the file is locked, so that lines are in the order of their times.
+        // Read the clock under the lock, so that the lines are in timestamp order.
         let mut appender = self.appender.lock();
         let mut time = String::new();
-        // Only people read the time of day, so it may be missing.
+        // The wall-clock time is only informational, so a line is still useful without it.
         SystemTime.format_time(&mut Writer::new(&mut time)).ok();
         let line = Line {
             at_us: monotonic_us(),
@@ -130,18 +131,32 @@ impl AuditFile {
             event,
             time,
         };
-        let text = serde_json::to_string(&line).map_err(io::Error::other);
-        let written = text.and_then(|text| appender.write(text + "\n"));
+
+        let written = serde_json::to_string(&line)
+            .map_err(io::Error::other)
+            .and_then(|text| appender.write(text + "\n"));
         match written {
             Ok(()) => appender.failing = false,
             Err(error) => {
                 self.lost.inc();
-                if !std::mem::replace(&mut appender.failing, true) {
+                if !appender.failing {
                     let path = self.path.display();
-                    tracing::error!(%path, %error, "cannot write to the audit file; signing continues");
+                    tracing::error!(
+                        %path,
+                        %error,
+                        "cannot write to the audit file; signing continues"
+                    );
                 }
+                appender.failing = true;
             }
         }
+    }
+}
+
+impl AuditSink for AuditFile {
+    fn emit(&self, node: u64, event: AuditEvent<'_>) {
+        // If the write hangs, the other tasks must keep running so that this node can step down.
+        run_blocking(|| self.write_line(node, event));
     }
 }
 
@@ -150,6 +165,7 @@ impl Appender {
         if self.torn {
             text.insert(0, '\n');
         }
+
         loop {
             match self.file.write(text.as_bytes()) {
                 Ok(written) if written == text.len() => {
@@ -167,10 +183,48 @@ impl Appender {
     }
 }
 
+/// Reopens the audit file on SIGHUP, for log rotation, and whenever its path stops referring to the
+/// open file. Runs until aborted.
+pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile>>) {
+    let mut ticks = interval(CHECK_INTERVAL);
+    let mut last_error = None;
+    loop {
+        let requested = tokio::select! {
+            Some(()) = hangup.recv() => true,
+            _ = ticks.tick() => false,
+        };
+        let Some(audit) = audit.clone() else { continue };
+
+        // The file system can hang, which must not stop the tasks that sign.
+        let reopened = spawn_blocking(move || {
+            if requested || audit.is_hidden() {
+                Some(audit.reopen())
+            } else {
+                None
+            }
+        });
+        let Ok(Some(result)) = reopened.await else {
+            continue;
+        };
+
+        match result {
+            Ok(()) => tracing::info!("reopened the audit file"),
+            Err(error) if requested || last_error.as_ref() != Some(&error) => {
+                tracing::error!(%error, "still writing to the old audit file");
+                last_error = Some(error);
+            }
+            Err(_) => {}
+        }
+    }
+}
+
 fn append_to(path: &Path) -> Result<File, ExitError> {
-    let mut options = OpenOptions::new();
-    let file = options.append(true).create(true).mode(0o600).open(path);
-    file.map_err(|error| cannot_write(path, &error))
+    OpenOptions::new()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(|error| cannot_write(path, &error))
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> ExitError {
@@ -182,7 +236,8 @@ fn cannot_write(path: &Path, error: &io::Error) -> ExitError {
     ExitError::new(Exit::Config, text)
 }
 
-/// Returns the microseconds of `CLOCK_MONOTONIC`, which never goes back and is the same for all processes.
+/// Returns `CLOCK_MONOTONIC` in microseconds. Unlike an `Instant`, it can be compared across
+/// processes.
 #[must_use]
 pub fn monotonic_us() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);

@@ -56,12 +56,14 @@ fn a_released_signature_is_written_immediately_r46() {
     let audit = AuditFile::open(&test_dir.file()).unwrap();
     let before = monotonic_us();
     let signature = emit_release(&audit, false);
+
     let [line] = &test_dir.lines()[..] else {
         panic!("one line");
     };
     let at_us = line["at_us"].as_u64().unwrap();
     assert!((before..=monotonic_us()).contains(&at_us));
     assert!(line["time"].as_str().unwrap().ends_with('Z'));
+
     let mut fields = line.clone();
     for name in ["at_us", "time"] {
         fields.as_object_mut().unwrap().remove(name);
@@ -113,6 +115,7 @@ fn a_line_after_an_incomplete_one_stays_readable() {
     emit_release(&audit, false);
     audit.appender.lock().torn = true;
     emit_release(&audit, false);
+
     let text = fs::read_to_string(test_dir.file()).unwrap();
     let lines: Vec<&str> = text.split('\n').collect();
     assert_eq!(lines.len(), 4, "two lines, the cut between them, the end");
@@ -124,6 +127,7 @@ fn a_moved_file_is_created_again_on_reopen() {
     let test_dir = TestDir::new();
     let audit = AuditFile::open(&test_dir.file()).unwrap();
     emit_release(&audit, false);
+
     let old = test_dir.directory.path().join("audit.jsonl.1");
     #[expect(
         clippy::disallowed_methods,
@@ -134,8 +138,9 @@ fn a_moved_file_is_created_again_on_reopen() {
     assert_eq!(
         fs::read_to_string(&old).unwrap().lines().count(),
         2,
-        "the old file goes on until then"
+        "the old file stays in use until it is reopened"
     );
+
     audit.reopen().unwrap();
     emit_release(&audit, false);
     assert_eq!(test_dir.lines().len(), 1);
@@ -156,6 +161,7 @@ fn the_error_names_the_file_and_what_to_do() {
             "{text}"
         );
     }
+
     AuditFile::check(&test_dir.file()).unwrap();
-    assert!(!test_dir.file().exists(), "checking makes nothing");
+    assert!(!test_dir.file().exists(), "the check created the file");
 }

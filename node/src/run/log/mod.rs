@@ -13,8 +13,9 @@ use tracing_subscriber::{Layer as _, fmt};
 use self::queue::Writer;
 use crate::config::{Log, LogFormat};
 
-/// Modules that log each message that fails and each connection that ends, at this level. That is many
-/// lines a second while a peer is off. `PeerTable` logs one when it goes and one when it returns.
+/// Modules that log every failed message or closed connection, and the level at which they do it.
+/// That is many lines per second while a peer is down, and `PeerTable` already logs when the outage
+/// starts and ends.
 const NOISY_MODULES: [(&str, Level); 6] = [
     ("node::cluster::leader_watch", Level::WARN),
     ("node::peers::accept", Level::INFO),
@@ -24,16 +25,17 @@ const NOISY_MODULES: [(&str, Level); 6] = [
     ("openraft::replication", Level::WARN),
 ];
 
-/// Returns whether a line is about one message or connection. Such lines need level `debug`.
-fn is_noise(line: &Metadata<'_>, level: &Targets) -> bool {
-    let target = line.target();
-    let mut modules = NOISY_MODULES.iter();
-    modules.any(|(module, at)| target.starts_with(module) && line.level() == at)
-        && !level.would_enable(target, &Level::DEBUG)
+/// Returns whether to suppress an event from a noisy module. Debug logging brings these back.
+fn is_noise(event: &Metadata<'_>, filter: &Targets) -> bool {
+    let target = event.target();
+    NOISY_MODULES
+        .iter()
+        .any(|(module, level)| target.starts_with(module) && event.level() == level)
+        && !filter.would_enable(target, &Level::DEBUG)
 }
 
-/// Leaves openraft at `warn` if the settings say only `info`. At `info`, it logs every step of an
-/// election, which is many lines a second while there is no majority.
+/// Keeps openraft at `warn` under a default level of `info`, unless the filter mentions it. It
+/// would otherwise log every step of every election, which floods the log while there is no quorum.
 fn with_quiet_openraft(level: Targets) -> Targets {
     let is_named = level
         .iter()
@@ -44,7 +46,7 @@ fn with_quiet_openraft(level: Targets) -> Targets {
     }
 }
 
-/// Sets up logging for this process. Dropping the result writes the lines in the queue.
+/// Installs the global logger. Dropping the result flushes the log.
 pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
     let writer = Writer::start(std::io::stderr(), log.format == LogFormat::Json)?;
     let lines = fmt::layer().with_writer(writer.queue()).with_ansi(false);
@@ -52,11 +54,13 @@ pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
+
     let level = with_quiet_openraft(log.targets());
     let wanted_level = level.clone();
-    let is_wanted = filter_fn(move |line| !is_noise(line, &wanted_level));
     // Without a hint, every line at level `trace` would reach the filter.
-    let is_wanted = is_wanted.with_max_level_hint(LevelFilter::TRACE);
+    let is_wanted = filter_fn(move |event| !is_noise(event, &wanted_level))
+        .with_max_level_hint(LevelFilter::TRACE);
+
     tracing_subscriber::registry()
         .with(lines.with_filter(level.and(is_wanted)))
         .try_init()

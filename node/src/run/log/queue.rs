@@ -1,5 +1,6 @@
-//! Collects the lines of the log, and writes them in a thread.
+//! A bounded buffer of log lines, which a dedicated thread writes out.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::thread;
@@ -7,22 +8,22 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// The most bytes that wait. Further lines are dropped.
+/// Once this much is buffered, further lines are dropped.
 const BYTES_MAX: usize = 2 << 20;
 
-/// The pause after each write. So a single line is written immediately, and a busy node does not wake the
-/// thread for each one.
+/// The pause after each write. An isolated line is still written immediately, but a busy node's
+/// lines are batched instead of each waking the thread.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How long the end of the process waits for the last lines. Their reader may hang.
+/// How long to wait for the final flush at exit, since whatever reads the log may be stuck.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The lines that are not written yet.
+/// The lines waiting to be written.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
-    /// JSON has its own escapes.
+    /// JSON output is already escaped, so it doesn't need sanitizing.
     is_json: bool,
 }
 
@@ -33,7 +34,7 @@ struct State {
     is_flushed: bool,
 }
 
-/// The thread. Dropping this writes the last lines.
+/// A handle to the writer thread. Dropping it flushes the queue.
 #[derive(Debug)]
 pub(crate) struct Writer {
     queue: Arc<Queue>,
@@ -46,8 +47,9 @@ impl Writer {
             ..Queue::default()
         });
         let shared = Arc::clone(&queue);
-        let thread = thread::Builder::new().name("log".to_owned());
-        thread.spawn(move || shared.write_to(out))?;
+        thread::Builder::new()
+            .name("log".to_owned())
+            .spawn(move || shared.write_to(out))?;
         Ok(Self { queue })
     }
 
@@ -70,10 +72,14 @@ impl Queue {
     fn write_to(&self, mut out: impl Write) {
         loop {
             let mut state = self.state.lock();
-            let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed;
-            self.changed.wait_while(&mut state, is_idle);
-            let (lines, is_last) = (std::mem::take(&mut state.lines), state.is_closed);
+            self.changed.wait_while(&mut state, |state| {
+                state.lines.is_empty() && !state.is_closed
+            });
+            let lines = std::mem::take(&mut state.lines);
+            let is_last = state.is_closed;
+            // Unlock before writing, so that a blocked write doesn't block the threads that log.
             drop(state);
+
             // There is nowhere to report an error.
             out.write_all(&lines).ok();
             if is_last {
@@ -81,22 +87,26 @@ impl Queue {
             }
             thread::sleep(PAUSE);
         }
+
         self.state.lock().is_flushed = true;
         self.changed.notify_all();
     }
 }
 
 impl Write for &Queue {
-    /// Takes one event. Whatever its fields have, it stays one visible line.
+    /// Queues one event as a single printable line, so that its fields can't forge other lines.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = event.strip_suffix(b"\n").unwrap_or(event);
         let is_plain = self.is_json || text.iter().all(|byte| (b' '..=b'~').contains(byte));
-        let cleaned = (!is_plain).then(|| tezos::printed::line(&String::from_utf8_lossy(text)));
+        let line = if is_plain {
+            Cow::Borrowed(text)
+        } else {
+            Cow::Owned(tezos::printed::line(&String::from_utf8_lossy(text)).into_bytes())
+        };
+
         let mut state = self.state.lock();
         if state.lines.len() < BYTES_MAX {
-            state
-                .lines
-                .extend_from_slice(cleaned.as_ref().map_or(text, String::as_bytes));
+            state.lines.extend_from_slice(&line);
             state.lines.push(b'\n');
             self.changed.notify_all();
         }
@@ -122,6 +132,7 @@ mod tests {
         for _ in 0..10_000 {
             (&*writer.queue()).write_all(line.as_bytes()).unwrap();
         }
+
         let reading = thread::spawn(move || {
             let mut text = String::new();
             reader.read_to_string(&mut text).unwrap();
