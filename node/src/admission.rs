@@ -1,10 +1,9 @@
-//! Limits the number of requests and connections in progress: in total, and for one key or address
-//! (R43).
+//! Admission control for requests and peer connections (R43).
 //!
-//! A request runs on after its baker has hung up, so behind a hung HSM the number of tasks would grow
-//! without limit. A connection takes an open file, and a node without a free one cannot write its
-//! rollback guard. The limit for one keeps a key whose HSM hangs, or an address that opens idle
-//! connections, from taking everything.
+//! A request keeps running after its baker disconnects, so tasks would pile up behind a hung HSM.
+//! Connections use file descriptors, and a node that runs out of those can't write its rollback
+//! guard. Besides the total, there is a limit per signing key or address, so that one of them can't
+//! starve the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,35 +12,32 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// Counts what is in progress, up to a limit. Cheap to clone.
+/// Limits concurrent work in total and per key `K`. Clones share the same counts.
 #[derive(Debug, Clone)]
 pub struct Admission<K: Ord + Copy> {
     max: usize,
     max_per_key: usize,
-    /// The number for each key or address.
     per_key: Arc<Mutex<BTreeMap<K, usize>>>,
-    /// The number in total. Changes only while `of_one` is locked.
+    /// The total count, which changes only while `per_key` is locked.
     in_progress: watch::Sender<usize>,
 }
 
-/// One request or connection in progress, until it is dropped.
+/// Counts toward the limits until dropped.
 #[derive(Debug)]
 pub struct Admitted<K: Ord + Copy> {
     admission: Admission<K>,
     key: K,
 }
 
-/// A limit is reached.
+/// The limit that prevented an admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmissionError {
-    /// The limit.
     pub limit: usize,
-    /// Whether it is the limit for one key or address, or for all of them.
+    /// Whether this is the per-key limit rather than the total one.
     pub for_one: bool,
 }
 
 impl<K: Ord + Copy> Admission<K> {
-    /// Allows `max` at the same time, and `max_for_one` of them for one key or address.
     pub fn new(max: usize, max_per_key: usize) -> Self {
         Self {
             max,
@@ -51,17 +47,23 @@ impl<K: Ord + Copy> Admission<K> {
         }
     }
 
-    /// Starts a request or connection of `one`.
+    /// Admits one more request or connection for `key`, without waiting.
     pub fn admit(&self, key: K) -> Result<Admitted<K>, AdmissionError> {
-        let full = |limit, for_one| Err(AdmissionError { limit, for_one });
         let mut per_key = self.per_key.lock();
         if *self.in_progress.borrow() >= self.max {
-            return full(self.max, false);
+            return Err(AdmissionError {
+                limit: self.max,
+                for_one: false,
+            });
         }
         let count = per_key.get(&key).copied().unwrap_or(0);
         if count >= self.max_per_key {
-            return full(self.max_per_key, true);
+            return Err(AdmissionError {
+                limit: self.max_per_key,
+                for_one: true,
+            });
         }
+
         per_key.insert(key, count.saturating_add(1));
         self.in_progress
             .send_modify(|total| *total = total.saturating_add(1));
@@ -71,7 +73,7 @@ impl<K: Ord + Copy> Admission<K> {
         })
     }
 
-    /// Watches the number in progress. A node that drains waits for zero.
+    /// Subscribes to the total count. A draining node waits for it to reach zero.
     pub fn in_progress(&self) -> watch::Receiver<usize> {
         self.in_progress.subscribe()
     }
@@ -86,7 +88,9 @@ impl<K: Ord + Copy> Drop for Admitted<K> {
                 per_key.remove(&self.key);
             }
         }
-        let in_progress = &self.admission.in_progress;
-        in_progress.send_modify(|total| *total = total.saturating_sub(1));
+
+        self.admission
+            .in_progress
+            .send_modify(|total| *total = total.saturating_sub(1));
     }
 }

@@ -1,12 +1,12 @@
-//! The exit codes of the process.
+//! Fatal errors and the exit codes that they map to.
 
 use std::fmt::Display;
 
 use hsm::{HsmError, HsmErrorKind};
 use raft_store::data_dir::DataDirError;
 
-/// An exit code, after `sysexits.h`. The systemd unit does not restart on 64, 65, 66 and 77,
-/// because the same error would follow.
+/// An exit code, following `sysexits.h`. The systemd unit doesn't restart the node after 64, 65, 66
+/// or 77, because it would only fail the same way again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Exit {
     /// The command was refused or failed.
@@ -24,7 +24,6 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// Returns the number.
     pub const fn code(self) -> u8 {
         match self {
             Self::Failed => 1,
@@ -41,27 +40,27 @@ impl Exit {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{what}")]
 pub struct ExitError {
-    /// What the process exits with.
     pub exit: Exit,
-    /// What is wrong and what to do. May have several lines.
+    /// What went wrong and how to fix it, possibly on several lines.
     pub what: String,
 }
 
 impl ExitError {
-    /// Creates an error with this exit code.
-    pub fn new(exit: Exit, what: impl Display) -> Self {
-        let what = what.to_string();
-        Self { exit, what }
+    pub fn new(exit: Exit, message: impl Display) -> Self {
+        Self {
+            exit,
+            what: message.to_string(),
+        }
     }
 
     /// Creates an error with [`Exit::Failed`].
-    pub fn failed(what: impl Display) -> Self {
-        Self::new(Exit::Failed, what)
+    pub fn failed(message: impl Display) -> Self {
+        Self::new(Exit::Failed, message)
     }
 
     /// Creates an error with [`Exit::Io`].
-    pub fn io(what: impl Display) -> Self {
-        Self::new(Exit::Io, what)
+    pub fn io(message: impl Display) -> Self {
+        Self::new(Exit::Io, message)
     }
 }
 

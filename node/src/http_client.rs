@@ -1,4 +1,4 @@
-//! What all HTTP clients of a node have in common.
+//! Shared setup and error reporting for outgoing HTTP requests.
 
 use std::error::Error;
 use std::time::Duration;
@@ -6,31 +6,34 @@ use std::time::Duration;
 use reqwest::redirect::Policy;
 use rustls::{ClientConfig, RootCertStore};
 
-/// Returns a builder for a client of plain HTTP that uses no proxy.
+/// Returns a builder for a plain HTTP client that ignores proxy settings.
 pub fn builder() -> reqwest::ClientBuilder {
     let builder = https_builder();
-    // Otherwise no client could be built on a machine without certificate authorities.
+    // By default, reqwest fails to build any client on a host without CA certificates.
     let no_roots = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
     builder.tls_backend_preconfigured(no_roots.with_no_client_auth())
 }
 
-/// Returns a builder for a client that trusts the certificate authorities of the system.
+/// Like [`builder`], but the client trusts the system's certificate authorities.
 pub fn https_builder() -> reqwest::ClientBuilder {
-    // Reqwest needs a TLS provider even for plain HTTP. This fails if there is one already.
+    // reqwest needs a TLS provider even for plain HTTP. An error means that one is already
+    // installed.
     drop(rustls::crypto::ring::default_provider().install_default());
     reqwest::Client::builder().no_proxy()
 }
 
-/// Returns a client for this URL that follows no redirect.
+/// Returns a client that suits the scheme of `url` and doesn't follow redirects.
 pub(crate) fn for_url(url: &str, timeout: Duration) -> reqwest::Result<reqwest::Client> {
-    let builder = match url.starts_with("https:") {
-        true => https_builder(),
-        false => builder(),
+    let builder = if url.starts_with("https:") {
+        https_builder()
+    } else {
+        builder()
     };
     builder.timeout(timeout).redirect(Policy::none()).build()
 }
 
-/// Returns the text of an error with its causes. The text of reqwest leaves out the TLS error.
+/// Formats an error with its causes, because reqwest's own message omits details such as TLS
+/// errors.
 #[must_use]
 pub fn describe(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();

@@ -1,6 +1,7 @@
-//! A Quorate node: the sign path from the socket to the reply, and everything it stands on.
+//! The Quorate signer daemon. [`run`] starts a node, and [`sign`] takes a request to its reply.
 //!
-//! **Invariant:** imports point one way. `tests/imports.rs` has the order.
+//! **Invariant:** the modules are layered, and each imports only from the layers below it.
+//! `tests/imports.rs` defines and enforces the order.
 
 pub mod admin;
 pub mod admission;

@@ -1,10 +1,10 @@
-//! Holds the order of imports: between the folders of a node, and for the two pure crates.
+//! Enforces the layering of this crate's modules, and keeps I/O out of the pure crates.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A module imports only those after it.
+/// A module can import only the modules listed after it.
 const ORDER: [&str; 20] = [
     "run",
     "admin",
@@ -28,62 +28,76 @@ const ORDER: [&str; 20] = [
     "http_client",
 ];
 
-/// Returns the product code in a file or folder.
+/// Returns the code of each file under `path`, without tests and comments.
 fn sources(path: &Path) -> Vec<(PathBuf, String)> {
-    match path.file_stem().unwrap().to_str() {
-        Some("tests") => Vec::new(),
-        _ if path.is_dir() => fs::read_dir(path)
+    if path.file_stem().unwrap() == "tests" {
+        return Vec::new();
+    }
+    if path.is_dir() {
+        return fs::read_dir(path)
             .unwrap()
-            .flat_map(|it| sources(&it.unwrap().path()))
-            .collect(),
-        _ => {
-            let text = fs::read_to_string(path).unwrap();
-            let code = text
-                .split("mod tests {")
-                .next()
-                .unwrap()
-                .lines()
-                .filter(|it| !it.trim().starts_with("//"));
-            vec![(path.to_owned(), code.collect::<Vec<_>>().join("\n"))]
+            .flat_map(|entry| sources(&entry.unwrap().path()))
+            .collect();
+    }
+
+    let text = fs::read_to_string(path).unwrap();
+    let before_tests = text.split("mod tests {").next().unwrap();
+    let lines: Vec<_> = before_tests
+        .lines()
+        .filter(|line| !line.trim().starts_with("//"))
+        .collect();
+    vec![(path.to_owned(), lines.join("\n"))]
+}
+
+fn layer(module: &str) -> Option<usize> {
+    ORDER.iter().position(|name| *name == module)
+}
+
+/// Returns the modules that `code` refers to as `crate::a` or `crate::{a, b}`.
+fn imported_modules(code: &str) -> Vec<&str> {
+    let mut modules = Vec::new();
+    for rest in code.split("crate::").skip(1) {
+        if let Some(group) = rest.strip_prefix('{') {
+            let paths = group.split('}').next().unwrap();
+            modules.extend(paths.split(", ").map(first_identifier));
+        } else {
+            modules.push(first_identifier(rest));
         }
     }
+    modules
+}
+
+fn first_identifier(path: &str) -> &str {
+    path.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .next()
+        .unwrap()
 }
 
 #[test]
 fn modules_import_only_from_lower_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for (path, code) in sources(&root)
-        .into_iter()
-        .filter(|(path, _)| !path.ends_with("lib.rs"))
-    {
-        let inner = path.strip_prefix(&root).unwrap().with_extension("");
-        let place = |name: &str| ORDER.iter().position(|it| *it == name);
-        let own = place(inner.iter().next().unwrap().to_str().unwrap());
+    for (path, code) in sources(&root) {
+        if path.ends_with("lib.rs") {
+            continue;
+        }
+
+        let module_path = path.strip_prefix(&root).unwrap().with_extension("");
+        let own_layer = layer(module_path.iter().next().unwrap().to_str().unwrap());
         assert!(
-            own.is_some(),
-            "{} has no place in the order",
+            own_layer.is_some(),
+            "{} is missing from ORDER",
             path.display()
         );
-        let depth = inner.iter().filter(|part| *part != "mod").count();
+
+        // A long enough chain of `super::` also reaches the crate root.
+        let depth = module_path.iter().filter(|part| *part != "mod").count();
         let code = code.replace(&"super::".repeat(depth), "crate::");
-        for rest in code.split("crate::").skip(1) {
-            let names = rest
-                .strip_prefix('{')
-                .map_or(rest, |list| list.split('}').next().unwrap());
-            let names = names
-                .split(", ")
-                .take(if rest.starts_with('{') { usize::MAX } else { 1 });
-            for name in names.map(|it| {
-                it.split(|c: char| !c.is_alphanumeric() && c != '_')
-                    .next()
-                    .unwrap()
-            }) {
-                assert!(
-                    place(name) >= own,
-                    "{} imports {name}, which is above it",
-                    path.display()
-                );
-            }
+        for name in imported_modules(&code) {
+            assert!(
+                layer(name) >= own_layer,
+                "{} imports {name}, which is above it",
+                path.display()
+            );
         }
     }
 }
@@ -96,18 +110,14 @@ fn pure_crates_use_no_disk_network_clock_or_runtime() {
             .unwrap()
             .parse()
             .unwrap();
-        for dependency in manifest
-            .get("dependencies")
-            .unwrap()
-            .as_table()
-            .unwrap()
-            .keys()
-        {
+        let dependencies = manifest.get("dependencies").unwrap().as_table().unwrap();
+        for dependency in dependencies.keys() {
             assert!(
                 ["hex", "maud", "rules", "serde", "tezos", "thiserror"].contains(&&**dependency),
                 "{name} uses {dependency}"
             );
         }
+
         for (path, code) in sources(&root.join("src")) {
             for word in [
                 "std::fs",

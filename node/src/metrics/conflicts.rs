@@ -20,8 +20,8 @@ impl Conflicts {
     }
 }
 
-/// Reports the conflicts of all enrolled keys, also of those that have none: Prometheus' `increase()`
-/// misses the first count of a series that starts with 1.
+/// Reports a series for every enrolled key, even one without conflicts, so that Prometheus's
+/// `increase()` sees the first conflict.
 #[derive(Debug)]
 pub(super) struct ConflictsByKey {
     pub(super) conflicts: Conflicts,
@@ -34,6 +34,7 @@ impl Collector for ConflictsByKey {
         for key in self.replica.state().keys.keys() {
             drop(family.get_or_create(&label(key)));
         }
+
         let help =
             "Requests refused because the key has signed another message for that level and round";
         let metric = encoder.encode_descriptor("conflicts", help, None, MetricType::Counter)?;

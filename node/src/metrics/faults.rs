@@ -1,4 +1,4 @@
-//! What the parts of this node report to its operator.
+//! Ongoing problems that the node's components report to the operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use status::Fault;
 
-/// The current fault of each part. Cheap to clone.
+/// The current fault of each component. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Faults(Arc<Mutex<BTreeMap<&'static str, Fault>>>);
 
 impl Faults {
-    /// Sets the fault of one part of the node, or removes it. Returns the one before.
+    /// Sets or clears a component's fault, and returns the previous one.
     pub fn set(&self, component: &'static str, fault: Option<Fault>) -> Option<Fault> {
         match fault {
             Some(fault) => self.0.lock().insert(component, fault),
@@ -19,19 +19,22 @@ impl Faults {
         }
     }
 
-    /// The same for the source of a setting that the operator has configured. Logs when it starts to fail, also if
-    /// it has never worked.
+    /// Sets or clears an error about a setting or the service that it points to. Only the first
+    /// error of an outage is logged.
     pub fn set_source(&self, setting: &'static str, error: Option<String>) {
         let fault = error.map(|error| Fault::Setting {
             name: setting.to_owned(),
             error,
         });
-        if let (None, Some(fault)) = (self.set(setting, fault.clone()), fault) {
+
+        let previous = self.set(setting, fault.clone());
+        if previous.is_none()
+            && let Some(fault) = fault
+        {
             tracing::warn!("{fault}");
         }
     }
 
-    /// Returns all of them.
     #[must_use]
     pub fn all(&self) -> Vec<Fault> {
         self.0.lock().values().cloned().collect()

@@ -1,7 +1,7 @@
-//! Counts and times what this node does, in Prometheus' text format.
+//! Prometheus metrics, and the recent activity and faults that feed the status page.
 //!
-//! Refusals and failures are separate metrics (P4). Labels have few possible values, so that no client can
-//! create many series.
+//! Refusals and failures are counted separately (P4). Every label has a bounded set of values, so
+//! that a client can't create arbitrarily many series.
 
 mod conflicts;
 mod faults;
@@ -44,7 +44,7 @@ pub struct Metrics {
     requests_seconds: Histograms<2>,
     stages_seconds: Histograms<1>,
     pub(crate) recent: Mutex<Recent>,
-    /// For the drill of another node.
+    /// Streams request outcomes to a peer that is running a drill.
     pub(crate) answers: broadcast::Sender<Answer>,
     started: Instant,
 }
@@ -115,6 +115,7 @@ impl Metrics {
             "Responses of the signer API, by status",
             self.responses.clone(),
         );
+
         registry.register_with_unit(
             "request_duration",
             "Time from request to response on this node",
@@ -127,6 +128,7 @@ impl Metrics {
             Unit::Seconds,
             self.stages_seconds.clone(),
         );
+
         let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The version of this node", build);
     }
@@ -136,7 +138,7 @@ impl Metrics {
         self.registry.lock().register_collector(Box::new(collector));
     }
 
-    /// Adds a metric that another part of the node changes.
+    /// Adds a metric that another component owns and updates.
     pub fn register_one(&self, name: &str, help: &str, metric: &(impl Metric + Clone)) {
         self.registry.lock().register(name, help, metric.clone());
     }
@@ -148,19 +150,23 @@ impl Metrics {
             Via::Peer => "for_peer",
             Via::Leader => "forwarded",
         };
-        let (kind, result, path) = (("kind", kind), ("result", reply.outcome()), ("path", path));
+
+        let kind = ("kind", kind);
+        let result = ("result", reply.outcome());
+        let path = ("path", path);
         self.requests.get_or_create(&[kind, result, path]).inc();
         self.requests_seconds
             .get_or_create(&[kind, path])
             .observe(took.as_secs_f64());
-        let Some(reason) = reply.reason() else {
-            return;
-        };
-        // The node that decides counts the reason.
-        if via != Via::Leader {
-            let reasons = match matches!(reply, Reply::Refused(_)) {
-                true => &self.refusals,
-                false => &self.failures,
+
+        // The leader counts the reason for a forwarded request, so don't count it twice.
+        if via != Via::Leader
+            && let Some(reason) = reply.reason()
+        {
+            let reasons = if matches!(reply, Reply::Refused(_)) {
+                &self.refusals
+            } else {
+                &self.failures
             };
             reasons.get_or_create(&[("reason", reason)]).inc();
         }
@@ -177,7 +183,6 @@ impl Metrics {
         self.conflicts.count(key);
     }
 
-    /// Returns how long this node has been running.
     pub fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
@@ -187,13 +192,14 @@ impl Metrics {
         self.responses.get_or_create(&[("status", status)]).inc();
     }
 
-    /// Times a stage.
+    /// Runs `work` and records its duration under `stage`.
     pub async fn time<T>(&self, stage: Stage, work: impl Future<Output = T>) -> T {
         let stage = match stage {
             Stage::Commit => "commit",
             Stage::Sign => "sign",
             Stage::Release => "release",
         };
+
         let started = Instant::now();
         let result = work.await;
         self.stages_seconds
@@ -210,7 +216,7 @@ impl Metrics {
     }
 }
 
-/// Returns a histogram from half a millisecond to eight seconds: from a commit on NVMe to the slowest HSM.
+/// The buckets range from 0.5 ms, a commit on NVMe, to 8 s, the slowest HSM.
 fn histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.000_5, 2.0, 15))
 }

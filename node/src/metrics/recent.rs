@@ -1,5 +1,7 @@
-//! What the clients of this node got lately, for the status. The node that is asked remembers it, because only that
-//! one knows the client, and what it has really received.
+//! Recent request outcomes, for the status page.
+//!
+//! The node that received a request records it, rather than the leader, because only that node
+//! knows who the client was and which reply it got.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,40 +16,66 @@ use tokio::time::Instant;
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long a request without a signature is news. The page shows the levels of that time.
+
+/// How long a rejection counts as recent. The status page shows the levels in this window.
 const RECENT_WINDOW: Duration = Duration::from_secs(600);
-/// How many of them are listed while they are news, and afterwards. The list is in two hellos a second.
+
+// How many rejections are reported: the recent ones up to a limit, padded with older ones if there
+// are few. The list must stay short, because it is part of every peer status message.
 const REPORTED_MAX: usize = 10;
 const REPORTED_MIN: usize = 2;
-/// As many as the page shows.
+
+/// The number of levels that the status page shows.
 const LEVELS_MAX: usize = 100;
 /// How many pairs of a host and a key are remembered.
 const DELIVERIES_MAX: usize = 4096;
 
-/// What a client of this node has got for one request.
+/// The outcome of one request, as reported to a drill.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Answer {
-    /// The key that it has asked for.
     pub key: PublicKeyHash,
     /// The kind and the level, if it is a consensus message.
     pub place: Option<(Kind, Level)>,
-    /// How long it has waited in this node.
+    /// How long the client waited for this node's reply.
     pub took: Duration,
-    /// The reply, if that is no signature.
+    /// The error message, if the client didn't get a signature.
     pub error: Option<String>,
 }
 
-/// The last hour of signatures, and the last request without one for each key, kind and reason. Clients can make up
-/// keys, so those that are not enrolled count as one.
+/// Statistics about recent signatures and rejections. A rejection is any request that wasn't
+/// signed, whether it was refused or failed.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
+    /// Signing latency for the last hour, in one-minute buckets with their start times.
     minutes: VecDeque<(Instant, Speed)>,
-    unsigned: BTreeMap<(Option<PublicKeyHash>, &'static str, Reason), (Instant, Unsigned)>,
+    rejections: BTreeMap<RejectionGroup, LastRejection>,
     /// When each host last received a consensus signature from each key.
     deliveries: BTreeMap<(IpAddr, PublicKeyHash), Instant>,
 }
 
+#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct RejectionGroup {
+    /// `None` for all keys that aren't enrolled, so that a client can't grow the map by making up
+    /// keys.
+    key: Option<PublicKeyHash>,
+    kind: &'static str,
+    reason: Reason,
+}
+
+#[derive(Debug)]
+struct LastRejection {
+    at: Instant,
+    stats: Unsigned,
+}
+
+impl LastRejection {
+    fn is_recent(&self) -> bool {
+        self.at.elapsed() < RECENT_WINDOW
+    }
+}
+
 impl Recent {
+    /// Records a signature, which ends any streak of rejections for its key and kind.
     pub(crate) fn signed(&mut self, key: PublicKeyHash, kind: &'static str, took: Duration) {
         if self
             .minutes
@@ -57,6 +85,7 @@ impl Recent {
             self.minutes.retain(|(since, _)| since.elapsed() < HOUR);
             self.minutes.push_back((Instant::now(), Speed::default()));
         }
+
         if let Some((_, minute)) = self.minutes.back_mut() {
             let latency_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
             *minute = minute.and(Speed {
@@ -65,11 +94,19 @@ impl Recent {
                 slowest_us: latency_us,
             });
         }
-        for (_, (_, before)) in self
-            .unsigned
-            .range_mut((Some(key), kind, Reason::AboveHead)..=(Some(key), kind, Reason::Other))
-        {
-            before.in_a_row = 0;
+
+        // `AboveHead` and `Other` are the first and last reasons in sort order.
+        let first = RejectionGroup {
+            key: Some(key),
+            kind,
+            reason: Reason::AboveHead,
+        };
+        let last = RejectionGroup {
+            reason: Reason::Other,
+            ..first
+        };
+        for (_, rejection) in self.rejections.range_mut(first..=last) {
+            rejection.stats.in_a_row = 0;
         }
     }
 
@@ -83,69 +120,78 @@ impl Recent {
 
     /// Returns the age in seconds of each key's last consensus signature for a host.
     pub(crate) fn deliveries_to(&self, host: IpAddr) -> BTreeMap<PublicKeyHash, u64> {
-        let deliveries = self
-            .deliveries
+        self.deliveries
             .iter()
-            .filter(|((recipient, _), _)| *recipient == host);
-        deliveries
+            .filter(|((recipient, _), _)| *recipient == host)
             .map(|((_, key), at)| (*key, at.elapsed().as_secs()))
             .collect()
     }
 
-    pub(crate) fn not_signed(&mut self, kind: &'static str, mut new: Unsigned) {
-        let place = (new.last.key, kind, new.last.reason);
-        if let Some((at, before)) = self.unsigned.remove(&place) {
-            new.last.count = before.last.count.saturating_add(1);
-            // No signature ends a row of unknown keys or kinds, and one of another node ends no row of failures.
-            if at.elapsed() < RECENT_WINDOW
-                || new.last.key.is_some() && new.kind.is_some() && !new.last.reason.is_failure()
-            {
-                new.in_a_row = before.in_a_row.saturating_add(1);
+    /// Records a rejection, merging it with earlier ones for the same key, kind and reason.
+    pub(crate) fn not_signed(&mut self, kind: &'static str, mut stats: Unsigned) {
+        let group = RejectionGroup {
+            key: stats.last.key,
+            kind,
+            reason: stats.last.reason,
+        };
+
+        if let Some(previous) = self.rejections.remove(&group) {
+            let is_recent = previous.is_recent();
+            stats.last.count = previous.stats.last.count.saturating_add(1);
+
+            // A streak normally lasts until the next signature. But an unknown key or kind never
+            // gets one, and after a failure the baker may get it from another node, so those
+            // streaks expire instead.
+            let ends_with_signature =
+                group.key.is_some() && stats.kind.is_some() && !group.reason.is_failure();
+            if is_recent || ends_with_signature {
+                stats.in_a_row = previous.stats.in_a_row.saturating_add(1);
             }
-            new.levels.extend(
-                before
-                    .levels
-                    .into_iter()
-                    .rev()
-                    .take(LEVELS_MAX)
-                    .filter(|_| at.elapsed() < RECENT_WINDOW),
-            );
+
+            if is_recent {
+                let latest_levels = previous.stats.levels.into_iter().rev().take(LEVELS_MAX);
+                stats.levels.extend(latest_levels);
+            }
         }
-        self.unsigned.insert(place, (Instant::now(), new));
+
+        let at = Instant::now();
+        self.rejections.insert(group, LastRejection { at, stats });
     }
 
+    /// Returns the signing latency over the last hour.
     pub(crate) fn speed(&self) -> Speed {
-        let minutes = self
-            .minutes
+        self.minutes
             .iter()
-            .filter(|(since, _)| since.elapsed() < HOUR);
-        minutes
+            .filter(|(since, _)| since.elapsed() < HOUR)
             .map(|(_, speed)| *speed)
             .fold(Speed::default(), Speed::and)
     }
 
-    /// Returns the newest requests without a signature.
+    /// Returns the latest rejections of the past day, newest first.
     pub(crate) fn unsigned(&self) -> Vec<Unsigned> {
-        let mut all: Vec<_> = self
-            .unsigned
+        let mut rejections: Vec<_> = self
+            .rejections
             .values()
-            .filter(|(at, _)| at.elapsed() < DAY)
+            .filter(|rejection| rejection.at.elapsed() < DAY)
             .collect();
-        all.sort_by_key(|(at, _)| Reverse(*at));
-        let new = all
+        rejections.sort_by_key(|rejection| Reverse(rejection.at));
+
+        let recent_count = rejections
             .iter()
-            .filter(|(at, _)| at.elapsed() < RECENT_WINDOW)
+            .filter(|rejection| rejection.is_recent())
             .count();
-        let aged = all
-            .into_iter()
-            .take(new.clamp(REPORTED_MIN, REPORTED_MAX))
-            .map(|(at, unsigned)| {
-                let mut unsigned = unsigned.clone();
-                unsigned.last.age_s = at.elapsed().as_secs();
-                unsigned.levels.retain(|_| at.elapsed() < RECENT_WINDOW);
-                unsigned
-            });
-        aged.collect()
+        rejections.truncate(recent_count.clamp(REPORTED_MIN, REPORTED_MAX));
+
+        let mut reports = Vec::new();
+        for rejection in rejections {
+            let mut stats = rejection.stats.clone();
+            stats.last.age_s = rejection.at.elapsed().as_secs();
+            if !rejection.is_recent() {
+                stats.levels.clear();
+            }
+            reports.push(stats);
+        }
+        reports
     }
 }
 
@@ -155,14 +201,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn latency_covers_only_the_last_hour() {
-        let (mut recent, key) = (
-            Recent::default(),
-            "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap(),
-        );
+        let mut recent = Recent::default();
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
         for (ms, minutes) in [(9, 3), (2, 0), (4, 58)] {
             recent.signed(key, "block", Duration::from_millis(ms));
             tokio::time::advance(MINUTE * minutes).await;
         }
+
         assert_eq!(
             recent.speed(),
             Speed {

@@ -1,11 +1,13 @@
-//! Creates every series with 0 when the node starts. Prometheus' `increase()` compares with an
-//! earlier value, so it would miss the first count of a series that starts with 1.
+//! Initializes every series to zero at startup.
+//!
+//! Prometheus's `increase()` compares against an earlier sample, so it would miss the first event
+//! of a series that first appears with the value 1.
 
 use status::Reason;
 
 use super::Metrics;
 
-/// The kinds of requests, and the results that only they have.
+/// Each kind of request, with its possible successful results.
 const KINDS: [(&str, &[&str]); 7] = [
     ("block", &["signed", "replayed"]),
     ("preattestation", &["signed", "replayed"]),
@@ -26,22 +28,24 @@ const STATUSES: [u16; 15] = [
 pub(super) fn create(metrics: &Metrics) {
     for (kind, results) in KINDS {
         for path in PATHS {
-            let (kind, path) = (("kind", kind), ("path", path));
-            drop(metrics.requests_seconds.get_or_create(&[kind, path]));
+            let labels = [("kind", kind), ("path", path)];
+            drop(metrics.requests_seconds.get_or_create(&labels));
             for &result in results.iter().chain(&ERROR_RESULTS) {
-                let labels = [kind, ("result", result), path];
+                let labels = [("kind", kind), ("result", result), ("path", path)];
                 drop(metrics.requests.get_or_create(&labels));
             }
         }
     }
+
     for stage in STAGES {
         drop(metrics.stages_seconds.get_or_create(&[("stage", stage)]));
     }
-    // No request of a baker is a command.
-    for reason in Reason::ALL
-        .iter()
-        .filter(|reason| **reason != Reason::CommandRefused)
-    {
+
+    for reason in Reason::ALL.iter() {
+        // This reason applies only to operator commands, which these metrics don't count.
+        if *reason == Reason::CommandRefused {
+            continue;
+        }
         let family = if reason.is_failure() {
             &metrics.failures
         } else {
@@ -49,6 +53,7 @@ pub(super) fn create(metrics: &Metrics) {
         };
         drop(family.get_or_create(&[("reason", reason.name())]));
     }
+
     for status in STATUSES {
         drop(metrics.responses.get_or_create(&[("status", status)]));
     }
