@@ -1,10 +1,9 @@
-//! Limits the number of requests and connections in progress: in total, and for one key or address
-//! (R43).
+//! Admission control for requests and peer connections (R43).
 //!
-//! A request runs on after its baker has hung up, so behind a hung HSM the number of tasks would grow
-//! without limit. A connection takes an open file, and a node without a free one cannot write its
-//! rollback guard. The limit for one keeps a key whose HSM hangs, or an address that opens idle
-//! connections, from taking everything.
+//! A request keeps running after its baker disconnects, so tasks would pile up behind a hung HSM.
+//! Connections use file descriptors, and a node that runs out of those can't write its rollback
+//! guard. Besides the total, there is a limit per signing key or address, so that one of them can't
+//! starve the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,65 +12,68 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// Counts what is in progress, up to a limit. Cheap to clone.
+/// Limits concurrent work in total and per key `K`. Clones share the same counts.
 #[derive(Debug, Clone)]
 pub struct Admission<K: Ord + Copy> {
     max: usize,
-    max_for_one: usize,
-    /// The number for each key or address.
-    of_one: Arc<Mutex<BTreeMap<K, usize>>>,
-    /// The number in total. Changes only while `of_one` is locked.
+    max_per_key: usize,
+    per_key: Arc<Mutex<BTreeMap<K, usize>>>,
+    /// The total count, which changes only while `per_key` is locked.
     in_progress: watch::Sender<usize>,
 }
 
-/// One request or connection in progress, until it is dropped.
+/// Counts toward the limits until dropped.
 #[derive(Debug)]
 pub struct Admitted<K: Ord + Copy> {
     admission: Admission<K>,
-    of: K,
+    key: K,
 }
 
-/// A limit is reached.
+/// The limit that prevented an admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmissionError {
-    /// The limit.
     pub limit: usize,
-    /// Whether it is the limit for one key or address, or for all of them.
+    /// Whether this is the per-key limit rather than the total one.
     pub for_one: bool,
 }
 
 impl<K: Ord + Copy> Admission<K> {
-    /// Allows `max` at the same time, and `max_for_one` of them for one key or address.
-    pub fn new(max: usize, max_for_one: usize) -> Self {
+    pub fn new(max: usize, max_per_key: usize) -> Self {
         Self {
             max,
-            max_for_one,
-            of_one: Arc::default(),
+            max_per_key,
+            per_key: Arc::default(),
             in_progress: watch::Sender::new(0),
         }
     }
 
-    /// Starts a request or connection of `one`.
-    pub fn admit(&self, one: K) -> Result<Admitted<K>, AdmissionError> {
-        let full = |limit, for_one| Err(AdmissionError { limit, for_one });
-        let mut of_one = self.of_one.lock();
+    /// Admits one more request or connection for `key`, without waiting.
+    pub fn admit(&self, key: K) -> Result<Admitted<K>, AdmissionError> {
+        let mut per_key = self.per_key.lock();
         if *self.in_progress.borrow() >= self.max {
-            return full(self.max, false);
+            return Err(AdmissionError {
+                limit: self.max,
+                for_one: false,
+            });
         }
-        let count = of_one.get(&one).copied().unwrap_or(0);
-        if count >= self.max_for_one {
-            return full(self.max_for_one, true);
+        let count = per_key.get(&key).copied().unwrap_or(0);
+        if count >= self.max_per_key {
+            return Err(AdmissionError {
+                limit: self.max_per_key,
+                for_one: true,
+            });
         }
-        of_one.insert(one, count.saturating_add(1));
+
+        per_key.insert(key, count.saturating_add(1));
         self.in_progress
-            .send_modify(|all| *all = all.saturating_add(1));
+            .send_modify(|total| *total = total.saturating_add(1));
         Ok(Admitted {
             admission: self.clone(),
-            of: one,
+            key,
         })
     }
 
-    /// Watches the number in progress. A node that drains waits for zero.
+    /// Subscribes to the total count. A draining node waits for it to reach zero.
     pub fn in_progress(&self) -> watch::Receiver<usize> {
         self.in_progress.subscribe()
     }
@@ -79,14 +81,16 @@ impl<K: Ord + Copy> Admission<K> {
 
 impl<K: Ord + Copy> Drop for Admitted<K> {
     fn drop(&mut self) {
-        let mut of_one = self.admission.of_one.lock();
-        if let Some(count) = of_one.get_mut(&self.of) {
+        let mut per_key = self.admission.per_key.lock();
+        if let Some(count) = per_key.get_mut(&self.key) {
             *count = count.saturating_sub(1);
             if *count == 0 {
-                of_one.remove(&self.of);
+                per_key.remove(&self.key);
             }
         }
-        let in_progress = &self.admission.in_progress;
-        in_progress.send_modify(|all| *all = all.saturating_sub(1));
+
+        self.admission
+            .in_progress
+            .send_modify(|total| *total = total.saturating_sub(1));
     }
 }

@@ -1,43 +1,54 @@
-//! Checks content types. Octez clients also know BSON and a binary format, but all of them accept JSON.
+//! Content negotiation. Octez clients also support BSON and a binary format, but all of them accept
+//! JSON, so that is all we implement.
 
 use hyper::header::{self, HeaderMap, HeaderValue};
 
-/// The only media type that this signer supports.
 const JSON: &str = "application/json";
 
-/// Returns whether a body of this content type can be read. A missing one counts as JSON, but not from
-/// a browser: any web page can send a body without a type to a signer on its reader's machine. A
-/// browser names the page in `Origin`, and asks for permission before it sends JSON.
-pub(crate) fn reads(headers: &HeaderMap) -> bool {
+/// Returns whether the request body is declared as JSON.
+///
+/// A missing content type counts as JSON, except from a browser, which we recognize by `Origin`.
+/// Any web page can post an untyped body to a signer on the visitor's machine, whereas posting JSON
+/// requires a CORS preflight.
+pub(crate) fn has_json_body(headers: &HeaderMap) -> bool {
     match headers.get(header::CONTENT_TYPE) {
-        Some(value) => essence(value).is_some_and(is_json),
+        Some(value) => media_type(value).is_some_and(is_json),
         None => !headers.contains_key(header::ORIGIN),
     }
 }
 
-/// Returns whether the client accepts JSON. A missing header means yes. Weights do not matter, except for
-/// zero, which means no. (Octez sends `q=1000`, which is not valid in HTTP.)
-pub(crate) fn accepted(headers: &HeaderMap) -> bool {
-    let values = headers.get_all(header::ACCEPT).iter();
-    let accepts_json = values
+/// Returns whether the client accepts a JSON response.
+///
+/// Weights are ignored unless they are zero, because Octez sends the invalid `q=1000`.
+pub(crate) fn accepts_json(headers: &HeaderMap) -> bool {
+    if !headers.contains_key(header::ACCEPT) {
+        return true;
+    }
+
+    headers
+        .get_all(header::ACCEPT)
+        .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
-        .any(|range| {
-            let mut parts = range.split(';').map(str::trim);
-            let covers = parts.next().is_some_and(|range| {
-                is_json(range) || range == "*/*" || range.eq_ignore_ascii_case("application/*")
-            });
-            covers && !parts.any(is_zero_weight)
-        });
-    accepts_json || !headers.contains_key(header::ACCEPT)
+        .any(range_allows_json)
 }
 
-fn essence(value: &HeaderValue) -> Option<&str> {
+/// Evaluates one item of an `Accept` header, such as `application/*;q=0.5`.
+fn range_allows_json(range: &str) -> bool {
+    let mut parts = range.split(';').map(str::trim);
+    let covers = parts.next().is_some_and(|range| {
+        is_json(range) || range == "*/*" || range.eq_ignore_ascii_case("application/*")
+    });
+    covers && !parts.any(is_zero_weight)
+}
+
+/// Returns a content type without its parameters.
+fn media_type(value: &HeaderValue) -> Option<&str> {
     value.to_str().ok()?.split(';').next().map(str::trim)
 }
 
-fn is_json(essence: &str) -> bool {
-    essence.eq_ignore_ascii_case(JSON)
+fn is_json(media_type: &str) -> bool {
+    media_type.eq_ignore_ascii_case(JSON)
 }
 
 fn is_zero_weight(parameter: &str) -> bool {
@@ -70,7 +81,7 @@ mod tests {
             (&[""], false),
         ] {
             assert_eq!(
-                reads(&headers(header::CONTENT_TYPE, values)),
+                has_json_body(&headers(header::CONTENT_TYPE, values)),
                 expected,
                 "{values:?}"
             );
@@ -81,9 +92,9 @@ mod tests {
     fn a_web_page_cannot_omit_the_content_type() {
         for origin in ["https://example.org", "null"] {
             let mut headers = headers(header::ORIGIN, &[origin]);
-            assert!(!reads(&headers), "{origin}");
+            assert!(!has_json_body(&headers), "{origin}");
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-            assert!(reads(&headers), "{origin}");
+            assert!(has_json_body(&headers), "{origin}");
         }
     }
 
@@ -101,7 +112,7 @@ mod tests {
             (&["application/bson, application/octet-stream"], false),
         ] {
             assert_eq!(
-                accepted(&headers(header::ACCEPT, values)),
+                accepts_json(&headers(header::ACCEPT, values)),
                 expected,
                 "{values:?}"
             );

@@ -1,4 +1,4 @@
-//! Checks that the disks of a node keep what it stores.
+//! Checks that a node's state is stored on durable file systems.
 
 use std::env;
 use std::path::Path;
@@ -12,43 +12,48 @@ use super::Config;
 pub const PARENT_PID: &str = "QUORATE_PARENT_PID";
 
 impl Config {
-    /// Checks that the files of the data directory and the rollback guard survive a power cut.
+    /// Checks that the data directory and the rollback guard would survive a power failure.
     ///
-    /// The nodes of `quorate dev` and of tests never bake, so they may be anywhere.
+    /// Nodes started by `quorate dev` or a test never bake, so they are exempt.
     pub fn check_disks(&self) -> Result<(), DataDirError> {
         if env::var_os(PARENT_PID).is_some() {
             return Ok(());
         }
+
         self.check_disk("data_dir", &self.data_dir)?;
-        let guard = self.rollback_guard_file.as_deref();
-        guard.map_or(Ok(()), |file| self.check_disk("rollback_guard_file", file))
+        if let Some(file) = &self.rollback_guard_file {
+            self.check_disk("rollback_guard_file", file)?;
+        }
+        Ok(())
     }
 
     fn check_disk(&self, field: &str, path: &Path) -> Result<(), DataDirError> {
         durability::check_mounted(path)?;
-        let Err(doubt) = durability::check(path) else {
+        let Err(risk) = durability::check(path) else {
             return Ok(());
         };
-        if !doubt.is_certain && self.data_dir_survives_reboots {
+        if !risk.is_certain && self.data_dir_survives_reboots {
             return Ok(());
         }
+
         let mut advice = format!("set `{field}` to a place on another disk");
-        if let Some(remedy) = doubt.remedy {
+        if let Some(remedy) = risk.remedy {
             advice = format!("{remedy}, or {advice}");
         }
-        if doubt.has_old_files && DataDir::owner(path).is_some() {
+        if risk.has_old_files && DataDir::owner(path).is_some() {
             advice.push_str(". The disk has only old files of this node, so then ");
             advice.push_str(CREATE_AGAIN);
         }
-        if !doubt.is_certain {
+        if !risk.is_certain {
             advice.push_str(
                 ". If you know that every reboot keeps the newest files, set \
                  `data_dir_survives_reboots = true`",
             );
         }
+
         let reason = format!(
             "{}, so files here can be missing or old after a power cut; {advice}",
-            doubt.reason
+            risk.reason
         );
         let path = path.to_owned();
         Err(DataDirError::UnsuitableFilesystem { path, reason })

@@ -1,27 +1,22 @@
+use std::env;
+
 use super::*;
 
-fn utf16(text: &str, mark: bool, little: bool) -> Vec<u8> {
-    let units = mark
-        .then_some(0xfeff)
-        .into_iter()
-        .chain(text.encode_utf16());
-    let bytes = units.flat_map(|unit| match little {
-        true => unit.to_le_bytes(),
-        false => unit.to_be_bytes(),
-    });
-    bytes.collect()
+fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(to_bytes).collect()
 }
 
 #[test]
-fn a_file_is_read_as_it_was_saved() {
+fn utf8_and_utf16_are_decoded_with_or_without_a_bom() {
     let clean = "{ \"name\": \"Zoë\" }\r\n";
+    let with_bom = format!("\u{feff}{clean}");
     for saved in [
         clean.as_bytes().to_vec(),
-        format!("\u{feff}{clean}").into_bytes(),
-        utf16(clean, true, true),
-        utf16(clean, true, false),
-        utf16(clean, false, true),
-        utf16(clean, false, false),
+        with_bom.as_bytes().to_vec(),
+        utf16(&with_bom, u16::to_le_bytes),
+        utf16(&with_bom, u16::to_be_bytes),
+        utf16(clean, u16::to_le_bytes),
+        utf16(clean, u16::to_be_bytes),
     ] {
         assert_eq!(*text(&bytes(&*saved, 100).unwrap()).unwrap(), *clean);
     }
@@ -43,6 +38,7 @@ fn a_file_that_is_not_text_is_explained() {
         assert!(error.contains(expected), "{error}");
         assert!(error.starts_with(&path.display().to_string()), "{error}");
     }
+
     let error = file(dir.path(), 100).unwrap_err();
     assert!(error.contains("directory"), "{error}");
     let error = file(&dir.path().join("none"), 100).unwrap_err();
@@ -58,24 +54,26 @@ fn a_pipe_is_read_like_a_file() {
 }
 
 #[test]
-fn json_is_found_between_the_messages_of_a_terminal() {
-    let own = "{\n  \"a\": 1\n}";
+fn json_is_extracted_from_terminal_output() {
+    let export = "{\n  \"a\": 1\n}";
     for around in [
         "",
         "warning: tz1 is enabled\r\n",
         "Last login: today\n\n",
         "[root@n1 ~]# cat keys\n",
     ] {
-        let text = format!("{around}{own}\r\nConnection to n1 closed.\r\n");
-        assert_eq!(json(&text), Ok(own));
+        let text = format!("{around}{export}\r\nConnection to n1 closed.\r\n");
+        assert_eq!(json(&text), Ok(export));
     }
-    // A row that was cut is never taken for a message.
-    for cut in [
+
+    // A truncated row must never be mistaken for terminal output and dropped.
+    for truncated in [
         "{\"Item\":1}\n{\"Item\":{\"S\":\"Bak",
         "\"S\":2}}\n{\"Item\":1}",
     ] {
-        assert!(json(cut).is_ok_and(|json| json == cut) || json(cut).is_err());
+        assert!(json(truncated).is_ok_and(|json| json == truncated) || json(truncated).is_err());
     }
+
     for (text, expected) in [
         ("", "is empty"),
         ("\r\n", "is empty"),
@@ -89,7 +87,7 @@ fn json_is_found_between_the_messages_of_a_terminal() {
 }
 
 #[test]
-fn a_path_is_read_as_a_shell_reads_it() {
+fn paths_expand_a_tilde_and_reject_variables() {
     let home = env::var("HOME").unwrap();
     for (typed, expected) in [
         ("~/a b/c", format!("{home}/a b/c")),
@@ -99,6 +97,7 @@ fn a_path_is_read_as_a_shell_reads_it() {
     ] {
         assert_eq!(path(typed), Ok(expected.into()));
     }
+
     for (typed, name) in [
         ("$HOME/a", "$HOME"),
         ("/a/${X}/b", "${X}"),
@@ -111,7 +110,7 @@ fn a_path_is_read_as_a_shell_reads_it() {
 }
 
 #[test]
-fn a_secret_key_with_a_hidden_character_is_hidden_whole_r32() {
+fn a_secret_key_with_an_invisible_character_is_fully_redacted_r32() {
     let key = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
     for (at, hidden) in [(5, "\u{200b}"), (20, "\u{a0}"), (30, "\\u{200b}"), (30, "")] {
         let typed = [&key[..at], hidden, &key[at..]].concat();

@@ -1,7 +1,8 @@
 //! Sends secret keys to other nodes, and receives them.
 //!
-//! **Invariant:** only the admin socket and a confirmed invitation start a delivery. Both name the keys, and the node
-//! keys of the receivers. Where these are, and whether they vote, comes from the cluster.
+//! **Invariant:** only the admin socket or a confirmed invitation can start a delivery. Both
+//! specify the keys and the recipients' fingerprints. The recipients' addresses, and whether they
+//! are voters, always come from the cluster.
 
 use std::sync::Arc;
 
@@ -18,22 +19,26 @@ use crate::cluster::KeyReceiver;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
 
-const SHARED: &str =
+const THRESHOLD_KEY_REFUSAL: &str =
     "it is a shared key, and no share is ever sent; `quorate key check` says what to do";
 
 impl Admin {
-    /// Sends keys to the nodes that lack them. Returns what has failed for good; an error may pass.
+    /// Sends `keys` to those of `nodes` that can't sign with them yet.
+    ///
+    /// Returns a message for each permanent failure. An `Err` may be transient and is worth a
+    /// retry.
     pub(super) async fn send_keys(
         &self,
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>, String> {
-        if !self.is_up_to_date(self.cluster.deadline()).await {
+        if !self.catch_up(self.cluster.deadline()).await {
             return Err(
                 "no majority confirms who is a member, so nothing was sent; see `quorate check`"
                     .to_owned(),
             );
         }
+
         let mut voters = self.observer.facts().nodes;
         voters.retain(|node| node.status == NodeStatus::Voter && nodes.contains(&node.fingerprint));
         if voters.len() != nodes.len() || !keys.iter().all(|key| self.is_enrolled(key)) {
@@ -42,68 +47,104 @@ impl Admin {
                     .to_owned(),
             );
         }
-        let (mut failures, mut silent) = (Vec::new(), None);
+
+        let mut failures = Vec::new();
+        let mut unreachable = None;
         for node in voters.iter().filter(|node| !node.votes_only) {
             let name = &node.name;
             for key in keys {
                 match self.send_key(node, *key).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(why)) => {
-                        failures.push(format!("{name} votes, but cannot sign with {key}: {why}"))
-                    }
+                    Ok(Err(reason)) => failures.push(format!(
+                        "{name} votes, but cannot sign with {key}: {reason}"
+                    )),
                     Err(error) => {
-                        silent = Some(format!(
+                        unreachable = Some(format!(
                             "{name} does not answer, or runs an earlier version: {error}"
                         ))
                     }
                 }
             }
         }
-        silent.map_or(Ok(failures), Err)
+
+        match unreachable {
+            Some(error) => Err(error),
+            None => Ok(failures),
+        }
     }
 
+    /// Delivers one key. The outer error means that the recipient didn't respond, and the inner one
+    /// that the key can't be delivered.
     async fn send_key(
         &self,
-        to: &NodeReport,
+        recipient: &NodeReport,
         key: PublicKeyHash,
     ) -> Result<Result<(), String>, CallError> {
         let statuses = self
             .cluster
-            .key_status(to.id, &[key], self.cluster.deadline())
+            .key_status(recipient.id, &[key], self.cluster.deadline())
             .await?;
         let Some(error) = statuses.into_iter().find_map(|status| status.error) else {
             return Ok(Ok(()));
         };
-        // Also if this node still has a key file.
+
+        // A key that has moved to a hardware signer is never sent, even if its key file still
+        // exists.
         if self.observer.facts().is_in_device(&key) {
-            return Ok(Err(if to.device_keys.contains(&key) {
+            return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
             } else {
                 NEEDS_DEVICE.to_owned()
             }));
         }
-        // Also if this node still has the whole key: it must not reach one more machine.
+        // Likewise, a leftover full copy of a threshold key must not spread to another machine.
         if self.observer.facts().shared_keys.contains(&key) {
-            return Ok(Err(SHARED.to_owned()));
+            return Ok(Err(THRESHOLD_KEY_REFUSAL.to_owned()));
         }
-        let step = match Source::find(&self.config, key).await {
-            Ok(source) => match self.cluster.deliver(to.id, key, source.offer()).await? {
-                Ok(ready) => source.encrypt(ready).await,
-                Err(why) => Err(why.into()),
-            },
-            Err(error) => Err(error),
+
+        let source = match Source::find(&self.config, key).await {
+            Ok(source) => source,
+            Err(error) => return Ok(Err(error.to_string())),
         };
-        match step {
-            Ok(step) => {
-                tracing::warn!(
-                    "the secret key of {key} is sent to {} ({})",
-                    to.name,
-                    to.fingerprint
-                );
-                Ok(self.cluster.deliver(to.id, key, step).await?.map(drop))
+
+        // The recipient responds to the offer with what we need to encrypt the secret for it.
+        let encrypted = match self
+            .cluster
+            .deliver(recipient.id, key, source.offer())
+            .await?
+        {
+            Ok(ready) => source.encrypt(ready).await,
+            Err(reason) => Err(reason.into()),
+        };
+        let delivery = match encrypted {
+            Ok(delivery) => delivery,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+
+        tracing::warn!(
+            "the secret key of {key} is sent to {} ({})",
+            recipient.name,
+            recipient.fingerprint
+        );
+        let receipt = self.cluster.deliver(recipient.id, key, delivery).await?;
+        Ok(receipt.map(drop))
+    }
+
+    /// Reloads the keystores and checks that this node can now sign with `key`.
+    async fn load_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
+        let keyring = Arc::clone(&self.keyring);
+        let timeout = self.config.times.operator_deadline;
+        spawn_blocking(move || keyring.reload(false, timeout))
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.what)?;
+
+        for status in self.keyring.status(&[key], None) {
+            if let Some(error) = status.error {
+                return Err(error);
             }
-            Err(error) => Ok(Err(error.to_string())),
         }
+        Ok(())
     }
 
     fn is_enrolled(&self, key: &PublicKeyHash) -> bool {
@@ -121,34 +162,26 @@ impl KeyReceiver for Admin {
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>> {
         Box::pin(async move {
-            self.is_up_to_date(self.cluster.deadline()).await;
+            self.catch_up(self.cluster.deadline()).await;
             if !self.is_enrolled(&key) {
                 return Err(
                     "it does not know that the key is enrolled; run `quorate key send`".to_owned(),
                 );
             }
             if self.observer.facts().shared_keys.contains(&key) {
-                return Err(SHARED.to_owned());
+                return Err(THRESHOLD_KEY_REFUSAL.to_owned());
             }
+
             let receipt = self
                 .inbox
                 .lock()
                 .await
                 .receive(&self.config, from, key, step)
-                .await;
-            let receipt = receipt.map_err(|error| error.to_string())?;
+                .await
+                .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
                 tracing::warn!("the secret key of {key} was received from node {from}");
-                let (keyring, within) = (
-                    Arc::clone(&self.keyring),
-                    self.config.times.operator_deadline,
-                );
-                let reloaded = spawn_blocking(move || keyring.reload(false, within)).await;
-                reloaded
-                    .map_err(|error| error.to_string())?
-                    .map_err(|error| error.what)?;
-                let mut statuses = self.keyring.status(&[key], None).into_iter();
-                statuses.try_for_each(|status| status.error.map_or(Ok(()), Err))?;
+                self.load_received_key(key).await?;
             }
             Ok(receipt)
         })
