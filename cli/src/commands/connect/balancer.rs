@@ -148,9 +148,8 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
             .filter(|alias| frontend.serves(alias))
             .map(|alias| alias.key),
     );
-    let may_have_unseen_users =
-        survey.bakers_without_wallet().next().is_some() || old.record.wallets.is_empty();
-    let is_unused = requested.is_empty() && !may_have_unseen_users;
+    // If no wallet was ever recorded, its users could be anywhere.
+    let is_unused = requested.is_empty() && !old.record.wallets.is_empty();
 
     let mut cluster = old.profile();
     cluster.keys.extend(requested);
