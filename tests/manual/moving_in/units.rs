@@ -321,7 +321,7 @@ async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
     assert_eq!(bakery.attest(1), "501 quorate");
     has(&bakery.check_baker().unwrap(), &["Connected: "]);
 
-    bakery.paste("systemctl disable $BAKER");
+    bakery.paste("systemctl disable $BAKER octez-agnostic-baker");
     has(
         &bakery.check_baker().unwrap_err(),
         &["won't start after a reboot"],
