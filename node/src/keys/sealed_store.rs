@@ -356,3 +356,105 @@ async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, 
         Err(error) => Err(error),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use hsm::TokenName;
+    use hsm::parent::{LaunchConfig, Timeouts};
+    use raft_store::disk;
+    use tezos::{Curve, SecretKey, Sharing};
+
+    use super::*;
+    use crate::keys::pin::PinSource;
+
+    /// Returns an unsealer whose module process can't start.
+    fn without_token(data_dir: &Path) -> Unsealer {
+        let dir = data_dir.join("sealed");
+        disk::create_dir(&dir).unwrap();
+
+        let config = TokenConfig {
+            module: data_dir.join("missing.so"),
+            token: TokenName::default(),
+            keys: Vec::new(),
+            sessions: 1,
+            launch: LaunchConfig {
+                program: data_dir.join("missing"),
+                arguments: Vec::new(),
+                set: BTreeMap::new(),
+                remove: BTreeSet::new(),
+            },
+            timeouts: Timeouts {
+                sign: Duration::from_secs(1),
+                connect: Duration::from_secs(1),
+            },
+        };
+        let pins = Arc::new(PinSource::new(None, data_dir));
+        Unsealer {
+            dir,
+            config,
+            pins: Arc::new(CachedPinStore::new(pins)),
+            keys: watch::Sender::default(),
+            changes: watch::Sender::default(),
+            refresh: mpsc::unbounded_channel().1,
+        }
+    }
+
+    fn add_key(keys: &mut UnsealedKeys) -> PublicKeyHash {
+        let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+        let key = secret.public_key().hash();
+        keys.signers
+            .insert(key, Arc::new(MemorySigner::new(secret).unwrap()));
+        key
+    }
+
+    fn add_share(keys: &mut UnsealedKeys, full_key: &SecretKey) -> ShareFile {
+        let (sharing, secrets) = Sharing::split(full_key, 2, &[1, 2, 3].into()).unwrap();
+        let (holder, secret) = secrets.into_iter().next().unwrap();
+        let file = ShareFile {
+            sharing,
+            holder,
+            split: None,
+            possession: full_key
+                .prove_possession(full_key.public_key().as_raw())
+                .unwrap(),
+            secret: Locked::Encrypted(secret.encrypt(b"password").unwrap()),
+        };
+        share::add(&mut keys.shares, Arc::new(file.open(secret).unwrap()));
+        file
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_deleted_key_is_dropped_while_the_token_is_unavailable() {
+        let dir = tempfile::tempdir().unwrap();
+        let unsealer = without_token(dir.path());
+        let mut keys = UnsealedKeys::default();
+        let deleted = add_key(&mut keys);
+        let kept = add_key(&mut keys);
+        disk::write_atomically(&sealed::path(&unsealer.dir, &kept), &[]).unwrap();
+        unsealer.publish(keys);
+
+        unsealer.unseal_all().await.unwrap_err();
+        let keys = unsealer.keys.borrow().clone();
+        assert!(keys.signers.contains_key(&kept));
+        assert!(!keys.signers.contains_key(&deleted));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_deleted_share_is_dropped_while_the_token_is_unavailable() {
+        let dir = tempfile::tempdir().unwrap();
+        let unsealer = without_token(dir.path());
+        let full_key = SecretKey::generate(Curve::Bls12_381).unwrap();
+        let mut keys = UnsealedKeys::default();
+        let _deleted = add_share(&mut keys, &full_key);
+        let kept = add_share(&mut keys, &full_key);
+        kept.store(&unsealer.dir, None).unwrap();
+        unsealer.publish(keys);
+
+        unsealer.unseal_all().await.unwrap_err();
+        let shares = unsealer.keys.borrow().shares[&kept.key()].clone();
+        assert_eq!(shares.len(), 1);
+        assert_eq!(*shares[0].sharing(), kept.sharing);
+    }
+}

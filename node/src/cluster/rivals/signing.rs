@@ -132,3 +132,27 @@ impl Deferrals {
         deferral.levels.contains(&level) || deferral.started.elapsed() < DISCOVERY_TIME
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An imported watermark leaves the higher rounds of its level open.
+    #[test]
+    fn a_request_at_the_level_of_an_imported_watermark_is_deferred() {
+        let level = Level::new(100).unwrap();
+        let ours = Claim {
+            key: "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap(),
+            chain: Some(ChainId::MAINNET),
+            enabled: true,
+            first: level,
+            highest: Some(level),
+            is_new: true,
+            last: None,
+        };
+
+        let deferrals = Deferrals::default();
+        assert!(!deferrals.record_request(&ours, ChainId::MAINNET, Level::new(99).unwrap()));
+        assert!(deferrals.record_request(&ours, ChainId::MAINNET, level));
+    }
+}

@@ -167,10 +167,93 @@ fn trust_instructions(key: &PublicKeyHash) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::sync::{Arc, mpsc};
     use std::time::Duration;
 
+    use raft_store::disk;
+
     use super::*;
+    use crate::keys::shared_keys;
+
+    /// A store that trusted two authorized keys, and failed to save the revocation of one.
+    struct FailedSave {
+        store: TrustStore,
+        config: Config,
+        key: PublicKeyHash,
+        _dir: tempfile::TempDir,
+    }
+
+    impl FailedSave {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let text = "data_dir = 'data'\npeers.address = 'n:1'\n\
+                        [[keystore]]\nbackend = 'file'\npassword_file = 'password'";
+            let config = Config::parse(text, &dir.path().join("node.toml")).unwrap();
+            fs::create_dir_all(&config.data_dir).unwrap();
+
+            let file = config.data_dir.join(shared_keys::FILE);
+            let golden = include_str!("../tests/shared-keys-format-1.json");
+            disk::write_atomically(&file, &[golden.as_bytes()]).unwrap();
+            let revoked = SharedKeys::load(&config).unwrap();
+            let key = *revoked.0.keys().next().unwrap();
+
+            let mut json: serde_json::Value = serde_json::from_str(golden).unwrap();
+            json["keys"][key.to_string()]["revoked"] = serde_json::json!([]);
+            disk::write_atomically(&file, &[json.to_string().as_bytes()]).unwrap();
+            let store = TrustStore::load(&config).unwrap();
+            assert_eq!(store.bakers(&key).len(), 2);
+
+            let moved = dir.path().join("moved");
+            disk::rename(&config.data_dir, &moved).unwrap();
+            store
+                .update(|records| records.clone_from(&revoked))
+                .unwrap_err();
+            disk::rename(&moved, &config.data_dir).unwrap();
+            assert_eq!(store.bakers(&key).len(), 1);
+
+            Self {
+                store,
+                config,
+                key,
+                _dir: dir,
+            }
+        }
+
+        fn bakers_after_restart(&self) -> Vec<PublicKey> {
+            TrustStore::load(&self.config).unwrap().bakers(&self.key)
+        }
+    }
+
+    #[test]
+    fn an_unsaved_revocation_is_saved_by_the_next_update() {
+        let failed = FailedSave::new();
+        failed.store.update(|_| {}).unwrap();
+        assert_eq!(failed.bakers_after_restart().len(), 1);
+    }
+
+    #[test]
+    fn an_unsaved_revocation_survives_a_reload() {
+        let failed = FailedSave::new();
+        failed.store.reload().unwrap();
+        assert_eq!(failed.store.bakers(&failed.key).len(), 1);
+
+        failed.store.update(|_| {}).unwrap();
+        assert_eq!(failed.bakers_after_restart().len(), 1);
+    }
+
+    #[test]
+    fn an_unsaved_revocation_does_not_undo_a_later_key_trust() {
+        let failed = FailedSave::new();
+        let both = failed.bakers_after_restart();
+        SharedKeys::update(&failed.config, |records| {
+            records.0.get_mut(&failed.key).unwrap().trust(both.clone());
+        })
+        .unwrap();
+
+        failed.store.update(|_| {}).unwrap();
+        assert_eq!(failed.bakers_after_restart(), both);
+    }
 
     #[test]
     fn waiting_for_a_hung_write_does_not_stall_other_tasks() {

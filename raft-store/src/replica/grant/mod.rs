@@ -12,6 +12,8 @@
 )]
 
 mod part;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
