@@ -77,6 +77,27 @@ impl SharedKeys {
         Ok(records)
     }
 
+    /// Repeats the changes between `saved` and `current` on records that were just read from the
+    /// file. If the operator has run `key trust` for a key in the meantime, that decision stands.
+    pub(super) fn merge_unsaved(&mut self, saved: &Self, current: &Self) {
+        for (key, unsaved) in &current.0 {
+            if saved.0.get(key) == Some(unsaved) {
+                continue;
+            }
+
+            let record = self.0.entry(*key).or_default();
+            let mut splits = record.splits.clone();
+            splits.add(unsaved.splits.newest.clone());
+            splits.deleted.extend(&unsaved.splits.deleted);
+
+            let before = saved.0.get(key).cloned().unwrap_or_default();
+            if record.has_same_trust(&before) {
+                record.clone_from(unsaved);
+            }
+            record.splits = splits;
+        }
+    }
+
     /// Returns the authorized keys that are trusted for `key`. `configured` is the `bakers`
     /// setting.
     pub fn bakers(&self, key: &PublicKeyHash, configured: &[PublicKey]) -> Vec<PublicKey> {
@@ -171,6 +192,13 @@ impl Record {
             trusted,
             ..Self::default()
         };
+    }
+
+    fn has_same_trust(&self, other: &Self) -> bool {
+        self.trusted == other.trusted
+            && self.used == other.used
+            && self.revoked == other.revoked
+            && self.generation == other.generation
     }
 }
 

@@ -3,6 +3,8 @@
 //! Every partial signature consults this state, so it is cached in memory and written through to
 //! disk. [`SharedKeys`] defines the file and the rules for changing it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use parking_lot::{Mutex, RwLock};
 use raft_store::replica::Replica;
 use raft_store::state_machine::{lock_blocking, run_blocking};
@@ -20,18 +22,24 @@ pub(super) struct TrustStore {
     /// Locates the file. Without a configuration, the records exist only in memory.
     config: Option<Config>,
     records: RwLock<SharedKeys>,
-    /// Serializes updates. Unlike `records`, this lock is held during disk access, so that readers
-    /// never wait for the disk.
-    update_lock: Mutex<()>,
+    /// The last known contents of the file, which differ from `records` after a failed save.
+    ///
+    /// This lock also serializes updates. Unlike `records`, it is held during disk access, so that
+    /// readers never wait for the disk.
+    saved: Mutex<SharedKeys>,
+    /// Keeps the retries of a failed save from flooding the log.
+    is_failing: AtomicBool,
 }
 
 impl TrustStore {
     pub(super) fn load(config: &Config) -> Result<Self, ExitError> {
+        let records = SharedKeys::load(config)?;
         Ok(Self {
             default_bakers: config.signer.bakers.clone(),
             config: Some(config.clone()),
-            records: RwLock::new(SharedKeys::load(config)?),
-            update_lock: Mutex::default(),
+            records: RwLock::new(records.clone()),
+            saved: Mutex::new(records),
+            is_failing: AtomicBool::new(false),
         })
     }
 
@@ -42,8 +50,12 @@ impl TrustStore {
     /// Picks up the changes that commands have made to the file.
     pub(super) fn reload(&self) -> Result<(), ExitError> {
         if let Some(config) = &self.config {
-            let _guard = self.update_lock.lock();
-            let records = SharedKeys::load(config)?;
+            let mut saved = self.saved.lock();
+            let on_disk = SharedKeys::load(config)?;
+            let mut records = on_disk.clone();
+            records.merge_unsaved(&saved, &self.records.read());
+
+            *saved = on_disk;
             *self.records.write() = records;
         }
         Ok(())
@@ -93,27 +105,36 @@ impl TrustStore {
             records.apply_revocations(&state, &self.default_bakers);
         });
 
-        if let Err(error) = result {
+        let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
+        if let Err(error) = result
+            && !was_failing
+        {
             tracing::error!(%error, "cannot save the trust state for threshold keys");
         }
     }
 
-    /// Applies `change` in memory and, if it had any effect, to the file as well.
+    /// Applies `change` in memory, and saves it along with any earlier changes whose save failed.
     pub(super) fn update(&self, change: impl Fn(&mut SharedKeys)) -> Result<(), ExitError> {
-        let _guard = lock_blocking(&self.update_lock);
-        let mut records = self.snapshot();
+        let mut saved = lock_blocking(&self.saved);
+        let previous = self.snapshot();
+        let mut records = previous.clone();
         change(&mut records);
-        if records == *self.records.read() {
-            return Ok(());
-        }
+        let is_saved = records == *saved;
 
         // Update the memory first, so that a revocation takes effect even if the disk is full.
-        *self.records.write() = records;
+        if records != previous {
+            *self.records.write() = records;
+        }
 
         // A command may have edited the file, so repeat the change there instead of overwriting it.
-        if let Some(config) = &self.config {
-            let saved = run_blocking(|| SharedKeys::update(config, change))?;
-            *self.records.write() = saved;
+        if !is_saved && let Some(config) = &self.config {
+            *saved = run_blocking(|| {
+                SharedKeys::update(config, |on_disk| {
+                    on_disk.merge_unsaved(&saved, &previous);
+                    change(on_disk);
+                })
+            })?;
+            self.records.write().clone_from(&saved);
         }
         Ok(())
     }
@@ -262,7 +283,7 @@ mod tests {
             .build()
             .unwrap();
         let store = Arc::new(TrustStore::default());
-        let _hung_write = store.update_lock.lock();
+        let _hung_write = store.saved.lock();
 
         let (sender, receiver) = mpsc::channel();
         let waiting = Arc::clone(&store);
