@@ -180,9 +180,11 @@ impl Unsealer {
     async fn unseal_all(&self) -> Result<(), HsmError> {
         let files = run_blocking(|| sealed::list(&self.dir))
             .map_err(|error| HsmError::unusable(error.to_string()))?;
+        let shares = run_blocking(|| share_file::read_all(&self.dir));
+        self.drop_deleted(&files, shares.as_deref().ok());
 
         let mut unsealed = UnsealedKeys::default();
-        let shares = match run_blocking(|| share_file::read_all(&self.dir)) {
+        let shares = match shares {
             Ok(shares) => shares,
             Err(error) => {
                 unsealed.problems.errors.push(error.what);
@@ -210,6 +212,30 @@ impl Unsealer {
 
         self.publish(unsealed);
         Ok(())
+    }
+
+    /// Drops the keys and shares whose files are gone, which must not depend on the token being
+    /// available. `share_files` is `None` if they are unreadable, in which case all shares are kept.
+    fn drop_deleted(&self, key_files: &[PathBuf], share_files: Option<&[(PathBuf, ShareFile)]>) {
+        let mut keys = self.keys.borrow().clone();
+        let count_before = keys.count();
+
+        keys.signers
+            .retain(|key, _| key_files.contains(&sealed::path(&self.dir, key)));
+        if let Some(files) = share_files {
+            keys.shares.retain(|_, shares| {
+                shares.retain(|share| {
+                    files
+                        .iter()
+                        .any(|(_, file)| file.sharing == *share.sharing())
+                });
+                !shares.is_empty()
+            });
+        }
+
+        if keys.count() < count_before {
+            self.publish(keys);
+        }
     }
 
     /// Publishes and logs a token error, unless it is a repeat. Unsealed keys remain usable.
@@ -259,6 +285,11 @@ struct UnsealedKeys {
 }
 
 impl UnsealedKeys {
+    fn count(&self) -> usize {
+        let shares = self.shares.values().flatten().count();
+        self.signers.len().saturating_add(shares)
+    }
+
     /// Adds a key, or records why its file is unusable. Fails only if the token does.
     async fn add_key(
         &mut self,
