@@ -63,7 +63,7 @@ pub enum AuditEvent<'a> {
         /// The key of each node.
         keys: Vec<(u64, Fingerprint)>,
     },
-    /// A key has signed a message. The signature could still be rejected or never be released.
+    /// A key has signed a message. The signature is valid, but may never be released.
     Signed {
         key: PublicKeyHash,
         #[serde(serialize_with = "as_hex")]

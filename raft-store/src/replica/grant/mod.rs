@@ -209,17 +209,17 @@ impl Grant {
     /// retry of the same request can obtain a new one.
     pub fn into_signed(self, signature: Signature) -> Result<Signed, SignatureError> {
         let signature = signature.normalized();
-        self.audit(&signature);
-
-        match self.key.verify(self.message(), &signature) {
-            Ok(_verified) => Ok(Signed {
-                grant: self,
-                signature,
-            }),
-            Err(_mismatch) => Err(SignatureError {
+        if self.key.verify(self.message(), &signature).is_err() {
+            return Err(SignatureError {
                 key: self.key.hash(),
-            }),
+            });
         }
+
+        self.audit(&signature);
+        Ok(Signed {
+            grant: self,
+            signature,
+        })
     }
 
     /// Attaches a signature that was computed twice, from separate copies of `signer`'s secret key.
@@ -235,8 +235,6 @@ impl Grant {
         signatures: [Signature; 2],
     ) -> Result<Signed, SignatureError> {
         let [signature, second] = signatures;
-        // A mismatch stays out of the audit log: a faulty signature and the correct one can
-        // together reveal the secret key.
         if *signer != self.key || signature != second {
             return Err(SignatureError {
                 key: self.key.hash(),
@@ -250,6 +248,8 @@ impl Grant {
         })
     }
 
+    /// **Invariant:** only checked signatures are logged, because a faulty signature and the
+    /// correct one can together reveal the secret key.
     fn audit(&self, signature: &Signature) {
         self.ticket.auditor().emit(|| AuditEvent::Signed {
             key: self.key.hash(),
@@ -292,6 +292,18 @@ impl Permit {
     /// retry of the same request can obtain a new one.
     pub fn into_released(self, signature: Signature) -> Result<Released, SignatureError> {
         let signature = signature.normalized();
+        let verified = if self.is_possession() {
+            self.key.verify_possession(self.message(), &signature)
+        } else {
+            self.key.verify(self.message(), &signature)
+        };
+        if verified.is_err() {
+            return Err(SignatureError {
+                key: self.key.hash(),
+            });
+        }
+
+        // A faulty signature could reveal the secret key, so this must follow the verification.
         if let Subject::Operation(_) = self.subject {
             self.ticket.auditor().emit(|| AuditEvent::Signed {
                 key: self.key.hash(),
@@ -300,20 +312,10 @@ impl Permit {
             });
         }
 
-        let verified = if self.is_possession() {
-            self.key.verify_possession(self.message(), &signature)
-        } else {
-            self.key.verify(self.message(), &signature)
-        };
-        match verified {
-            Ok(_verified) => Ok(Released {
-                signature,
-                ticket: self.ticket,
-            }),
-            Err(_mismatch) => Err(SignatureError {
-                key: self.key.hash(),
-            }),
-        }
+        Ok(Released {
+            signature,
+            ticket: self.ticket,
+        })
     }
 
     /// Returns the bytes to sign.
