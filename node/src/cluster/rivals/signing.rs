@@ -46,8 +46,14 @@ impl Cluster {
             }
 
             if rival.verdict == Verdict::GiveWay {
-                let Some(ours) = rivals.with_local_cluster(|local| local.claim(key, Some(chain)))
-                else {
+                let ours = rivals.with_local_cluster(|local| {
+                    // A message that its watermark already covers must not use up the deferral.
+                    if local.state.keys.get(&key)?.may_have_signed(message) {
+                        return None;
+                    }
+                    local.claim(key, Some(chain))
+                });
+                let Some(ours) = ours else {
                     return Ok(());
                 };
                 let is_deferred = rivals.deferrals.record_request(&ours, chain, level);
@@ -113,7 +119,7 @@ impl Deferrals {
     /// Records a request at `level`, and returns whether it must be left to the other cluster.
     fn record_request(&self, ours: &Claim, chain: ChainId, level: Level) -> bool {
         // The signing rules refuse these levels anyway, so they must not use up the deferral.
-        if level < ours.first || Some(level) <= ours.highest {
+        if level < ours.first {
             return false;
         }
 
