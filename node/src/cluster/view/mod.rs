@@ -316,7 +316,7 @@ impl View {
             }
 
             let holding = peer.extensions.shares.get(key);
-            peer.hello.is_none() || holding.is_some_and(|holding| holding.has(id, share.id))
+            holding.is_some_and(|holding| holding.has(id, share.id))
         };
 
         own.shares
