@@ -75,7 +75,7 @@ fn subprocess_main() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs SoftHSM"]
-async fn the_module_process_is_about_as_fast_as_the_token() {
+async fn the_module_process_signs_under_sustained_load() {
     let token = Token::new();
     let mut config = token.relaxed_config();
     config.module = shim_faults::softhsm().unwrap();
