@@ -141,7 +141,11 @@ fn check_reference(found: &Outputs) {
         } else if source.starts_with("GET ") {
             needs(
                 &routes,
-                &source.split(' ').take(2).collect::<Vec<_>>().join(" "),
+                &source
+                    .split([' ', '?'])
+                    .take(2)
+                    .collect::<Vec<_>>()
+                    .join(" "),
             );
         }
         let field = path.rsplit('.').next().unwrap().trim_end_matches("[]");
