@@ -100,7 +100,7 @@ fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
         (format!("join 10.0.0.1:7201 {code}"), "is not the port of a node for other nodes"),
         (format!("join 10.0.0.1/status {code}"), "has a path"),
         ("setup --address 10.0.0.2:8000".to_owned(), "leave out the port"),
-        ("setup --address 10.0.0.2 --name zürich".to_owned(), "a to z"),
+        ("setup --address 10.0.0.2 --name zürich".to_owned(), "ASCII letters"),
         ("setup --no-key --yes --octez-node https://10.0.0.10:8732".to_owned(), "write http:// if"),
         (
             "setup --no-key --yes --octez-node 10.0.0.10 --heartbeat-url 'http://10.0.0.10:8732/${UUID}'".to_owned(),
