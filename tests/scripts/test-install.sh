@@ -282,7 +282,7 @@ with_setup() {
 		for machine in $some; do on "$machine" "$(grep -o 'ufw allow.*7201' "$dir/out")"; done
 	done
 	if [ "$way" = container ]; then connect_container; else in_terminal baker "$line"; fi
-	eventually baker 'quorate check'
+	eventually baker 'set -o pipefail; quorate check | grep "^Connected: "'
 	request_secret=$(client show address quorate-requests -S | sed -n 's/^Secret Key: //p')
 	for machine in n1 n2 n3; do in_terminal $machine "$(step 5)"; done
 	on baker 'quorate check; [ ! -e sum ] || { sha256sum --check sum && curl -fsS 127.0.0.1:6732; }'
