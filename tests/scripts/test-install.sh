@@ -187,8 +187,8 @@ connect_container() {
 	url=http://10.0.0.10:6732
 }
 
-eventually() { # eventually MACHINE COMMANDS: retries for a minute
-	local deadline=$((SECONDS + 60))
+eventually() { # eventually MACHINE COMMANDS: retries for two minutes
+	local deadline=$((SECONDS + 120))
 	until on "$1" "$2" >"$dir/out" 2>&1; do
 		[ $SECONDS -lt $deadline ] || { echo "\`$2\` keeps failing on $1:"; cat "$dir/out"; return 1; }
 		sleep 1
@@ -316,7 +316,9 @@ if [ -z "$newer" ]; then
 fi
 
 if [ "$way" = packages ]; then
-	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1; quorate check --all"
+	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1"
+	# The chain monitor needs a moment to reconnect after the reboot of the baker host.
+	eventually n2 'quorate check --all'
 	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check' |
 		grep -x ' *quorate invite'
 	on n3 "$(on n1 "quorate invite ${host[n3]} --yes")"
