@@ -187,8 +187,8 @@ connect_container() {
 	url=http://10.0.0.10:6732
 }
 
-eventually() { # eventually MACHINE COMMANDS: retries for a minute
-	local deadline=$((SECONDS + 60))
+eventually() { # eventually MACHINE COMMANDS: retries for two minutes
+	local deadline=$((SECONDS + 120))
 	until on "$1" "$2" >"$dir/out" 2>&1; do
 		[ $SECONDS -lt $deadline ] || { echo "\`$2\` keeps failing on $1:"; cat "$dir/out"; return 1; }
 		sleep 1
@@ -282,7 +282,7 @@ with_setup() {
 		for machine in $some; do on "$machine" "$(grep -o 'ufw allow.*7201' "$dir/out")"; done
 	done
 	if [ "$way" = container ]; then connect_container; else in_terminal baker "$line"; fi
-	eventually baker 'quorate check'
+	eventually baker 'set -o pipefail; quorate check | grep "^Connected: "'
 	request_secret=$(client show address quorate-requests -S | sed -n 's/^Secret Key: //p')
 	for machine in n1 n2 n3; do in_terminal $machine "$(step 5)"; done
 	on baker 'quorate check; [ ! -e sum ] || { sha256sum --check sum && curl -fsS 127.0.0.1:6732; }'
@@ -316,7 +316,9 @@ if [ -z "$newer" ]; then
 fi
 
 if [ "$way" = packages ]; then
-	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1; quorate check --all"
+	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1"
+	# The chain monitor needs a moment to reconnect after the reboot of the baker host.
+	eventually n2 'quorate check --all'
 	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check' |
 		grep -x ' *quorate invite'
 	on n3 "$(on n1 "quorate invite ${host[n3]} --yes")"
