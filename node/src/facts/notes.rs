@@ -222,7 +222,7 @@ impl Observer {
             return;
         }
         if let Err(error) = store(&self.config.data_dir.join(NAMES_FILE), &names) {
-            tracing::warn!(%error, "cannot store the names of the nodes");
+            tracing::warn!(%error, "cannot save the node names");
         }
     }
 }

@@ -76,7 +76,7 @@ impl Observer {
 
         if findings != *stored {
             if let Err(error) = store(&self.config.data_dir.join(FILE), &findings) {
-                tracing::warn!(%error, "cannot store why keys were disabled");
+                tracing::warn!(%error, "cannot save the evidence of other signers");
             }
             *stored = findings;
         }

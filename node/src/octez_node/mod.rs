@@ -105,7 +105,8 @@ impl FromStr for OctezNode {
             })
             .filter(|node| Address::typed(&node.name(), DEFAULT_PORT).is_ok())
             .ok_or_else(|| {
-                "this is not the address of an octez-node; write one such as http://127.0.0.1:8732"
+                "this is not the address of an octez-node; expected a URL such as \
+                 http://127.0.0.1:8732"
                     .to_owned()
             })
     }
@@ -249,12 +250,12 @@ impl OctezNode {
             // Octez picks its access list by listening address, so suggesting `0.0.0.0` would lock
             // out the local baker.
             Some(address) => format!(
-                "If it runs there, keep its address, and add this one if it is private:\n  \
-                 --rpc-addr 127.0.0.1:{DEFAULT_PORT} --rpc-addr {address}\n\
-                 Its firewall must let your three machines in."
+                "If it is running and this address is private, make it listen on both \
+                 addresses:\n  --rpc-addr 127.0.0.1:{DEFAULT_PORT} --rpc-addr {address}\n\
+                 Its firewall must allow connections from all Quorate nodes."
             ),
         };
-        format!("It does not answer at {}.\n{fix}", self.name())
+        format!("Cannot reach octez-node at {}.\n{fix}", self.name())
     }
 
     /// Returns the value for `octez_node` and `--head`, which might contain a password.
@@ -310,7 +311,7 @@ impl OctezNode {
         parsed.map_err(|cause| {
             let path = path.split('?').next().unwrap_or_default();
             let diagnosis = format!(
-                "{} does not answer {path} as an octez-node does: {cause}",
+                "{} returned an unexpected response for {path}: {cause}",
                 self.name()
             );
             let fix = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
@@ -334,12 +335,12 @@ impl OctezNode {
     fn connection_error(&self, error: reqwest::Error) -> OctezError {
         let node = self.name();
         let diagnosis = format!(
-            "no octez-node answers at {node}: {}",
+            "cannot reach octez-node at {node}: {}",
             describe(&error.without_url())
         );
 
         let fix = if self.is_https() {
-            "start it, or write http:// if that port has no TLS"
+            "start it, or use http:// if that port has no TLS"
         } else if Address::typed(&node, 80).is_ok_and(|address| address.port() == 80) {
             "start it, or add its port, usually :8732"
         } else {
@@ -358,7 +359,7 @@ impl OctezNode {
             .and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
         let fix = match target {
             Some(url) => format!("use {}", url.origin().ascii_serialization()),
-            None => "use the address that it names".to_owned(),
+            None => "use that address instead".to_owned(),
         };
         OctezError::new(
             &format!("{} only redirects to another address", self.name()),

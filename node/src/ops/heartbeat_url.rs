@@ -34,8 +34,8 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
         }
 
         match &pause_reason {
-            Some(problem) if !is_paused => tracing::warn!("heartbeats stop: {problem}"),
-            None if is_paused => tracing::info!("the heartbeats continue"),
+            Some(problem) if !is_paused => tracing::warn!("suspending monitoring pings: {problem}"),
+            None if is_paused => tracing::info!("resuming monitoring pings"),
             Some(_) | None => {}
         }
         is_paused = pause_reason.is_some();
@@ -52,9 +52,8 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
 pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
     url.check()?;
 
-    let unreachable = |error: reqwest::Error| {
-        format!("{url} does not answer: {}", describe(&error.without_url()))
-    };
+    let unreachable =
+        |error: reqwest::Error| format!("{url} is unreachable: {}", describe(&error.without_url()));
     let http = http_client::for_url(url.secret().as_str(), REQUEST_TIMEOUT).map_err(unreachable)?;
     let mut response = http
         .get(url.secret().clone())
@@ -62,7 +61,7 @@ pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
         .await
         .map_err(unreachable)?;
     if !response.status().is_success() {
-        return Err(format!("{url} answers {}", response.status()));
+        return Err(format!("{url} responded with {}", response.status()));
     }
 
     // Healthchecks.io responds with 200 even when it discards a ping, and explains in the body.
@@ -73,11 +72,11 @@ pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
         .unwrap_or_default();
     if body.starts_with(b"OK (not found") {
         return Err(format!(
-            "{url} answers \"OK (not found)\", so it has no check with this URL"
+            "{url} responded with \"OK (not found)\", so it has no check with this URL"
         ));
     }
     if body.starts_with(b"OK (") {
-        return Err(format!("{url} answers that it has ignored the heartbeat"));
+        return Err(format!("{url} ignored the monitoring ping"));
     }
     Ok(())
 }

@@ -56,11 +56,8 @@ pub fn with_servers(file: &str, servers: &[Server]) -> String {
 }
 
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
-    let mut lines = vec![
-        "now write the new nodes into your load balancer and Prometheus, instead of the old \
-         ones"
-            .to_owned(),
-    ];
+    let mut lines =
+        vec!["Update the node list in your load balancer and in Prometheus.".to_owned()];
 
     for (heading, template, prefix) in [
         ("HAProxy, in `backend quorate`:", HAPROXY, "server"),

@@ -41,7 +41,7 @@ fn encode_baker_levels(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> 
             })
         });
 
-    let help = "Last level that a baker got, if its key has several authorized keys";
+    let help = "Last level signed for each baker of a key with several authorized keys";
     family(encoder, "baker_level", help, samples)
 }
 

@@ -68,8 +68,7 @@ impl Collector for WitnessMetrics {
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
 
-        let help = "Level at which another signer was seen with this key, while that keeps it \
-             disabled; else 0";
+        let help = "Level at which another signer used this key and caused it to be disabled, or 0";
         encode("other_signer_level", help, &levels)?;
 
         let help = "Pending denunciations of the baker that this key signs for";
@@ -78,7 +77,7 @@ impl Collector for WitnessMetrics {
         let help = "Attestations that the chain counts as missed; only the leader counts";
         encode("missed_attestations", help, &witness.0.missed.0)?;
 
-        let help = "1 if this node leads and its octez-node would not show another signer";
+        let help = "1 if this node is the leader and cannot detect other signers";
         let blind = ConstGauge::new(i64::from(witness.blind().is_some()));
         encode("witness_blind", help, &blind)
     }

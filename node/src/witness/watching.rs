@@ -140,7 +140,7 @@ impl Witness {
         if previous.is_none()
             && let Some(reason) = reason
         {
-            tracing::warn!("another signer would not be seen: {reason}");
+            tracing::warn!("cannot detect other signers: {reason}");
         }
     }
 
@@ -191,8 +191,8 @@ impl Witness {
             bytes = finding.bytes,
             %signature,
             shown_by = finding.shown_by.as_deref(),
-            "another signer uses this key, so it is disabled here; `quorate cluster status` \
-             says how to continue"
+            "disabling this key because another signer is using it; run `quorate status` for \
+             next steps"
         );
 
         // Record the finding first, because the command can commit even if we never get a reply.

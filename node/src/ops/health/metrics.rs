@@ -54,7 +54,7 @@ impl ClusterMetrics {
                 })
         };
 
-        let help = "High watermark of a key, chain and kind: its level";
+        let help = "Level of the high watermark for each key, chain and message kind";
         family(
             encoder,
             "watermark_level",
@@ -62,7 +62,7 @@ impl ClusterMetrics {
             samples(|at| at.level.get()),
         )?;
 
-        let help = "High watermark of a key, chain and kind: its round";
+        let help = "Round of the high watermark for each key, chain and message kind";
         family(
             encoder,
             "watermark_round",
@@ -83,7 +83,7 @@ impl Collector for ClusterMetrics {
         let old_nodes = count(OldNode::all(&self.replica.state()).len());
         gauge(&mut encoder, "old_nodes", help, old_nodes)?;
 
-        let help = "Enabled keys for which another cluster with a majority says that it signs too";
+        let help = "Enabled keys that a competing cluster with a quorum also claims";
         let rivals = facts.rivals.iter().filter(|rival| rival.is_dangerous());
         gauge(&mut encoder, "rivals", help, count(rivals.count()))?;
 
@@ -98,12 +98,12 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
     for (name, help, value) in [
         (
             "raft_is_leader",
-            "1 if this node is the leader, and a majority follows it",
+            "1 if this node is the leader, and a quorum follows it",
             u64::from(health.leader == view.me && view.me.is_some()),
         ),
         (
             "raft_has_leader",
-            "1 if this node knows a leader that a majority follows",
+            "1 if this node knows a leader that a quorum follows",
             u64::from(health.leader.is_some()),
         ),
         ("raft_term", "The current term", view.term),
@@ -117,10 +117,10 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
             "Index of the last entry that this node has applied",
             view.applied.unwrap_or(0),
         ),
-        ("raft_voters", "Voters of the cluster", voters),
+        ("raft_voters", "Number of voting members", voters),
         (
             "raft_silent_peers",
-            "Other members that this node has not heard from for seconds",
+            "Other members that this node has not heard from for several seconds",
             silent,
         ),
     ] {
@@ -132,7 +132,7 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
     gauge(encoder, "raft_last_fsync_seconds", help, fsync)?;
 
     if let Some(age) = view.quorum_ack_at.map(|at| at.elapsed()) {
-        let help = "Leader only: time since a majority last acknowledged it";
+        let help = "Leader only: time since a quorum last acknowledged it";
         gauge(
             encoder,
             "raft_quorum_ack_age_seconds",
@@ -141,7 +141,7 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
         )?;
     }
 
-    let help = "Time since the last hello from this peer, -1 if there was none";
+    let help = "Time since the last status message from this peer, -1 if there was none";
     let age = |peer: &PeerState| peer.age().map_or(-1.0, |age| age.as_secs_f64());
     family(
         encoder,
@@ -150,7 +150,8 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
         per_peer(view, age),
     )?;
 
-    let help = "Time from the last hello to this peer until its reply, -1 if there was none";
+    let help = "Time from the last status message to this peer until its reply, -1 if there was \
+         none";
     let round_trip = |peer: &PeerState| peer.last_trip().map_or(-1.0, |time| time.as_secs_f64());
     family(
         encoder,
@@ -231,8 +232,7 @@ fn encode_health(
         gauge(encoder, name, help, value)?;
     }
 
-    let help = "Nodes that may fail while the others keep signing, -1 if this node reaches no \
-         majority";
+    let help = "Number of node failures that signing can tolerate, or -1 without a quorum";
     let may_fail = health.may_fail.and_then(|nodes| i64::try_from(nodes).ok());
     gauge(encoder, "nodes_may_fail", help, may_fail.unwrap_or(-1))?;
 
