@@ -1,4 +1,5 @@
-//! The mock's state, and the RPC responses derived from it. They have the fields and sizes of real responses.
+//! The mock's state, and the RPC responses derived from it. They have the fields and sizes of real
+//! responses.
 
 use std::collections::BTreeMap;
 use std::time::{Instant, UNIX_EPOCH};
@@ -46,14 +47,18 @@ pub struct Facts {
     pub fault: Fault,
     /// Text containing the `GET` rules of the RPC access list. Other RPCs fail with status 401.
     pub access_list: &'static str,
-    /// If set, only the header, the sync status and stubs are served. Other requests fail with this status.
+    /// If set, requests other than the header, the sync status and stubs fail with this status.
     pub unstubbed_status: Option<u16>,
     /// Whether connections stay open after a response.
     pub keep_alive: bool,
     /// The only delegate, and its consensus key.
     pub baker: Option<(PublicKeyHash, PublicKeyHash)>,
-    /// How many levels the delegate has missed.
+    /// A number of misses that is reported for every block, so it can't be traced to any level.
     pub missed: u32,
+    /// Further missed levels. As on a real chain, each is counted from the following block on.
+    pub missed_at: Vec<u32>,
+    /// User-activated upgrades: the outgoing protocol's last level, and its replacement.
+    pub upgrades: Vec<(u32, &'static str)>,
     /// Whether the delegate is deactivated.
     pub is_deactivated: bool,
     /// The delegate's active and pending consensus keys. If unset, that RPC fails.
@@ -91,6 +96,8 @@ impl Facts {
             keep_alive: true,
             baker: None,
             missed: 0,
+            missed_at: Vec::new(),
+            upgrades: Vec::new(),
             is_deactivated: false,
             keys: None,
             adoption: None,
@@ -165,7 +172,7 @@ impl Facts {
     fn simulate(&self, path: &str, query: &str) -> (u16, String) {
         let parts: Vec<&str> = path.split('/').skip(1).collect();
         let (block, parts) = match parts.as_slice() {
-            ["ping", ..] => ("", parts.as_slice()),
+            ["ping" | "config", ..] => ("", parts.as_slice()),
             ["chains", "main", "blocks", block, rest @ ..] => (*block, rest),
             ["chains", "main", rest @ ..] => ("", rest),
             _ => return (404, String::new()),
@@ -191,11 +198,14 @@ impl Facts {
                 "level": self.head_level(), "level_position": self.head_level(), "cycle": self.head_level() / CYCLE,
                 "cycle_position": self.head_level() % CYCLE, "expected_commitment": false,
             }),
-            (_, ["context", "delegates", key, "participation"]) if is_delegate(key) => json!({
-                "expected_cycle_activity": 100_800, "minimal_cycle_activity": 67_200,
-                "missed_slots": self.missed * 7, "missed_levels": self.missed,
-                "remaining_allowed_missed_slots": 33_579, "expected_attesting_rewards": "5000000",
-            }),
+            (_, ["config", "network", "user_activated_upgrades"]) => self
+                .upgrades
+                .iter()
+                .map(|(level, hash)| json!({ "level": level, "replacement_protocol": hash }))
+                .collect(),
+            (_, ["context", "delegates", key, "participation"]) if is_delegate(key) => {
+                self.participation(block)
+            }
             (_, ["context", "delegates", key, "denunciations"]) if is_delegate(key) => {
                 vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()
             }
@@ -240,6 +250,18 @@ impl Facts {
             _ => return (500, "[]".to_owned()),
         };
         (200, value.to_string())
+    }
+
+    fn participation(&self, block: &str) -> Value {
+        let block = block.parse().unwrap_or_else(|_| self.head_level());
+        let counted = self.missed_at.iter().filter(|level| **level < block);
+        let missed = self.missed + u32::try_from(counted.count()).unwrap();
+
+        json!({
+            "expected_cycle_activity": 100_800, "minimal_cycle_activity": 67_200,
+            "missed_slots": missed * 7, "missed_levels": missed,
+            "remaining_allowed_missed_slots": 33_579, "expected_attesting_rewards": "5000000",
+        })
     }
 
     fn header(&self) -> Value {
