@@ -1,143 +1,260 @@
-//! Says in a few words whether the baker gets signatures.
+//! Answers the operator's first question: is my baker getting its signatures?
+//!
+//! **Invariant:** the headline says that Quorate is signing only if a key has signed recently or
+//! has had no rights since its last signature, and no key is known to be missing attestations.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::diagnose::activation_notice;
+use crate::diagnose::attestations::{Activity, describe_pause, is_checked};
 use crate::words::duration;
 use crate::{Code, Cost, Facts, KeyFacts, Problem};
 
-/// The first line of the status.
+const SIGNING: &str = "Quorate is signing";
+const NOT_YET: &str = "Quorate is not signing yet";
+const MISSING: &str = "your baker is missing attestations";
+
+/// The first line of every status screen.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Headline {
-    /// How good the state is.
     pub outlook: Outlook,
-    /// The answer in a few words.
     pub title: String,
-    /// Why.
+    /// The evidence for the title.
     pub reason: String,
-    /// The time since the last signature, in seconds, if the baker gets signatures.
+    /// The age of the last signature, if there was one in the last few minutes.
     pub last_signature_s: Option<u64>,
 }
 
-/// How good a state is.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outlook {
-    /// The baker gets signatures, and nothing threatens that.
+    /// The baker is getting its signatures, and nothing threatens that.
     Good,
-    /// It may pass, it is not known yet, or it can cost rewards later.
+    /// The state is transient or unknown, or could cost rewards later.
     #[default]
     Warning,
-    /// The baker loses rewards, or can lose stake.
+    /// The baker is losing rewards, or risks being slashed.
     Bad,
 }
 
-const SIGNS: &str = "your baker gets signatures";
-const SIGNS_NOT: &str = "your baker gets no signatures";
-
-impl Headline {
-    pub(crate) fn of(facts: &Facts, problems: &[Problem]) -> Self {
-        let keys = || facts.enrolled.values().filter(|key| key.enabled);
-        let age_s = keys().filter_map(KeyFacts::signed_s).min();
-        let within = |minutes| {
-            age_s.filter(|age_s| facts.has_leader() && *age_s < facts.minutes(minutes).max(60))
-        };
-        if let Some(first) = problems.first().filter(|first| first.stops_baking()) {
-            let last_signature_s = within(1);
-            let (outlook, title) = bad(facts, first, last_signature_s.is_some());
-            return Self {
-                outlook,
-                title,
-                reason: first.what.clone(),
-                last_signature_s,
-            };
-        }
-        let last_signature_s = within(5);
-        let line = |outlook, title: &str, reason| Self {
-            outlook,
-            title: title.to_owned(),
-            reason,
-            last_signature_s,
-        };
-        if let Some(first) = problems
-            .first()
-            .filter(|_| facts.own().is_some_and(|own| own.facts.stuck.is_some()))
-        {
-            let title =
-                "this node is behind, so only the others know whether your baker gets signatures"
-                    .to_owned();
-            return Self {
-                outlook: Outlook::Warning,
-                title,
-                reason: first.what.clone(),
-                last_signature_s: None,
-            };
-        }
-        let waiting =
-            keys().find_map(|key| Some(format!("{} {}", key.hash, activation_notice(facts, key)?)));
-        let first = problems.first().filter(|first| first.cost <= Cost::Later);
-        let Some(last) = last_signature_s.map(duration) else {
-            return match (waiting, age_s) {
-                (Some(waits), _) => line(Outlook::Warning, &format!("{SIGNS_NOT} yet"), waits),
-                (None, Some(age_s)) => {
-                    let title = format!("no signature for {}", duration(age_s));
-                    line(
-                        Outlook::Warning,
-                        &title,
-                        "your baker has not asked for one".to_owned(),
-                    )
-                }
-                (None, None) => line(
-                    Outlook::Warning,
-                    "ready to sign, but your baker has not asked yet",
-                    "it must use the address of this cluster".to_owned(),
-                ),
-            };
-        };
-        let (short, last) = (
-            format!("the last one {last} ago"),
-            format!("the last signature was {last} ago"),
-        );
-        let but = |what, reason| line(Outlook::Warning, &format!("{SIGNS}, but {what}"), reason);
-        // A pending key has no rights yet, so it misses nothing.
-        match (
-            first,
-            waiting.filter(|_| {
-                keys().any(|key| key.pending().is_none() && activation_notice(facts, key).is_some())
-            }),
-        ) {
-            _ if facts.has_no_spare() && !facts.settling => but("no other node may fail", last),
-            (Some(_), _) => but("something needs your attention", last),
-            (None, Some(waits)) => but("not with every key", waits),
-            (None, None) => line(Outlook::Good, SIGNS, short),
+impl Outlook {
+    pub(crate) const fn symbol(self) -> &'static str {
+        match self {
+            Self::Good => "✓",
+            Self::Warning => "!",
+            Self::Bad => "✕",
         }
     }
 }
 
-/// Returns the title for a problem that stops the heartbeats.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "most problems have the same effect"
-)]
-fn bad(facts: &Facts, first: &Problem, signs: bool) -> (Outlook, String) {
-    let title = match first.code {
-        Code::NoCluster | Code::Starting => return (Outlook::Warning, format!("{SIGNS_NOT} yet")),
-        Code::Stopping => return (Outlook::Warning, "this node is shutting down".to_owned()),
-        Code::OtherSigner => "another signer uses your key",
-        Code::Rival => "another cluster has your key",
-        Code::Denounced | Code::OldNode => "your stake is at risk",
-        Code::Certificate | Code::Conflict => "your baker needs your attention",
-        _ if !facts.has_leader() => return (Outlook::Bad, format!("{SIGNS_NOT} from this node")),
-        _ if signs => "your baker loses rewards",
-        _ => SIGNS_NOT,
-    };
-    (Outlook::Bad, title.to_owned())
+impl Headline {
+    /// `problems` must be sorted, most serious first.
+    pub(crate) fn new(facts: &Facts, problems: &[Problem]) -> Self {
+        let evidence = Evidence {
+            facts,
+            keys: facts
+                .enabled_keys()
+                .map(|key| (key, Activity::of(facts, key)))
+                .collect(),
+        };
+
+        match problems.first() {
+            Some(problem) if problem.stops_baking() => Self {
+                last_signature_s: evidence.signature_within(1),
+                ..evidence.urgent(problem)
+            },
+            first if facts.is_stale() => {
+                let reason = first.map_or("check another node", |problem| &problem.what);
+                warning(
+                    "this node is behind, so it cannot tell whether the cluster is signing",
+                    reason,
+                )
+            }
+            first => Self {
+                last_signature_s: evidence.signature_within(5),
+                ..evidence.judge_activity(first)
+            },
+        }
+    }
 }
 
 impl fmt::Display for Headline {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: {}", self.title, self.reason)
     }
+}
+
+struct Evidence<'a> {
+    facts: &'a Facts,
+    /// The enabled keys.
+    keys: Vec<(&'a KeyFacts, Activity)>,
+}
+
+impl Evidence<'_> {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "most problems have the same effect"
+    )]
+    fn urgent(&self, problem: &Problem) -> Headline {
+        let is_partly_working =
+            self.working_key().is_some() || self.find(Activity::Degraded).is_some();
+        let title = match problem.code {
+            Code::NoCluster | Code::Starting => {
+                return warning("this node is not signing yet", &problem.what);
+            }
+            Code::Stopping => return warning("this node is shutting down", &problem.what),
+            Code::OtherSigner => "another signer is using your key",
+            Code::Rival => "another cluster has your key",
+            Code::Denounced | Code::OldNode => "your stake is at risk",
+            Code::Certificate | Code::Conflict => "your baker needs your attention",
+            // The other nodes might have a quorum without this one.
+            _ if !self.facts.has_leader() => "this node cannot sign",
+            _ if self.find(Activity::Stopped).is_some() => MISSING,
+            _ if is_partly_working => "your baker is losing rewards",
+            _ => "Quorate is not signing",
+        };
+        headline(Outlook::Bad, title, &problem.what)
+    }
+
+    fn judge_activity(&self, first_problem: Option<&Problem>) -> Headline {
+        if let Some(key) = self.find(Activity::Stopped) {
+            return headline(Outlook::Bad, MISSING, &describe_pause(key));
+        }
+        if let Some(key) = self.find(Activity::Degraded) {
+            let reason = format!(
+                "at least one for {} was not signed or did not reach the chain",
+                key.hash
+            );
+            return warning("your baker has missed recent attestations", &reason);
+        }
+
+        match self.working_key() {
+            Some(key) => self.signing(key, first_problem),
+            None => self.idle(),
+        }
+    }
+
+    fn signing(&self, key: &KeyFacts, first_problem: Option<&Problem>) -> Headline {
+        let age = duration(key.signed_s().unwrap_or_default());
+        let mut reason = format!("the last signature was {age} ago");
+        if self.find(Activity::Signing).is_none() {
+            reason.push_str(", and your baker has had no attestation rights since");
+        }
+
+        let signing_but =
+            |caveat, reason: &str| warning(&format!("{SIGNING}, but {caveat}"), reason);
+        if self.facts.has_no_spare() && !self.facts.settling {
+            return signing_but("has no fault tolerance", &reason);
+        }
+        if first_problem.is_some_and(|problem| problem.cost <= Cost::Later) {
+            return signing_but("needs your attention", &reason);
+        }
+        if let Some(reason) = self.describe_lagging_key() {
+            return signing_but("not with every key", &reason);
+        }
+
+        if self
+            .keys
+            .iter()
+            .any(|(key, _)| key.bakes() && key.missed.is_none())
+        {
+            reason.push_str(" (missed attestations cannot be checked on the chain)");
+        }
+        headline(Outlook::Good, SIGNING, &reason)
+    }
+
+    /// Describes a key that probably has rights but isn't signing. Pending keys have none.
+    fn describe_lagging_key(&self) -> Option<String> {
+        if let Some(key) = self.find(Activity::Observing) {
+            return self.describe_wait(key);
+        }
+
+        let (key, _) = self.keys.iter().find(|(key, activity)| {
+            *activity == Activity::Unconfirmed && key.attests_most_levels()
+        })?;
+        Some(format!(
+            "{} last signed {} ago",
+            key.hash,
+            duration(key.signed_s()?)
+        ))
+    }
+
+    fn idle(&self) -> Headline {
+        let unconfirmed = self.find(Activity::Unconfirmed);
+        if let Some(key) = unconfirmed
+            && let Some(age_s) = key.signed_s()
+        {
+            let reason = if !is_checked(key) {
+                "Quorate has no current data from the chain, so your baker may be missing \
+                 attestations"
+            } else if key.attests_most_levels() {
+                "your baker normally attests most levels, so the baker or its octez-node may \
+                 have stalled"
+            } else {
+                "nothing has been missed since Quorate began monitoring this key"
+            };
+            return warning(&format!("no signature for {}", duration(age_s)), reason);
+        }
+
+        if let Some(reason) = self
+            .keys
+            .iter()
+            .find_map(|(key, _)| self.describe_wait(key))
+        {
+            return warning(NOT_YET, &reason);
+        }
+        if unconfirmed.is_none() {
+            return warning(
+                "ready to sign, but not baking",
+                "no enabled key is an active consensus key",
+            );
+        }
+        warning(
+            "ready to sign, and waiting for your baker",
+            "nothing has been signed yet",
+        )
+    }
+
+    fn describe_wait(&self, key: &KeyFacts) -> Option<String> {
+        let notice = activation_notice(self.facts, key)?;
+        Some(format!("{} {notice}", key.hash))
+    }
+
+    fn working_key(&self) -> Option<&KeyFacts> {
+        self.find(Activity::Signing)
+            .or_else(|| self.find(Activity::BetweenRights))
+    }
+
+    /// Returns the most recently used key with this activity.
+    fn find(&self, wanted: Activity) -> Option<&KeyFacts> {
+        self.keys
+            .iter()
+            .filter(|(_, activity)| *activity == wanted)
+            .map(|(key, _)| *key)
+            .min_by_key(|key| key.signed_s().unwrap_or(u64::MAX))
+    }
+
+    fn signature_within(&self, minutes: u64) -> Option<u64> {
+        let limit_s = self.facts.minutes(minutes).max(60);
+        self.facts
+            .enabled_keys()
+            .filter_map(KeyFacts::signed_s)
+            .min()
+            .filter(|age_s| self.facts.has_leader() && *age_s < limit_s)
+    }
+}
+
+fn headline(outlook: Outlook, title: &str, reason: &str) -> Headline {
+    Headline {
+        outlook,
+        title: title.to_owned(),
+        reason: reason.to_owned(),
+        last_signature_s: None,
+    }
+}
+
+fn warning(title: &str, reason: &str) -> Headline {
+    headline(Outlook::Warning, title, reason)
 }

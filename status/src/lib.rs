@@ -12,23 +12,28 @@ mod facts;
 mod headline;
 mod labels;
 mod note;
+mod overview;
 mod page;
 mod problem;
 mod report;
 mod rivals;
 mod screen;
+mod text;
 pub mod words;
 
 pub use alerting::AlertState;
 pub use diagnose::bakers::BEHIND_MAX;
 pub use diagnose::{needed_keys, unknown_to, voting_command};
 pub use facts::{
-    Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck,
+    Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, RecentMisses, Role, Silence,
+    Stuck,
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};
 pub use note::{DrillHistory, Fault, Note, Speed, Unsigned, UnsignedRequest};
+pub use overview::Overview;
 pub use page::page;
 pub use problem::{Problem, numbered};
 pub use report::{KeyToday, Status};
 pub use rivals::{Finding, OldNode, RemovalReport, Rival, Verdict};
+pub use text::TextOptions;

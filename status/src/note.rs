@@ -134,26 +134,25 @@ impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { name, error } => {
-                write!(out, "the setting {name} has no effect now: {error}")
+                write!(out, "the setting {name} is not working: {error}")
             }
             Self::Keystore { error } | Self::OpenSigner { error } => out.write_str(error),
             Self::Certificate { path, hours: 0 } => {
                 write!(
                     out,
-                    "the HTTPS certificate {path} has ended, so clients refuse it; renew it"
+                    "the HTTPS certificate {path} has expired, so clients reject it; renew it"
                 )
             }
             Self::Certificate { path, hours } => {
                 write!(
                     out,
-                    "the HTTPS certificate {path} ends in {}; renew it",
+                    "the HTTPS certificate {path} expires in {}; renew it",
                     duration(hours.saturating_mul(3600))
                 )
             }
             Self::AddressGone => out.write_str("the machine has a new address"),
-            Self::Other => {
-                out.write_str("a later version reports a problem; run `quorate check` there")
-            }
+            Self::Other => out
+                .write_str("a newer version reports an unknown problem; run `quorate check` there"),
         }
     }
 }

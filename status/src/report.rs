@@ -11,7 +11,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
 use crate::words::count;
-use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, UnsignedRequest};
+use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, Reason, UnsignedRequest};
 
 /// Limits problems of one kind, which would otherwise bury the rest in a cluster with many keys.
 const SIMILAR_PROBLEMS_MAX: usize = 4;
@@ -68,7 +68,7 @@ impl Status {
                 .filter(|problem| problem.cost <= Cost::Later)
                 .map(Problem::to_string)
                 .collect(),
-            signing: Headline::of(&facts, &problems),
+            signing: Headline::new(&facts, &problems),
             not_baking: problems
                 .first()
                 .filter(|problem| problem.stops_baking())
@@ -111,12 +111,15 @@ impl Status {
     /// Describes the cluster's fault tolerance.
     pub fn summary(&self) -> String {
         let voters = self.voters().count();
+        if voters == 0 {
+            return "No quorum: this node has not reached its cluster yet.".to_owned();
+        }
         let Some(may_fail) = self.may_fail else {
             let reachable = self.reachable_voters().count();
-            return format!("no majority: this node reaches {reachable} of {voters} nodes");
+            return format!("No quorum: this node can reach only {reachable} of {voters} nodes.");
         };
         if self.has_no_enabled_key() {
-            return "no key may sign".to_owned();
+            return "No key is enabled.".to_owned();
         }
 
         let unusable = self
@@ -128,10 +131,25 @@ impl Status {
             })
             .count();
         if unusable > 0 {
-            return format!("no node can sign with {unusable} of the keys");
+            return format!("No node can sign with {unusable} of the keys.");
         }
 
-        format!("{may_fail} of {voters} nodes may fail now")
+        if may_fail == 0 && self.leader.is_none() {
+            return "Fault tolerance: 0 nodes. The cluster has no leader.".to_owned();
+        }
+        if may_fail == 0 {
+            let failure = if voters > 1 { "Another" } else { "Any" };
+            return format!("Fault tolerance: 0 nodes. {failure} failure could stop signing.");
+        }
+        format!("Fault tolerance: {may_fail} of {voters} nodes.")
+    }
+
+    /// Returns the unsigned requests, apart from those that an observation period is meant to
+    /// refuse. The key's own summary explains that period for as long as it lasts.
+    pub(crate) fn unexpected_unsigned(&self) -> impl Iterator<Item = &UnsignedRequest> {
+        self.unsigned
+            .iter()
+            .filter(|request| request.reason != Reason::BelowFirstLevel)
     }
 
     fn has_no_enabled_key(&self) -> bool {
@@ -222,7 +240,7 @@ fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
         return notice;
     }
     if key.baker.is_some() && !key.bakes() {
-        return format!("its baker uses another key now; {counts}");
+        return format!("not the baker's active key; {counts}");
     }
     format!("{counts}{}", bakers::summary(key))
 }

@@ -73,25 +73,25 @@ impl Rival {
         let key = self.key;
         match self.verdict {
             Verdict::Stranded => {
-                format!("the node at {address} has {key}, but its cluster has no majority")
+                format!("the node at {address} has {key}, but its cluster has no quorum")
             }
             Verdict::Elsewhere => format!(
-                "the cluster of the node at {address} signs with {key}, so your baker must use \
-                 that one"
+                "the cluster at {address} is signing with {key}, so your baker must use that \
+                 cluster"
             ),
             Verdict::Warn | Verdict::Page => format!(
-                "the node at {address} says that it has {key} too, without a proof, so this \
-                 cluster continues"
+                "the node at {address} also claims {key} but has shown no proof, so this \
+                 cluster keeps signing"
             ),
-            Verdict::GiveWay | Verdict::Disable => format!(
-                "the cluster of the node at {address} had {key} first, so this one gives way"
-            ),
+            Verdict::GiveWay | Verdict::Disable => {
+                format!("the cluster at {address} had {key} first, so this cluster defers to it")
+            }
             Verdict::Wait => {
                 format!("the node at {address} is part of a separate quorum that has {key} enabled")
             }
             Verdict::Close => format!(
-                "the old node at {address} has stopped, and its levels of {key} are not closed \
-                 here yet"
+                "the old node at {address} has stopped, but this cluster has not yet adopted \
+                 its watermarks for {key}"
             ),
         }
     }
@@ -103,17 +103,18 @@ impl Rival {
                 "Run `quorate check` there. If you are recovering that cluster here, that node \
                  must not run, so switch it off and finish the recovery"
             }
-            Verdict::Elsewhere => "If it needs this machine, run `quorate invite` there",
+            Verdict::Elsewhere => "To add this machine to that cluster, run `quorate invite` there",
             Verdict::Warn | Verdict::Page => {
-                "If both sign, you get slashed. If it is yours, switch it off. If not, block it"
+                "You can be slashed if both sign. If that node is yours, switch it off. \
+                 Otherwise, block it in your firewall"
             }
             Verdict::GiveWay | Verdict::Disable => {
                 "To keep that cluster, run `quorate invite` there. To keep this one, switch \
                  that one off permanently"
             }
             Verdict::Wait => {
-                "Nothing is signed here until you switch it off, even if it only votes or its \
-                 device is unplugged"
+                "Nothing is signed here until you switch it off, even if it is a voting-only \
+                 node or its device is unplugged"
             }
             Verdict::Close => "Try again",
         }
@@ -164,7 +165,7 @@ impl OldNode {
         let mut nodes = Vec::new();
         for (mut node, has_stopped) in Self::lost(state) {
             if running.contains(&node.fingerprint) {
-                node.runs = Some("it has accepted no order".to_owned());
+                node.runs = Some("it has not accepted a fencing order".to_owned());
             } else if has_stopped {
                 continue;
             }
@@ -204,23 +205,19 @@ impl OldNode {
     pub fn problem(&self) -> Problem {
         let Self { id, address, .. } = self;
         if let Some(reason) = &self.runs {
-            let diagnosis = format!(
-                "Node {id} of the lost cluster runs at {address} and does not stop ({reason})"
-            );
+            let diagnosis =
+                format!("Node {id} of the lost cluster is still running at {address} ({reason})");
             return Problem::new(Code::OldNode, Cost::Stake, diagnosis)
-                .next("It signs too and you get slashed, unless you switch it off now.");
+                .next("It can double sign and get you slashed, so switch it off now.");
         }
 
-        let diagnosis = format!(
-            "Node {id} of the lost cluster may return at {address}, and is looked for \
-                 there"
-        );
+        let diagnosis = format!("Node {id} of the lost cluster could return at {address}");
         let fix = if self.has_no_order {
             "Keep it off even if its device is unplugged, because old nodes that return can \
              halt signing here.\n\
              Its disk may hold the last copy of a key, so first check that you have every key \
              elsewhere.\n\
-             With only shared keys or devices, this cluster cannot stop it. Erase its disk, \
+             With only threshold keys or devices, this cluster cannot stop it. Erase its disk, \
              then run"
         } else {
             "Keep it off: it can double sign unless it reaches this cluster, which then stops \

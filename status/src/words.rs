@@ -47,8 +47,10 @@ pub fn allow_peer(address: &Address) -> String {
 }
 
 /// Advice for a node that lacks a key which other nodes keep in hardware signers.
-pub const NEEDS_DEVICE: &str = "the key is in a device, so it cannot be sent. If that machine has one too, run `quorate \
-     setup --signer ADDRESS` there. If it only votes, run `quorate setup --signer none` there";
+pub const NEEDS_DEVICE: &str = "\
+    the key is in a device, so it cannot be sent. If that machine has its own device, run \
+    `quorate setup --signer ADDRESS` there. To make it a voting-only node, run `quorate setup \
+    --signer none` there";
 
 /// Returns the options of `quorate key edit` that authorize exactly these keys.
 pub fn authorizing<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String {
@@ -59,10 +61,11 @@ pub fn authorizing<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String 
 }
 
 /// Instructions for running redundant bakers.
-pub const TWO_BAKERS: &str = "Two bakers on one key are experimental. Read two-bakers.md first: they do not save a seed \
-     nonce.\n\
-     - Start both with `--record-state` and the same vote file.\n\
-     - Start only the second with `--pre-emptive-forge-time 0`, so that the first makes the \
-     blocks and keeps their nonces.\n\
-     - Bind each to its DAL node with `BindsTo=` and `After=`, and add `Wants=` for the baker \
-     to the DAL node's unit.";
+pub const TWO_BAKERS: &str = "\
+    Two bakers on one key are experimental. Read two-bakers.md first: a second baker cannot \
+    reveal the first one's seed nonces.\n\
+    - Start both with `--record-state` and the same vote file.\n\
+    - Start only the second with `--pre-emptive-forge-time 0`, so that the first makes the \
+    blocks and keeps their nonces.\n\
+    - Bind each to its DAL node with `BindsTo=` and `After=`, and add `Wants=` for the baker \
+    to the DAL node's unit.";

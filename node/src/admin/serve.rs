@@ -18,7 +18,7 @@ use raft_store::types::EntryId;
 use rules::command::{AUTO_FORMAT, ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
 use rules::policy::{ProveRequest, Requester};
-use status::Status;
+use status::{Overview, Status};
 use tezos::{PublicKeyHash, Signature};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
@@ -61,6 +61,7 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     let routes = Router::new()
         .route("/status", get(status))
+        .route("/overview", get(overview))
         .route("/nodes", get(nodes))
         .route("/drill", post(note_drill))
         .route("/cluster/bootstrap", post(bootstrap))
@@ -92,6 +93,11 @@ async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
         sleep(admin.config.times.operator_deadline).await;
     }
     Json(admin.observer.status())
+}
+
+async fn overview(admin: State<Arc<Admin>>) -> Json<Overview> {
+    let Json(status) = status(admin).await;
+    Json(Overview::for_admin(&status))
 }
 
 async fn nodes(State(admin): State<Arc<Admin>>) -> Json<Roster> {

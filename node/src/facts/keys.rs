@@ -101,6 +101,10 @@ impl Sources<'_> {
             blocks_due: tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks)),
             is_partial: tally.is_some_and(|tally| tally.is_partial),
             missed: missed.map(|missed| missed.levels),
+            checked_s: missed.map(|missed| self.age_s(missed.at_s)),
+            recent_misses: tally
+                .map(|tally| tally.recent_misses.clone())
+                .unwrap_or_default(),
             missed_s: tally.map(|tally| self.age_s(tally.missed_after_s)),
             missing: tally.map_or(0, |tally| tally.missing.count),
             denunciations: self.records.denunciations(hash),

@@ -123,6 +123,7 @@ impl Observer {
             .cluster
             .replica()
             .and_then(|replica| replica.state().backup);
+        let log_format = self.cluster.replica().map(|replica| replica.state().format);
         let shared_keys = self.shared_keys(&view);
         let nodes: Vec<_> = members
             .iter()
@@ -171,7 +172,18 @@ impl Observer {
             connect: self.config.baker.map(|_| self.config.connect_command()),
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),
             heartbeats_to: self.config.heartbeat_url.as_ref().map(ToString::to_string),
+            page_url: Some(self.page_url()),
+            log_format,
         }
+    }
+
+    fn page_url(&self) -> String {
+        let listen = self.config.ops_listen;
+        if listen.ip().is_unspecified() {
+            let address = self.config.signer_address();
+            return format!("http://{}:{}/", address.host(), listen.port());
+        }
+        format!("http://{listen}/")
     }
 
     fn node_report(&self, view: &View, id: u64, member: &Member) -> NodeReport {

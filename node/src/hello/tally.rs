@@ -2,7 +2,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::Baker;
+use status::{Baker, RecentMisses};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 /// The counts of one key on one chain. It says up to which level it has counted, so the next leader can
@@ -39,6 +39,9 @@ pub(crate) struct Tally {
     pub(crate) baker: Option<Baker>,
     /// The protocol that the chain is adopting, and its first level.
     pub(crate) adoption: Option<(String, Level)>,
+    /// Versions up to 0.7.0 neither send nor keep this.
+    #[serde(default)]
+    pub(crate) recent_misses: RecentMisses,
 }
 
 /// The attestations that were missed since a key last worked well.
@@ -120,6 +123,7 @@ impl Tally {
             missing: Missing::default(),
             baker: None,
             adoption: None,
+            recent_misses: RecentMisses::default(),
         }
     }
 

@@ -61,6 +61,17 @@ impl OctezNode {
         Ok(self.get::<Participation>(&path).await?.missed_levels)
     }
 
+    /// Returns what [`Self::missed_levels`] was when `block` was the head.
+    pub(crate) async fn missed_levels_at(
+        &self,
+        delegate: PublicKeyHash,
+        block: Level,
+    ) -> Result<u32, OctezError> {
+        let path =
+            format!("/chains/main/blocks/{block}/context/delegates/{delegate}/participation");
+        Ok(self.get::<Participation>(&path).await?.missed_levels)
+    }
+
     /// Returns the number of denunciations for which a delegate will be slashed.
     pub(crate) async fn denunciations(&self, delegate: PublicKeyHash) -> Result<u32, OctezError> {
         let path = format!("{HEAD}/context/delegates/{delegate}/denunciations");

@@ -19,6 +19,13 @@ struct VotingPeriod {
     kind: String,
 }
 
+#[derive(Deserialize)]
+struct UserActivatedUpgrade {
+    /// The last level of the outgoing protocol.
+    level: Level,
+    replacement_protocol: String,
+}
+
 impl OctezNode {
     /// Returns the hash and first level of the protocol that is in its adoption period.
     pub(crate) async fn adoption(
@@ -34,6 +41,19 @@ impl OctezNode {
         let first_level =
             Level::new(head.get().saturating_add(period.remaining)).and_then(Level::next);
         Ok(hash.filter(|hash| is_plausible_hash(hash)).zip(first_level))
+    }
+
+    /// Returns the hash and first level of each protocol that octez-node activates without a vote.
+    /// The list includes past upgrades.
+    pub(crate) async fn user_activated_upgrades(&self) -> Result<Vec<(String, Level)>, OctezError> {
+        let upgrades: Vec<UserActivatedUpgrade> =
+            self.get("/config/network/user_activated_upgrades").await?;
+
+        Ok(upgrades
+            .into_iter()
+            .filter(|upgrade| is_plausible_hash(&upgrade.replacement_protocol))
+            .filter_map(|upgrade| Some((upgrade.replacement_protocol, upgrade.level.next()?)))
+            .collect())
     }
 }
 

@@ -15,6 +15,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use raft_store::state_machine::run_blocking;
 use serde_json::{Value, json};
+use status::Overview;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -62,6 +63,7 @@ impl Ops {
 
         let response = match request.uri().path() {
             "/" => html(status::page(&observer?.status())),
+            "/overview" => reply::json(StatusCode::OK, &json!(Overview::new(&observer?.status()))),
             "/haproxy.cfg" => haproxy(observer?),
             "/nodes" => reply::json(StatusCode::OK, &json!(observer?.roster())),
             "/membership" => membership(observer?, request.uri().query()),

@@ -1,7 +1,7 @@
 //! Maintains each key's tally of signed and missed levels.
 //!
 //! Signatures are counted from the replicated state every second. The figures that come from the
-//! chain are refreshed once a minute.
+//! chain are refreshed once a minute, and missed attestations more often while a key is quiet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tezos::{ChainId, Kind, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::Witness;
+use super::misses::MissTracker;
 use super::poll::{CycleCache, KeyActivity, Poll};
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -33,6 +34,7 @@ impl Witness {
             started_s: cluster.now().as_secs(),
             polled_at: None,
             caches: BTreeMap::new(),
+            trackers: BTreeMap::new(),
         };
 
         let mut ticks = cluster
@@ -43,6 +45,8 @@ impl Witness {
             let is_leader = cluster.view().borrow().is_leader;
             if is_leader && let Some(replica) = cluster.replica() {
                 counter.update_all(replica).await;
+            } else {
+                counter.trackers.clear();
             }
         }
     }
@@ -57,6 +61,7 @@ struct Counter<'a> {
     started_s: u64,
     polled_at: Option<Instant>,
     caches: BTreeMap<PublicKeyHash, CycleCache>,
+    trackers: BTreeMap<PublicKeyHash, MissTracker>,
 }
 
 impl<'a> Counter<'a> {
@@ -109,13 +114,7 @@ impl<'a> Counter<'a> {
 
         let mut tally = previous.clone();
         tally.set_time(now_s);
-        if let Some(poll) = poll
-            && poll.node.chain() == tally.chain
-        {
-            let cache = self.caches.entry(hash).or_default();
-            let missed = poll.update(&mut tally, &key, cache).await;
-            self.witness.0.missed.count(hash, missed);
-        }
+        self.update_from_chain(&mut tally, &key, poll).await;
 
         // Once the chain is visible, the poll counts only the blocks that were actually included.
         tally.attestations.add(&key.attestations);
@@ -125,6 +124,50 @@ impl<'a> Counter<'a> {
 
         if tally != previous || tally.version == 0 {
             self.store(hash, tally);
+        }
+    }
+
+    async fn update_from_chain(
+        &mut self,
+        tally: &mut Tally,
+        key: &KeyActivity,
+        poll: Option<&Poll<'_>>,
+    ) {
+        let Some(node) = self
+            .synced_node()
+            .filter(|node| node.chain() == tally.chain)
+        else {
+            return;
+        };
+
+        let tracker = self
+            .trackers
+            .entry(key.hash)
+            .or_insert_with(MissTracker::new);
+        tracker.observe(tally, key);
+
+        let should_check = match poll {
+            Some(poll) => {
+                poll.update(tally, key, self.caches.entry(key.hash).or_default())
+                    .await
+            }
+            None => tracker.is_due(self.config.times.witness_interval),
+        };
+        if !should_check {
+            return;
+        }
+
+        let day = tally.day;
+        let now_s = self.cluster.now().as_secs();
+        let missed = tracker.check(node, tally, key, now_s).await;
+        self.witness.0.missed.count(key.hash, missed);
+
+        if poll.is_some() {
+            tracker.finish_minute(tally);
+        }
+        if tally.day != day {
+            // The delegate's active key can change with the cycle, so refresh it right away.
+            self.polled_at = None;
         }
     }
 
@@ -141,6 +184,7 @@ impl<'a> Counter<'a> {
             hash,
             bakes: key.enabled && key.policy.role != KeyRole::Companion,
             first_level: key.policy.chains.first_level(chain),
+            highest_level: key.highest(chain).map(|highest| highest.level),
             attestations: state.granted_levels(hash, chain, Kind::Attestation),
             blocks: state.granted_levels(hash, chain, Kind::Block),
         };

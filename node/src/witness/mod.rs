@@ -9,6 +9,7 @@
 
 mod counting;
 mod metrics;
+mod misses;
 mod poll;
 mod rule;
 mod watching;

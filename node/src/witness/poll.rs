@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use status::Baker;
+use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
 
 use crate::hello::tally::{Count, Tally};
@@ -12,7 +13,7 @@ use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::Position;
 
 /// A block is final once this many blocks follow it.
-const FINALITY_DEPTH: u32 = 2;
+pub(super) const FINALITY_DEPTH: u32 = 2;
 
 /// The maximum number of block lookups per key and poll.
 const BLOCK_LOOKUPS_MAX: usize = 20;
@@ -29,6 +30,8 @@ pub(super) struct KeyActivity {
     /// Whether the key is enabled and isn't a companion key.
     pub(super) bakes: bool,
     pub(super) first_level: Option<Level>,
+    /// The level of the key's highest watermark.
+    pub(super) highest_level: Option<Level>,
     /// Recently attested levels.
     pub(super) attestations: Vec<Level>,
     /// The levels of recently signed blocks.
@@ -56,21 +59,16 @@ pub(super) struct Poll<'a> {
 }
 
 impl Poll<'_> {
-    /// Updates a tally. Returns the number of newly missed attestations.
+    /// Updates a tally. Returns false if octez-node lags behind what the tally already reflects.
     pub(super) async fn update(
         &self,
         tally: &mut Tally,
         key: &KeyActivity,
         cache: &mut CycleCache,
-    ) -> u32 {
-        // The observation period is missed on purpose, and the chain counts it slightly later.
-        let was_observing = tally
-            .head
-            .zip(key.first_level)
-            .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINALITY_DEPTH));
+    ) -> bool {
         let is_current = tally.set_head(self.position.level, self.now_s);
         if !is_current {
-            return 0;
+            return false;
         }
         let cycle = self.position.cycle;
         tally.set_cycle(cycle, self.position.cycle_start());
@@ -82,8 +80,7 @@ impl Poll<'_> {
             tally.denunciations = count;
         }
         if !key.bakes {
-            tally.missed = None;
-            return 0;
+            return true;
         }
 
         if cache.cycle != cycle {
@@ -109,29 +106,27 @@ impl Poll<'_> {
             self.refresh_protocol(tally).await;
             self.refresh_delegate(tally).await;
         }
-
-        // The chain counts misses per delegate, so they only apply to the active key.
-        let is_active = tally
-            .baker
-            .as_ref()
-            .is_none_or(|baker| baker.signs_with(key.hash));
-        let Some(delegate) = tally.delegate.filter(|_| is_active) else {
-            tally.missed = None;
-            return 0;
-        };
-        let new = match self.node.missed_levels(delegate).await {
-            Ok(levels) => tally.set_missed(levels, self.now_s),
-            Err(_) => 0,
-        };
-        let unexpected = if was_observing { 0 } else { new };
-        tally.add_missing(unexpected);
-        unexpected
+        true
     }
 
     async fn refresh_protocol(&self, tally: &mut Tally) {
-        if let Ok(adoption) = self.node.adoption(self.position.level).await {
-            tally.adoption = adoption;
+        let head = self.position.level;
+        let voted = self.node.adoption(head).await;
+        let user_activated = self.node.user_activated_upgrades().await;
+
+        // A failed RPC must not clear a warning that it raised earlier.
+        let mut protocols = Vec::new();
+        if voted.is_err() || user_activated.is_err() {
+            protocols.extend(tally.adoption.take());
         }
+        protocols.extend(voted.unwrap_or_default());
+        protocols.extend(user_activated.unwrap_or_default());
+
+        // The tally has room for one protocol, so a known one must not hide an unknown one.
+        tally.adoption = protocols
+            .into_iter()
+            .filter(|(_, first_level)| *first_level > head)
+            .min_by_key(|(hash, first_level)| (is_known_protocol(hash), *first_level));
     }
 
     async fn refresh_delegate(&self, tally: &mut Tally) {

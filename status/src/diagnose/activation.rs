@@ -19,11 +19,11 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
         return None;
     }
     if let Some(cycle) = key.pending() {
-        return Some(format!("is active from cycle {cycle}"));
+        return Some(format!("becomes active in cycle {cycle}"));
     }
 
     let first = key.first_level?;
-    let notice = format!("signs from level {first}");
+    let notice = format!("starts signing at level {first}");
     let Some((head, age_s)) = highest_level_seen(facts, key) else {
         let is_new = matches!(key.policy.chains, Chains::Listed(_))
             && key.enrolled_s < facts.minutes(ASSUMED_WAIT_MINUTES);

@@ -1,80 +1,231 @@
-//! Detects a baker that has stopped attesting, or whose attestations don't reach the chain.
+//! Judges whether a key is keeping up with its attestation rights.
+//!
+//! A small delegate can go for many minutes without rights, so a pause alone proves nothing. The
+//! evidence comes from the chain monitor, which tracks the delegate's missed levels.
+
+use tezos::{Kind, Level};
 
 use super::activation::activation_notice;
+use super::refusals::may_be_foreign;
 use crate::words::duration;
-use crate::{Code, Cost, Facts, KeyFacts, Problem};
+use crate::{Code, Cost, Facts, KeyFacts, LEVEL_S, Problem, Reason, Unsigned};
 
 /// How long a baker can miss its rights before an alert fires. This leaves time for a restart.
 const ALERT_MINUTES: u64 = 5;
-/// The number of misses that is reported while the key is still signing.
+/// The number of misses that is reported as a problem while the key is still signing.
 const WARNING_MISSES: u32 = 3;
 /// The number of such misses that fires an alert. The tail end of an outage leaves fewer.
 const ALERT_MISSES: u32 = 15;
 
-pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    if !key.bakes() {
-        return None;
-    }
+/// How long a signature counts as recent.
+const RECENT_S: u64 = 60;
+/// The stricter limit for a key that attests most levels, and for the last poll of the chain.
+const THREE_LEVELS_S: u64 = 3 * LEVEL_S;
 
-    let quiet_s = key
-        .attested_s()
-        .or_else(|| key.signed_s())
-        .unwrap_or(key.enrolled_s);
-    let sees_chain = key.missed.is_some();
-    let had_rights = if sees_chain {
-        key.missed_s
-            .is_some_and(|missed_s| missed_s.saturating_add(facts.minutes(1) / 4) < quiet_s)
-    } else {
-        !key.signed.is_empty()
-    };
-    if had_rights && quiet_s >= facts.minutes(ALERT_MINUTES) {
-        return Some(stopped(facts, key, quiet_s, Cost::Now));
-    }
-
-    if sees_chain && key.missing >= WARNING_MISSES {
-        let cost = if key.missing >= ALERT_MISSES {
-            Cost::Now
-        } else {
-            Cost::Later
-        };
-        let diagnosis = format!(
-            "The chain has counted {} attestations of {} as missed lately, although Quorate signs",
-            key.missing, key.hash
-        );
-        return Some(Problem::new(Code::Missed, cost, diagnosis).next(
-            "Your baker asks too late, or not each time. Read its log, and check the \
-                     clock and the peers of its octez-node.",
-        ));
-    }
-
-    let is_overdue = if sees_chain {
-        had_rights
-    } else {
-        key.attests_most_levels()
-    };
-    if !is_overdue || quiet_s < facts.minutes(1) || activation_notice(facts, key).is_some() {
-        return None;
-    }
-    Some(stopped(facts, key, quiet_s, Cost::Later))
+/// What the evidence says about a key. The headline and the problem list both build on this.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Activity {
+    /// The key isn't expected to attest: it is disabled, pending, retired or a companion key.
+    Inactive,
+    /// The chain hasn't reached the key's first level.
+    Observing,
+    /// Rights have passed since the key's last attestation.
+    Stopped,
+    /// The baker is sending requests, but recent attestations weren't signed or included.
+    Degraded,
+    /// The key has signed recently.
+    Signing,
+    /// The chain confirms that the key has had no rights since its last signature.
+    BetweenRights,
+    /// There is no recent signature, and we can't tell whether one was due.
+    Unconfirmed,
 }
 
-fn stopped(facts: &Facts, key: &KeyFacts, quiet_s: u64, cost: Cost) -> Problem {
-    let mut diagnosis = format!(
-        "{} has signed no attestations for {}",
-        key.hash,
-        duration(quiet_s)
-    );
-    if key.missed.is_some() {
-        diagnosis.push_str(", and the chain counts them as missed");
+impl Activity {
+    pub(crate) fn of(facts: &Facts, key: &KeyFacts) -> Self {
+        if !key.bakes() {
+            return Self::Inactive;
+        }
+        if activation_notice(facts, key).is_some() {
+            return Self::Observing;
+        }
+        if has_missed_since_attesting(facts, key) {
+            return Self::Stopped;
+        }
+        if is_degraded(facts, key) {
+            return Self::Degraded;
+        }
+
+        // A stalled octez-node stops both the baker and the count of misses. We therefore don't
+        // believe that a key which normally attests every level has suddenly run out of rights.
+        let is_busy = key.attests_most_levels();
+        let recent_s = if is_busy { THREE_LEVELS_S } else { RECENT_S };
+        match key.signed_s() {
+            Some(age_s) if age_s < recent_s => Self::Signing,
+            Some(_) if !is_busy && is_tracked_since_attesting(key) => Self::BetweenRights,
+            Some(_) | None => Self::Unconfirmed,
+        }
+    }
+}
+
+pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+    let quiet_s = quiet_s(key);
+    let is_prolonged = quiet_s >= facts.minutes(ALERT_MINUTES);
+    let sees_chain = key.missed.is_some();
+
+    // Without the chain, a long pause has to be treated as an outage.
+    let is_presumed_stopped = !sees_chain && !key.signed.is_empty() && is_prolonged;
+    let has_stopped = match Activity::of(facts, key) {
+        Activity::Inactive => return None,
+        Activity::Stopped => true,
+        // An observation period is shorter than this, so the first level is probably wrong.
+        Activity::Observing => {
+            is_presumed_stopped || (is_prolonged && count_rose_since_attesting(facts, key))
+        }
+        Activity::Degraded
+        | Activity::Signing
+        | Activity::BetweenRights
+        | Activity::Unconfirmed => {
+            is_presumed_stopped
+                || (!sees_chain && key.attests_most_levels() && quiet_s >= facts.minutes(1))
+        }
+    };
+
+    let misses = if sees_chain { key.missing } else { 0 };
+    let should_alert = misses >= ALERT_MISSES || (has_stopped && is_prolonged);
+    let cost = if should_alert { Cost::Now } else { Cost::Later };
+
+    if has_stopped {
+        return Some(stopped(facts, key, cost));
+    }
+    if misses < WARNING_MISSES {
+        return None;
     }
 
-    let problem = Problem::new(Code::BakerSilent, cost, diagnosis);
-    match activation_notice(facts, key) {
-        Some(notice) => problem.next(format!("It {notice}.")),
-        None => problem.run(
-            "Check that your baker runs and uses this cluster, or disable a key that it no \
-             longer needs. On its machine, run",
-            "quorate check",
-        ),
+    let diagnosis = format!("{} has recently missed {misses} attestations", key.hash);
+    Some(Problem::new(Code::Missed, cost, diagnosis).next(
+        "Your baker's requests have been late or intermittent. Read its log, and \
+                 check its clock and its octez-node's peers.",
+    ))
+}
+
+/// Says how long a key has gone without attesting, and what the chain shows.
+pub(crate) fn describe_pause(key: &KeyFacts) -> String {
+    let evidence = if key.missed.is_some() {
+        "the chain shows that it had rights"
+    } else {
+        "Quorate cannot check its rights on the chain"
+    };
+    format!(
+        "{} has signed no attestations for {}, and {evidence}",
+        key.hash,
+        duration(quiet_s(key))
+    )
+}
+
+/// Returns whether the chain monitor has checked the key's misses in the last three levels.
+pub(crate) fn is_checked(key: &KeyFacts) -> bool {
+    key.checked_s.is_some_and(|age_s| age_s <= THREE_LEVELS_S)
+}
+
+fn stopped(facts: &Facts, key: &KeyFacts, cost: Cost) -> Problem {
+    let problem = Problem::new(Code::BakerSilent, cost, describe_pause(key));
+    if let Some(notice) = activation_notice(facts, key) {
+        return problem.next(format!("The key {notice}."));
     }
+    if let Some(requests) = unsigned_since_attesting(facts, key).next() {
+        return problem.next(format!("A request was not signed {}", requests.last));
+    }
+
+    // Changing a key hides its earlier refusals, but they still show that the baker is running.
+    let has_fresh_refusal = facts
+        .nodes
+        .iter()
+        .flat_map(|node| &node.facts.note.unsigned)
+        .any(|requests| {
+            requests.asked == key.hash
+                && requests.generation != Some(key.generation)
+                && requests.last.age_s < THREE_LEVELS_S
+        });
+    if has_fresh_refusal {
+        return problem.next("The key's policy has just changed. Check again in a few levels.");
+    }
+
+    problem.run(
+        "No attestation requests are arriving. Check that your baker is running and connected \
+         to this cluster, or disable the key if you have retired it. On the baker host, run",
+        "quorate check",
+    )
+}
+
+/// Returns the level and age of the last attestation. A key that has never attested might be meant
+/// only for blocks, so any signature counts for it.
+fn last_attestation(key: &KeyFacts) -> Option<(Level, u64)> {
+    key.signed
+        .get(&Kind::Attestation)
+        .or_else(|| key.signed.values().min_by_key(|(_, age_s)| *age_s))
+        .copied()
+}
+
+fn last_level(key: &KeyFacts) -> Option<Level> {
+    last_attestation(key).map(|(level, _)| level)
+}
+
+fn quiet_s(key: &KeyFacts) -> u64 {
+    last_attestation(key).map_or(key.enrolled_s, |(_, age_s)| age_s)
+}
+
+fn has_missed_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
+    // Comparing levels gives the right answer however late octez-node reports a miss.
+    if key.recent_misses.newest() > last_level(key) {
+        return true;
+    }
+    !key.recent_misses.is_exact() && count_rose_since_attesting(facts, key)
+}
+
+/// The fallback for when the leader knows that the count rose, but not at which levels.
+fn count_rose_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
+    // A miss that is counted right after the last attestation could be that attestation itself.
+    let margin_s = facts.minutes(1).div_ceil(4);
+    key.missed.is_some()
+        && key
+            .missed_s
+            .is_some_and(|missed_s| missed_s.saturating_add(margin_s) < quiet_s(key))
+}
+
+fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
+    let has_recent_misses = key.missed.is_some() && key.missing > 0;
+    let was_last_missed = key
+        .recent_misses
+        .newest()
+        .is_some_and(|missed| Some(missed) == last_level(key));
+    let was_refused =
+        unsigned_since_attesting(facts, key).any(|requests| !may_be_foreign(requests));
+
+    has_recent_misses || was_last_missed || was_refused
+}
+
+/// Returns the unsigned attestation requests for levels above the last attestation.
+fn unsigned_since_attesting<'a>(
+    facts: &'a Facts,
+    key: &'a KeyFacts,
+) -> impl Iterator<Item = &'a Unsigned> {
+    facts.unsigned_for(key.hash).filter(|requests| {
+        // No level is recorded for a request that was malformed or implausibly high.
+        let is_newer = match requests.levels.last() {
+            Some(level) => Some(*level) > last_level(key),
+            None => requests.last.age_s < quiet_s(key).min(RECENT_S),
+        };
+        is_newer
+            && requests.kind == Some(Kind::Attestation)
+            && requests.last.reason != Reason::BelowFirstLevel
+    })
+}
+
+fn is_tracked_since_attesting(key: &KeyFacts) -> bool {
+    is_checked(key)
+        && key
+            .recent_misses
+            .tracked_since
+            .is_some_and(|since| Some(since) <= last_level(key))
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use rules::state::KeyRole;
+use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
 use crate::words::{and, authorizing, count};
@@ -15,7 +16,8 @@ use crate::{Code, Cost, Facts, KeyFacts, LEVEL_S, Problem};
 pub const BEHIND_MAX: u32 = 50;
 
 /// How well a redundant baker is keeping up. Greater values take precedence across its keys.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Pace {
     /// None of the key's bakers has sent a request recently.
     Idle,
@@ -112,8 +114,7 @@ pub(crate) fn summary(key: &KeyFacts) -> String {
         .count()
     {
         0 => format!("; {total} bakers"),
-        1 => format!("; 1 of {total} bakers asks"),
-        active => format!("; {active} of {total} bakers ask"),
+        active => format!("; {active} of {total} bakers active"),
     };
     for (baker, pace) in paces {
         if let Pace::Behind(levels) = pace {
@@ -126,20 +127,20 @@ pub(crate) fn summary(key: &KeyFacts) -> String {
 fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
     let Lag { levels, key, .. } = lag;
     let diagnosis =
-        format!("The baker with the request key {baker} is {levels} levels behind with {key}");
+        format!("The baker with authorized key {baker} is {levels} levels behind on {key}");
     let problem = Problem::new(Code::BakerBehind, Cost::Later, diagnosis).about(key);
 
     if !lag.is_consensus_key {
         return problem.next(
-            "That is a companion key, so this baker can cost you the DAL rewards. Check \
-                 its DAL node, and run `quorate check` on its machine.",
+            "That is a companion key, so you could lose DAL rewards. Check that baker's \
+                 DAL node, and run `quorate check` on its host.",
         );
     }
     problem.run(
-        "Start it before the next cycle begins. If it has a nonce, you lose that cycle's \
-         rewards for attestations.\n\
-         `quorate check` on each baker's machine names its request key. If both name the same \
-         one, stop one of them.\nOnly if this baker never bakes again, run on a node",
+        "Start it before the next cycle begins: an unrevealed seed nonce costs you that cycle's \
+         attestation rewards.\n\
+         `quorate check` shows each baker host's authorized key. If both use the same key, stop \
+         one baker.\nOnly if you have retired this baker permanently, run this on a node",
         removal_command(facts, baker),
     )
 }
@@ -167,15 +168,15 @@ fn removal_command(facts: &Facts, baker: PublicKeyHash) -> String {
 
 fn threshold_key_problem(key: &KeyFacts) -> Problem {
     let diagnosis = format!(
-        "{} is shared, and has signed for the bakers {}",
+        "The threshold key {} has signed for more than one baker: {}",
         key.hash,
         and(key.bakers.keys())
     );
     Problem::new(Code::SharedBakers, Cost::Soon, diagnosis)
         .about(key.hash)
         .run(
-            "With two bakers, one hacked node can get two blocks signed. Stop one, and run with \
-             the request key of the other",
+            "With two bakers, a single compromised node can double sign. Stop one baker, then \
+             authorize only the other's key",
             format!("quorate key edit {} --authorized-key PUBLIC_KEY", key.hash),
         )
 }

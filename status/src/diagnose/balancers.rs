@@ -35,10 +35,14 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
             continue;
         }
 
-        let diagnosis = format!("The load balancer {host} does not know {}", and(unchecked));
+        let host = facts.describe_host(&host.to_string());
+        let diagnosis = format!(
+            "The load balancer on {host} is not using {}",
+            and(unchecked)
+        );
         problems.push(Problem::new(Code::Balancer, cost, diagnosis).run(
-            "Your baker stops if the other nodes fail. To update it, and to test the firewalls, \
-             run there",
+            "Baking will stop if the nodes that it does use fail. To update it and test the \
+             firewalls, run this on that host",
             connect,
         ));
     }

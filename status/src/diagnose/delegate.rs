@@ -77,10 +77,8 @@ fn needed_key(
     }
 
     let Some((is_enabled, policy)) = enrollment else {
-        let fix = format!(
-            "If your baker moves away, disable its old key here when that is done. \
-                 {IF_SAFE}"
-        );
+        let fix = "If you are migrating away from this cluster, disable the old key here \
+             afterward. Otherwise, make sure that no other signer has the new key, and run";
         return Some(problem("is not enrolled").run(fix, "quorate key add"));
     };
     if !is_enabled {
@@ -100,7 +98,7 @@ fn needed_key(
         command.push_str(&format!(" --chain {existing}={first_level}"));
     }
     command.push_str(&format!(" --chain {chain}=LEVEL"));
-    Some(problem(&format!("may not sign on {chain}")).run(IF_SAFE, command))
+    Some(problem(&format!("is not allowed to sign on {chain}")).run(IF_SAFE, command))
 }
 
 pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
@@ -110,15 +108,16 @@ pub(super) fn deactivated(key: &KeyFacts) -> Option<Problem> {
         .filter(|baker| baker.is_deactivated)?
         .address;
 
-    let diagnosis = format!("The chain has deactivated your baker {address}, so it gets no rights");
+    let diagnosis =
+        format!("The chain has deactivated your baker {address}, so it receives no new rights");
     let command = format!(
         "octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {address} as \
              delegate"
     );
-    Some(
-        Problem::new(Code::Deactivated, Cost::Now, diagnosis)
-            .run("Where its manager key is, run", command),
-    )
+    Some(Problem::new(Code::Deactivated, Cost::Now, diagnosis).run(
+        "To reactivate it, run this with the wallet that holds its manager key",
+        command,
+    ))
 }
 
 pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
@@ -132,12 +131,12 @@ pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
     let time_left = duration(u64::from(levels_left).saturating_mul(LEVEL_S));
 
     let diagnosis = format!(
-        "The protocol {protocol:.8} starts at level {first}, in about {time_left}, and \
-             this version does not know it"
+        "Protocol {protocol:.8} activates at level {first}, in about {time_left}, and \
+             this version of Quorate does not recognize it"
     );
     Some(Problem::new(Code::NewProtocol, Cost::Soon, diagnosis).next(
-        "If it changes the messages, your baker gets no signatures. Install a new \
-                 version of Quorate before, on one node after the other.",
+        "Signing will stop if the protocol changes the message format. Upgrade \
+                 Quorate before then, one node at a time.",
     ))
 }
 
@@ -151,7 +150,7 @@ pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let diagnosis = format!("Your baker {} cannot vote", key.hash);
     Some(
         Problem::new(Code::CannotVote, Cost::Little, diagnosis)
-            .run("To allow that and staking, run", command),
+            .run("To allow voting and staking, run", command),
     )
 }
 

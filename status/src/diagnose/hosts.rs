@@ -15,13 +15,15 @@ pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
     );
 
     if matches!(node.power, Power::Battery | Power::LowBattery) {
-        let diagnosis = format!("{name} runs on a battery");
-        problems.push(warning(Code::Battery, diagnosis).next("It stops when that is empty."));
+        let diagnosis = format!("{name} is running on battery power");
+        problems.push(
+            warning(Code::Battery, diagnosis).next("Restore power before the battery runs out."),
+        );
     }
 
     if let Some(seconds) = node.facts.clock_off_s {
         let diagnosis = format!(
-            "The clock of {name} differs from all others by {}",
+            "The clock on {name} differs from the other nodes by {}",
             duration(seconds)
         );
         problems.push(
@@ -38,22 +40,23 @@ fn disk(node: &NodeReport) -> Option<Problem> {
         DiskHealth::Healthy => return None,
         DiskHealth::Slow => {
             let diagnosis = format!(
-                "The disk of {name} is slow: its last fsyncs took more than half a heartbeat"
+                "The disk on {name} is slow: recent fsyncs took more than half the heartbeat \
+                 interval"
             );
             return Some(warning(Code::DiskSlow, diagnosis).next(
-                "Use a faster disk, or raise heartbeat_ms and the times that depend on it on \
+                "Use a faster disk, or raise heartbeat_ms and the timeouts that depend on it on \
                  every node.",
             ));
         }
-        DiskHealth::AlmostFull => "has less than 1 GiB, or hardly any inodes left",
-        DiskHealth::Full => "is full, so it does not lead",
+        DiskHealth::AlmostFull => "has less than 1 GiB free, or is running out of inodes",
+        DiskHealth::Full => "is full, so the node cannot be the leader",
     };
 
     let fix = format!(
-        "Make room before the node stops. To see its blocks and inodes, run on \
+        "Free up space before the node shuts down. To see the usage, run this on \
          {name}"
     );
-    Some(warning(Code::DiskFull, format!("The disk of {name} {state}")).run(fix, "df -h; df -i"))
+    Some(warning(Code::DiskFull, format!("The disk on {name} {state}")).run(fix, "df -h; df -i"))
 }
 
 fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
@@ -68,7 +71,10 @@ fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
         "The round trip from {} to {} takes {rtt_ms} ms, so requests can fail",
         node.name, peer.name
     );
-    Some(warning(Code::TooFar, diagnosis).next("Quorate is made for up to 300 ms."))
+    Some(warning(Code::TooFar, diagnosis).next(
+        "Quorate supports up to 300 ms. Check the link for congestion, or move one of \
+                 the nodes closer.",
+    ))
 }
 
 fn warning(code: Code, diagnosis: String) -> Problem {

@@ -107,12 +107,12 @@ fn no_enabled_key(facts: &Facts) -> Problem {
     let problem = Problem::new(Code::NoKey, Cost::Now, "No key is enrolled");
     if facts.connect.is_some() {
         return problem.run(
-            "To continue the setup, run on the first machine",
+            "To finish the setup, run this on the first node",
             "quorate setup",
         );
     }
     problem.run(
-        "For the keys of a lost cluster, see `quorate cluster recover --help`. Otherwise run",
+        "If the keys belong to a lost cluster, see `quorate cluster recover --help`. Otherwise run",
         "quorate key add",
     )
 }
@@ -176,7 +176,7 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
 
     let faults: Vec<_> = facts
         .reachable_voters()
-        .filter_map(|node| Some(format!("{} says: {}", node.name, node.keystore_fault()?)))
+        .filter_map(|node| Some(format!("{} reports: {}", node.name, node.keystore_fault()?)))
         .collect();
     if !faults.is_empty() {
         return problem.next(faults.join(". "));
@@ -184,8 +184,8 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
 
     if facts.voters().all(|node| node.votes_only) {
         return problem.run(
-            "All nodes only vote. Start the signer of a device on one of them, as devices.md \
-             says, and run there",
+            "All nodes are voting-only. Start a hardware signer on one of them (see \
+             devices.md), then run this there",
             "quorate setup --signer ADDRESS",
         );
     }
@@ -201,9 +201,9 @@ fn never_requested(facts: &Facts, keys: &[&KeyFacts]) -> Option<Problem> {
         return None;
     }
 
-    let diagnosis = "Your baker has not asked for a signature yet";
+    let diagnosis = "Your baker has not requested a signature yet";
     Some(Problem::new(Code::NotAsked, Cost::Little, diagnosis).run(
-        "Check that it runs and uses this cluster. On its machine, run",
+        "Check that it is running and connected to this cluster. On the baker host, run",
         "quorate check",
     ))
 }

@@ -29,27 +29,27 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
             "Run the same `quorate cluster bootstrap` command on {} too.",
             and(&facts.bootstrap_on)
         );
-        return Some(problem(Code::Starting, "has no majority yet").next(fix));
+        return Some(problem(Code::Starting, "has no quorum yet").next(fix));
     }
 
     if let Some(own) = facts.own() {
         if facts.is_stuck_joining() {
-            let state = "is being added, and has not reached the leader";
+            let state = "is joining, but has not reached the leader";
             return Some(problem(Code::Starting, state).run(
-                "Your cluster may be fine: see `quorate check` there. If its nodes have \
-                 firewalls, run on each",
+                "The cluster itself may be healthy: run `quorate check` on an existing node. If \
+                 the existing nodes have firewalls, run this on each",
                 allow_peer(&own.address),
             ));
         }
         if own.draining {
-            let advice = "Your load balancer uses the other nodes, if there are any.";
+            let advice = "Your load balancer will send requests to any remaining nodes.";
             return Some(problem(Code::Stopping, "is shutting down").next(advice));
         }
     }
 
     if facts.is_connecting && !facts.has_leader() {
         return Some(
-            problem(Code::Starting, "has just started").next("Look again in a few seconds."),
+            problem(Code::Starting, "has just started").next("Check again in a few seconds."),
         );
     }
     None
@@ -57,13 +57,21 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
 
 pub(super) fn no_cluster(facts: &Facts) -> Problem {
     if facts.joining {
-        return Problem::new(Code::NoCluster, Cost::Now, "This node waits to be added")
-            .run("On the machine that has invited it, run", "quorate invite");
+        return Problem::new(
+            Code::NoCluster,
+            Cost::Now,
+            "This node is waiting to be added to a cluster",
+        )
+        .run("On the node that invited it, run", "quorate invite");
     }
     if let Some(rival) = facts.rivals.first() {
         return rival_problem(rival, Cost::Now);
     }
 
-    Problem::new(Code::NoCluster, Cost::Now, "This node is in no cluster")
-        .run("If it is your first, run", "quorate setup")
+    Problem::new(
+        Code::NoCluster,
+        Cost::Now,
+        "This node is not in a cluster yet",
+    )
+    .run("If this is your first node, run", "quorate setup")
 }

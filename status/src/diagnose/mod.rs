@@ -4,7 +4,7 @@
 //! out, because their fixes would send the operator in the wrong direction.
 
 mod activation;
-mod attestations;
+pub(crate) mod attestations;
 pub(crate) mod bakers;
 mod balancers;
 mod delegate;

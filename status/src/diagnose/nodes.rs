@@ -62,9 +62,9 @@ fn can_commit(facts: &Facts) -> bool {
 }
 
 fn no_leader() -> Problem {
-    let diagnosis = "The nodes answer, but have no leader that stores entries";
+    let diagnosis = "The nodes are reachable, but have no working leader";
     Problem::new(Code::NoLeader, Cost::Now, diagnosis).run(
-        "An election takes a second. If this stays, run on each node",
+        "An election normally takes about a second. If this persists, read each node's log",
         "journalctl -u quorate",
     )
 }
@@ -76,7 +76,11 @@ fn no_fault_tolerance(facts: &Facts) -> Option<Problem> {
         return None;
     }
 
-    let problem = Problem::new(Code::NoSpare, Cost::Soon, "No node may fail");
+    let problem = Problem::new(
+        Code::NoSpare,
+        Cost::Soon,
+        "The cluster cannot tolerate a node failure",
+    );
     let signers: Vec<_> = facts.voters().filter(|node| !node.votes_only).collect();
     if let [only] = signers.as_slice() {
         return Some(problem.next(format!(
@@ -108,34 +112,34 @@ fn no_quorum(facts: &Facts) -> Problem {
         .collect();
     if !incompatible.is_empty() {
         let diagnosis = format!(
-            "The version on {} cannot talk to that on {own_name}",
+            "The version on {} is incompatible with the version on {own_name}",
             and(incompatible)
         );
         return Problem::new(Code::OtherVersion, Cost::Now, diagnosis).next(
-            "Stop all nodes, install the newest version on each, and start them all. \
-                 Nothing is lost.",
+            "Stop all nodes, install the newest version on each, and start them all. No \
+                 data will be lost.",
         );
     }
 
     let missing = and(missing.iter().map(|node| node.describe()));
-    let diagnosis = format!("{own_name} reaches no majority: {missing} are missing");
+    let diagnosis = format!("No quorum: {own_name} cannot reach {missing}");
 
     // The fixes go from safest to most dangerous. Recovery is never offered as a command to copy.
     let mut fix = String::new();
     if facts.address_changed {
         fix.push_str(
-            "This node has moved since it joined. If the others have too, run `quorate \
-             setup` on each node, and it asks\n\
-             where they are now. In a script, follow it with `quorate cluster address NAME \
-             ADDRESS`.\n",
+            "This node's address has changed since it joined. If the others have moved \
+             too, run `quorate setup` on each node to enter the new addresses. In a script, \
+             follow it with `quorate cluster address NAME ADDRESS`.\n",
         );
     }
     fix.push_str(
-        "Look at them first, because they may still sign. Start those that are off, \
-         and check the network.\n\
+        "Check those nodes first, because they may still be signing. Start any that \
+         are down, and check the network.\n\
          If this node was replaced, or its cluster was recovered elsewhere, switch this node \
          off, or you could get slashed.\n\
-         Only if the others are lost for good, use `quorate recover` here, as the last resort.",
+         As a last resort, and only if the others are permanently lost, run `quorate recover` \
+         here.",
     );
     Problem::new(Code::NoMajority, Cost::Now, diagnosis).next(fix)
 }
@@ -144,7 +148,10 @@ fn no_quorum(facts: &Facts) -> Problem {
 fn root_cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
     if let Some(reason) = distrust_reason(facts, node) {
         let state = format!("is not trusted: {reason}");
-        let fix = format!("{KEEP_RUNNING} If this stays, run on {}", node.name);
+        let fix = format!(
+            "{KEEP_RUNNING} If the problem persists, run this on {}",
+            node.name
+        );
         return Some(node_problem(node, Code::NotTrusted, cost, &state).run(fix, "quorate check"));
     }
     if !node.answers() {
@@ -176,7 +183,7 @@ fn address_changed(node: &NodeReport, cost: Cost) -> Option<Problem> {
 
     let name = &node.name;
     let diagnosis = format!(
-        "{name} has a new address, and the others still call {}",
+        "{name} has a new address, but the other nodes still connect to {}",
         node.address.short()
     );
     Some(
@@ -192,7 +199,7 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Probl
 
     let name = &node.name;
     if node.facts.stuck == Some(Stuck::Disk) {
-        let state = "answers, but its disk or its audit file hangs";
+        let state = "is reachable, but writes to its disk or audit file are hanging";
         let fix = format!("{KEEP_RUNNING} On {name}, run");
         return Some(node_problem(node, Code::DiskHangs, cost, state).run(fix, "dmesg"));
     }
@@ -204,7 +211,7 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Probl
         .collect();
     if !cut_off.is_empty() {
         let diagnosis = format!(
-            "{} cannot reach {name} at {}, although it runs",
+            "{} cannot reach {name} at {}, although it is running",
             and(cut_off),
             node.address
         );
@@ -228,8 +235,8 @@ fn not_replicating(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Probl
         return Some(node_problem(node, Code::NodeBehind, cost, state).next(fix));
     }
 
-    let state = "answers, but is behind with its entries";
-    let fix = format!("{KEEP_RUNNING} If it does not catch up, run on {name}");
+    let state = "is reachable, but has fallen behind the leader";
+    let fix = format!("{KEEP_RUNNING} If it does not catch up, read the log on {name}");
     Some(node_problem(node, Code::NodeBehind, cost, state).run(fix, "journalctl -u quorate"))
 }
 
@@ -243,7 +250,7 @@ fn missing_keys(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem>
     let problem = node_problem(node, Code::KeyMissing, cost, &state);
 
     if let Some(fault) = node.keystore_fault() {
-        return Some(problem.next(format!("It says: {fault}")));
+        return Some(problem.next(format!("The node reports: {fault}")));
     }
     if node.lacks().any(|key| node.device_keys.contains(&key)) {
         return Some(problem.run("To see why, run", "quorate key check"));
@@ -252,8 +259,8 @@ fn missing_keys(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem>
         return Some(problem.next(format!("{}.", capital(NEEDS_DEVICE))));
     }
     Some(problem.run(
-        "`quorate key check` says why. If it lacks a key that is not shared, run on a node that \
-         has it",
+        "`quorate key check` shows why. To copy a missing key (other than a threshold key), run \
+         this on a node that has it",
         "quorate key send",
     ))
 }
@@ -271,7 +278,7 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
             node,
             Code::OtherVersion,
             cost,
-            "runs a version that cannot talk to the others",
+            "is running an incompatible version",
         )
         .next("Install the newest version there, and restart it."),
         Some(Silence::Stranger) if node.status == NodeStatus::Joining => {
@@ -279,30 +286,27 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
                 .next(unknown_to(facts, node))
         }
         Some(Silence::Stranger | Silence::OtherNode) => {
-            let state = "does not answer; another node has its address";
+            let state = "is unreachable, and a different node is using its address";
             let fix = format!(
-                "If {name} was installed again, it must be replaced. On a node that works, run"
+                "If {name} was reinstalled, it must rejoin as a replacement. On a healthy node, run"
             );
             node_problem(node, Code::NodeSilent, cost, state).run(fix, invite)
         }
         // The node's last status message reported the change, which prevents it from restarting.
-        None if let Some(problem) = address_changed(node, cost) => {
-            let fix = format!(
-                "If it is lost for good, run `{invite}` on a node that works. {}",
-                problem.next
-            );
-            problem.next(fix)
-        }
+        None if let Some(problem) = address_changed(node, cost) => problem.next(format!(
+            "If it is permanently lost, run `{invite}` on a healthy node. Otherwise, run this \
+             on {name}:"
+        )),
         None => {
             let mut fix = String::new();
             if let Some(error) = &node.error {
-                fix.push_str(&format!("The last call failed: {error}.\n"));
+                fix.push_str(&format!("The last connection attempt failed: {error}.\n"));
             }
             fix.push_str(
-                "Start its machine, and run `quorate check` there. If it is lost for good, run \
-                 on a node that works",
+                "Start its machine, and run `quorate check` there. If it is permanently lost, \
+                 replace it by running this on a healthy node",
             );
-            node_problem(node, Code::NodeSilent, cost, "does not answer").run(fix, invite)
+            node_problem(node, Code::NodeSilent, cost, "is unreachable").run(fix, invite)
         }
     }
 }
@@ -311,7 +315,7 @@ fn unreachable(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
 pub fn unknown_to(facts: &Facts, node: &NodeReport) -> String {
     format!(
         "Run `quorate init --again --join {}` there, then `quorate cluster replace {} MEMBER` \
-         here, with the line that it prints.",
+         here, using the member string that `init` prints.",
         shell(&facts.member),
         node.id
     )

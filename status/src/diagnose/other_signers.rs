@@ -11,7 +11,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         return None;
     }
 
-    let diagnosis = format!("The baker of {} was denounced for signing twice", key.hash);
+    let diagnosis = format!("The baker of {} was denounced for double signing", key.hash);
     Some(
         Problem::new(Code::Denounced, Cost::Stake, diagnosis)
             .next("Find the other signer now, and switch it off.")
@@ -37,7 +37,7 @@ pub(super) fn rival_problem(rival: &Rival, cost: Cost) -> Problem {
 fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64) -> Problem {
     let hash = key.hash;
     let disabled_because = |reason| {
-        let diagnosis = format!("{hash} is disabled, because {reason}");
+        let diagnosis = format!("{hash} is disabled because {reason}");
         Problem::new(Code::OtherSigner, Cost::Stake, diagnosis).about(hash)
     };
 
@@ -54,7 +54,7 @@ fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64)
     let enable = format!("quorate key enable {hash}");
     if let Some(address) = &finding.shown_by {
         let reason = format!(
-            "the cluster of the node at {} has signed level {level} with it",
+            "the cluster at {} signed level {level} with it",
             address.short()
         );
         return disabled_because(reason).run(
@@ -65,8 +65,8 @@ fn finding_problem(facts: &Facts, key: &KeyFacts, finding: &Finding, age_s: u64)
     }
 
     let reason = format!(
-        "another signer has signed level {level} with it {} ago",
+        "another signer used it at level {level}, {} ago",
         duration(age_s)
     );
-    disabled_because(reason).run("Switch that one off permanently, then run", enable)
+    disabled_because(reason).run("Shut down the other signer permanently, then run", enable)
 }

@@ -29,7 +29,7 @@ pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
 
     if suggests_new_protocol(facts, requests) {
         let kind = requests.kind.map_or("message", Kind::name);
-        let diagnosis = format!("Quorate cannot read the {kind}s of {key}");
+        let diagnosis = format!("Quorate cannot decode the {kind}s for {key}");
         return Some(
             Problem::new(Code::UnknownMessage, Cost::Now, diagnosis)
                 .about(key)
@@ -43,7 +43,7 @@ pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
     if let Some(kind) = requests.kind
         && is_serious(requests)
     {
-        let diagnosis = format!("The {kind}s of {key} get no signature");
+        let diagnosis = format!("Quorate is not signing {kind}s for {key}");
         return Some(
             Problem::new(Code::Refused, Cost::Now, diagnosis)
                 .about(key)
@@ -58,7 +58,7 @@ pub(super) fn diagnose(facts: &Facts, requests: &Unsigned) -> Option<Problem> {
 }
 
 /// Returns whether the requests could have come from a stranger or a test instead of the baker.
-const fn may_be_foreign(requests: &Unsigned) -> bool {
+pub(super) const fn may_be_foreign(requests: &Unsigned) -> bool {
     matches!(
         requests.last.reason,
         Reason::UnknownKey
@@ -121,17 +121,18 @@ fn suggests_new_protocol(facts: &Facts, requests: &Unsigned) -> bool {
 fn conflict(facts: &Facts, requests: &Unsigned) -> Problem {
     let key = requests.asked;
     let kind = &requests.last.kind;
-    let sender = &requests.last.sender;
+    let sender = facts.describe_host(&requests.last.sender);
 
-    let diagnosis = format!("Quorate has refused a second {kind} of {key} for one level and round");
+    let diagnosis = format!("Quorate refused to double sign a conflicting {kind} for {key}");
     let fix = if facts.shared_keys.contains(&key) {
-        "This key is shared, so a hacked node could now sign both. Stop the second baker, or \
-         find out why yours has lost its files; see \"After a conflict\" in shared-key.md."
+        "This is a threshold key, so a compromised node could now get both messages signed. \
+         Stop the second baker, or find out why yours has lost its files; see \"After a \
+         conflict\" in shared-key.md."
     } else {
         "If your baker has just restarted, ignore this. Otherwise, stop the second baker until \
-         it has a separate request key; see two-bakers.md."
+         it has its own authorized key; see two-bakers.md."
     };
     Problem::new(Code::Conflict, Cost::Now, diagnosis)
         .about(key)
-        .next(format!("It came from {sender}. {fix}"))
+        .next(format!("The request came from {sender}. {fix}"))
 }

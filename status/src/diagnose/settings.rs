@@ -51,14 +51,18 @@ pub(super) fn fault_problem(fault: &Fault, nodes: &[&str]) -> Problem {
         Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Cost::Now),
         Fault::Certificate { .. } => problem(Code::Certificate, Cost::Later),
         Fault::Setting { name, .. } => {
-            let mut fix = "Correct it in node.toml, or start what it names.".to_owned();
+            let mut fix =
+                "Correct it in node.toml, or start the service that it refers to.".to_owned();
             if name == "octez_node" {
-                fix.push_str(" While such a node leads, nobody looks for another signer.");
+                fix.push_str(
+                    " While an affected node is the leader, Quorate cannot detect other signers \
+                     or missed attestations.",
+                );
             }
             problem(Code::Setting, Cost::Later).next(fix)
         }
         Fault::OpenSigner { error } => {
-            let diagnosis = format!("On {nodes}, a baker can go around Quorate");
+            let diagnosis = format!("On {nodes}, a baker can bypass Quorate");
             Problem::new(Code::Setting, Cost::Later, diagnosis).next(error)
         }
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {
@@ -82,16 +86,17 @@ fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
     for (name, nodes_by_value) in settings {
         let diagnosis = if let Some(nodes) = nodes_by_value.get("") {
             format!(
-                "The setting {name} is missing on {}, but not on all nodes",
+                "The setting {name} is missing on {}, but set on other nodes",
                 and(nodes)
             )
         } else {
             let groups: Vec<_> = nodes_by_value.values().map(and).collect();
-            format!("The setting {name} differs: {}", groups.join(" against "))
+            format!("The setting {name} differs: {}", groups.join(" versus "))
         };
         let problem = Problem::new(Code::SettingsDiffer, Cost::Later, diagnosis).next(
-            "It matters when the leader changes. Write the same into node.toml on every \
-                 node, and restart one at a time, each when the status says that a node may fail.",
+            "The cluster will behave differently when the leader changes. Use the same \
+                 value in every node.toml, then restart the nodes one at a time, waiting for \
+                 fault tolerance to recover in between.",
         );
         problems.insert(name, problem);
     }
@@ -108,12 +113,15 @@ fn chain_not_monitored(facts: &Facts) -> Option<Problem> {
         return None;
     }
 
-    let diagnosis = format!("Nobody looks for another signer: {reason}");
+    let diagnosis = format!("Quorate cannot detect other signers: {reason}");
     if !is_unset_everywhere(facts, "octez_node") {
-        return Some(Problem::new(Code::NotWatched, Cost::Later, diagnosis));
+        return Some(
+            Problem::new(Code::NotWatched, Cost::Later, diagnosis)
+                .next("Check that the leader is up to date and can reach a synced octez-node."),
+        );
     }
     Some(Problem::new(Code::NotWatched, Cost::Little, diagnosis).run(
-        "On one node after the other, run",
+        "On each node in turn, run",
         "quorate setup --octez-node ADDRESS",
     ))
 }
@@ -132,10 +140,7 @@ fn mixed_versions(facts: &Facts) -> Option<Problem> {
         .filter(|node| numeric_version(node).is_some_and(|version| version != newest))
         .min_by_key(|node| facts.leader == Some(node.id))?;
 
-    let fix = format!(
-        "Install the newest one on {} next, and restart it.",
-        next.name
-    );
+    let fix = format!("Upgrade {} next, and restart it.", next.name);
     Some(
         Problem::new(
             Code::VersionsDiffer,
@@ -157,7 +162,7 @@ fn single_node(facts: &Facts) -> Option<Problem> {
     }
 
     let diagnosis = format!(
-        "If {} fails, your baker gets no signature",
+        "{} is the only node, so signing will stop if it fails",
         facts.own_name()
     );
     let command = if facts.connect.is_some() {
@@ -167,7 +172,7 @@ fn single_node(facts: &Facts) -> Option<Problem> {
     };
     Some(
         Problem::new(Code::OneNode, Cost::Little, diagnosis)
-            .run("For two more machines, run", command),
+            .run("To add two more machines, run", command),
     )
 }
 
@@ -179,7 +184,7 @@ fn no_backup(facts: &Facts) -> Option<Problem> {
         return None;
     }
 
-    let diagnosis = "There is no recent backup for the day when all nodes are lost";
+    let diagnosis = "There is no recent backup to recover from if all nodes are lost";
     let command = if facts.is_service {
         "systemctl start quorate-backup"
     } else {
@@ -196,9 +201,9 @@ fn no_alerting(facts: &Facts) -> Option<Problem> {
         return None;
     }
 
-    let diagnosis = "No alert is set up, so nothing tells you when the baking stops";
+    let diagnosis = "No alert is set up, so you will not be notified if baking stops";
     Some(Problem::new(Code::NoAlert, Cost::Nothing, diagnosis).run(
-        "Create a check at healthchecks.io (see watching.md). On one node after the other, run",
+        "Create a check at healthchecks.io (see watching.md). On each node in turn, run",
         "quorate setup --heartbeat-url URL",
     ))
 }

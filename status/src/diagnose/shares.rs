@@ -40,32 +40,36 @@ fn group_nodes<T: Ord>(facts: &Facts, items: impl Fn(&Note) -> Vec<T>) -> BTreeM
 }
 
 fn full_key(facts: &Facts, key: PublicKeyHash, nodes: &str) -> Problem {
-    let diagnosis = format!("The whole key of {key} is on {nodes}, so one hacked node gets it");
+    let diagnosis =
+        format!("The full key for {key} is on {nodes}, so compromising one node would expose it");
     let problem = |cost| Problem::new(Code::WholeKey, cost, diagnosis).about(key);
     let delete = format!("quorate key delete {key}");
 
     if facts.shared_keys.contains(&key) {
-        return problem(Cost::Later)
-            .run("It is shared. Keep a copy offline, then run there", delete);
+        return problem(Cost::Later).run(
+            "The key has been split into shares. Keep a copy offline, then run this there",
+            delete,
+        );
     }
     if facts.enrolled.get(&key).is_some_and(|key| key.enabled) {
         return problem(Cost::Little).next(
-            "It is enabled. When your baker no longer needs it here, disable it, and look \
-                 again.",
+            "The key is still enabled. Once your baker no longer needs it here, disable \
+                 it and check again.",
         );
     }
     problem(Cost::Later).run(
-        "It signs nothing here. Make sure that you have another copy, then run there",
+        "This cluster does not use the key. Make sure that you have another copy, then run this \
+         there",
         delete,
     )
 }
 
 fn retired_share(key: PublicKeyHash, nodes: &str) -> Problem {
-    let diagnosis = format!("On {nodes}, the share of {key} is of a retired split");
+    let diagnosis = format!("On {nodes}, the share of {key} belongs to a retired split");
     Problem::new(Code::RetiredShare, Cost::Later, diagnosis)
         .about(key)
         .run(
-            "Import the newest one there, or split the key again. Then run",
+            "Import the newest share there, or split the key again. Then run",
             "quorate key check",
         )
 }
@@ -78,9 +82,9 @@ fn unauthorized_client(key: PublicKeyHash, client: &str, nodes: &str) -> Problem
     Problem::new(Code::RequestKey, Cost::Later, diagnosis)
         .about(key)
         .run(
-            "Whoever has that key and one node can sign twice. If your baker changes to it, \
-             finish that with `quorate key edit`.\n\
-             Otherwise run there, with the key from the baker's machine",
+            "An attacker with that key and one node can double sign. If your baker is switching \
+             to that key, finish the switch with `quorate key edit`.\n\
+             Otherwise, run this there with the baker host's key",
             format!("quorate key trust {key} --authorized-key PUBLIC_KEY"),
         )
 }

@@ -6,6 +6,7 @@ use rules::state::{KeyRole, Policy};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
+use super::misses::RecentMisses;
 use crate::Finding;
 
 /// An enrolled key. "Today" means the current cycle, or the UTC day if the cycle is unknown.
@@ -42,6 +43,9 @@ pub struct KeyFacts {
     pub is_partial: bool,
     /// The chain's count of attestations missed today, if octez-node has reported it recently.
     pub missed: Option<u32>,
+    /// The time since octez-node reported that count.
+    pub checked_s: Option<u64>,
+    pub recent_misses: RecentMisses,
     /// An upper bound on the age of the last missed attestation.
     pub missed_s: Option<u64>,
     /// The number of attestations missed since the key last had a clean run.

@@ -4,6 +4,7 @@
 //! serde doesn't skip, so those fields can't be renamed or removed.
 
 mod key;
+mod misses;
 mod node;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
 pub use self::key::{Baker, BakerKey, KeyFacts};
+pub use self::misses::RecentMisses;
 pub use self::node::{NodeFacts, NodeReport, Role, Silence, Stuck};
 use crate::{Fault, OldNode, Reason, RemovalReport, Rival, Unsigned};
 
@@ -83,6 +85,12 @@ pub struct Facts {
     /// The host that receives the monitoring pings.
     #[serde(skip)]
     pub heartbeats_to: Option<String>,
+    /// The URL of this node's status page.
+    #[serde(skip)]
+    pub page_url: Option<String>,
+    /// The Raft log format in use.
+    #[serde(skip)]
+    pub log_format: Option<u16>,
 }
 
 impl Facts {
@@ -125,8 +133,8 @@ impl Facts {
             .collect();
         let error = match matches.as_slice() {
             [node] => return Ok(node.id),
-            [] => "is not the id of a node, nor its name or address",
-            _ => "stands for several nodes, so use an id",
+            [] => "is not the name, address or ID of a node",
+            _ => "matches several nodes, so use an ID",
         };
         Err(format!("{text:?} {error}; see `quorate cluster status`"))
     }
@@ -146,6 +154,19 @@ impl Facts {
 
     pub(crate) fn own(&self) -> Option<&NodeReport> {
         self.nodes.iter().find(|node| self.me == Some(node.id))
+    }
+
+    /// Adds the name to a client's address if the client shares its host with exactly one node.
+    pub(crate) fn describe_host(&self, host: &str) -> String {
+        let nodes: Vec<_> = self
+            .nodes
+            .iter()
+            .filter(|node| node.address.bare_host() == host)
+            .collect();
+        match nodes.as_slice() {
+            [node] => format!("{} ({host})", node.name),
+            _ => host.to_owned(),
+        }
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = &NodeReport> + Clone {

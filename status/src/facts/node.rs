@@ -84,7 +84,7 @@ impl NodeReport {
     /// Describes how many of the enabled keys the node can use.
     pub(crate) fn keys(&self) -> String {
         if self.votes_only {
-            return "votes only".to_owned();
+            return "voting only".to_owned();
         }
 
         let usable = self.can_sign.values().filter(|can_sign| **can_sign).count();

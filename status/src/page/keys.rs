@@ -1,91 +1,87 @@
-//! The keys, each with a strip of its last levels.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! The page's key section, with a bar chart of each key's recent levels.
 
 use maud::{Markup, html};
-use rules::state::KeyRole;
-use tezos::Level;
 
-use super::with_code;
-use crate::words::duration;
-use crate::{KeyFacts, KeyToday, Status};
+use super::markup::with_code;
+use crate::Overview;
+use crate::overview::{KeyRow, Mark, Strip};
 
-/// The number of levels in a strip.
-const LEVELS: u32 = 100;
-/// The number of keys on the page. It is loaded every 5 seconds, also with 1,000 keys.
-const KEYS_MAX: usize = 24;
+pub(super) fn section(overview: &Overview) -> Markup {
+    if overview.keys.is_empty() {
+        return html! {};
+    }
 
-pub(super) fn section(status: &Status) -> Markup {
-    let mut keys: Vec<_> = status.enrolled.values().zip(&status.keys).collect();
-    keys.sort_by_key(|(key, today)| {
-        (
-            today.problem.is_none(),
-            !key.enabled,
-            key.signed.is_empty(),
-            key.policy.role == KeyRole::Companion,
-        )
-    });
     html! {
-        @if !keys.is_empty() {
-            section {
-                @for (key, today) in keys.iter().take(KEYS_MAX) { (with_strip(status, key, today)) }
-                @if let Some(more @ 1..) = keys.len().checked_sub(KEYS_MAX) {
-                    article { "And " (more) " more keys. " code { "quorate cluster status" } " lists all." }
+        section {
+            @for row in &overview.keys { (key(row)) }
+            @if overview.omitted_keys > 0 {
+                article {
+                    "And " (overview.omitted_keys) " more. "
+                    code { "quorate cluster status" } " lists all keys."
                 }
-                p.legend { b.signed { "▄" } " attested " b.block { "█" } " block " b.unsigned { "▀" } " not signed " b.none { "▁" } " nothing seen" }
+            }
+            p.legend {
+                @for mark in Mark::ALL {
+                    span {
+                        svg viewBox="-4 0 8 38" preserveAspectRatio="none" aria-hidden="true" {
+                            (bars(&[mark], mark))
+                        }
+                        (mark.label())
+                    }
+                }
             }
         }
     }
 }
 
-fn with_strip(status: &Status, key: &KeyFacts, today: &KeyToday) -> Markup {
-    let role = match key.policy.role {
-        KeyRole::Baker => "Baker key",
-        KeyRole::Consensus => "Consensus key",
-        KeyRole::Companion => "Companion key",
-    };
-    let unsigned = status.unsigned().filter(|it| it.asked == key.hash);
-    let unsigned: BTreeSet<Level> = unsigned.flat_map(|it| it.levels.iter().copied()).collect();
-    let known = key
-        .signed
-        .values()
-        .chain(&key.head)
-        .map(|(level, _)| *level);
-    let last = known.chain(unsigned.last().copied()).max();
+fn key(key: &KeyRow) -> Markup {
     html! {
         article {
             div.row {
-                h2 { (role) " " code { (key.hash) } }
-                span.bad[today.problem.is_some() || key.missing > 0] { (with_code(&today.text)) }
+                h2 { (key.role) " " code { (key.hash) } }
+                span.bad[key.needs_attention] { (with_code(&key.summary)) }
             }
-            @if let Some(baker) = key.baker.as_ref().filter(|it| it.address != key.hash) { small { "for the baker " (baker.address) } }
-            @if let Some(last) = last { (strip(key, &unsigned, last)) }
+            @if let Some(delegate) = key.delegate { small { "For baker " (delegate) } }
+            @if let Some(strip) = &key.strip { (chart(strip)) }
             div.row {
-                small { @for (kind, (level, age_s)) in &key.signed { "Last " (kind.name()) ": " (level) ", " (duration(*age_s)) " ago. " } }
-                @if let Some(last) = last { small { (LEVELS) " levels up to " (last) } }
+                small { @for sentence in &key.last_signed { (sentence) " " } }
+                @if let Some(strip) = &key.strip { small { (strip.caption(strip.marks.len())) } }
             }
         }
     }
 }
 
-/// Draws one bar for each level. Their heights differ too: what is not signed hangs from the top.
-fn strip(key: &KeyFacts, unsigned: &BTreeSet<Level>, last: Level) -> Markup {
-    let mut paths = BTreeMap::<&str, String>::new();
-    for (x, back) in (0..).step_by(10).zip((0..LEVELS).rev()) {
-        let (class, from, to) = match last.get().checked_sub(back).and_then(Level::new) {
-            Some(level) if key.baked.contains(&level) => ("block", 0, 38),
-            Some(level) if key.attested.contains(&level) => ("signed", 14, 38),
-            Some(level) if unsigned.contains(&level) => ("unsigned", 0, 18),
-            Some(_) | None => ("none", 33, 38),
-        };
-        paths
-            .entry(class)
-            .or_default()
-            .push_str(&format!("M{x} {from}V{to}"));
-    }
+fn chart(strip: &Strip) -> Markup {
+    let missed = strip
+        .marks
+        .iter()
+        .filter(|mark| **mark == Mark::Missed)
+        .count();
+    let label = format!("{}, {missed} missed", strip.caption(strip.marks.len()));
+
     html! {
-        svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label="the last 100 levels" {
-            @for (class, path) in paths { path class=(class) d=(path) {} }
+        svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label=(label) {
+            @for mark in Mark::ALL { (bars(&strip.marks, mark)) }
         }
     }
+}
+
+/// Draws all bars of one kind as a single path, which keeps the page small.
+fn bars(marks: &[Mark], kind: Mark) -> Markup {
+    // Good levels stand on the baseline, and bad ones hang from the top.
+    let (class, extent) = match kind {
+        Mark::Attested => ("signed", "14V38"),
+        Mark::Block => ("block", "0V38"),
+        Mark::Missed => ("missed", "0V24"),
+        Mark::Unsigned => ("unsigned", "0V10"),
+        Mark::Idle => ("none", "33V38"),
+    };
+
+    let mut path = String::new();
+    for (x, mark) in (0..).step_by(10).zip(marks) {
+        if *mark == kind {
+            path.push_str(&format!("M{x} {extent}"));
+        }
+    }
+    html! { @if !path.is_empty() { path class=(class) d=(path) {} } }
 }

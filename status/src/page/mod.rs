@@ -1,26 +1,22 @@
-//! The page on the health port. It is one file without scripts, so it works on any phone and in any private network.
+//! Renders the status page. It is a single file without scripts, so it works on any phone and on
+//! networks without internet access.
 //!
-//! **Invariant:** whatever a color says, a word or a shape says too.
+//! **Invariant:** color is never the only signal. A word or a shape always says the same thing.
 
 mod keys;
+mod markup;
 mod nodes;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::words::{capital, duration};
-use crate::{Cost, Outlook, Problem, Status};
+use self::markup::with_code;
+use crate::overview::severity;
+use crate::words::capital;
+use crate::{Cost, Outlook, Overview, Problem, Status};
 
-/// Returns the page as HTML.
+/// Returns the status page as HTML.
 pub fn page(status: &Status) -> String {
-    let (headline, problems) = (&status.signing, status.problems());
-    let (class, sign) = match headline.outlook {
-        Outlook::Good => ("good", "✓"),
-        Outlook::Warning => ("warn", "!"),
-        Outlook::Bad => ("bad", "✕"),
-    };
-    let (cards, small): (Vec<_>, Vec<_>) = problems
-        .iter()
-        .partition(|problem| problem.cost <= Cost::Later);
+    let overview = Overview::new(status);
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -28,66 +24,86 @@ pub fn page(status: &Status) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="refresh" content="5";
-                title { (capital(&headline.title)) " - Quorate" }
+                title { (capital(&overview.headline.title)) " - Quorate" }
                 style { (PreEscaped(include_str!("style.css"))) }
             }
             body {
-                header class=(class) {
-                    h1 { span aria-hidden="true" { (sign) } (capital(&headline.title)) }
-                    p {
-                        // Otherwise, the first card says it.
-                        @if status.not_baking.is_none() { (with_code(&headline.reason)) " · " }
-                        @if status.settling { "some nodes have not reported yet" } @else if status.me.is_some() { (status.summary()) }
-                    }
-                }
-                main {
-                    @for problem in cards { section class={ "problem " (if problem.stops_baking() { "bad" } else { "warn" }) } { (card(problem)) } }
-                    // Many keys would hide the nodes.
-                    @let has_many = status.keys.len() > 4;
-                    @if !has_many { (keys::section(status)) }
-                    @if status.me.is_some() { (nodes::section(status)) }
-                    @if has_many { (keys::section(status)) }
-                    @if !small.is_empty() { section { @for problem in small { article { (card(problem)) } } } }
-                    @if !status.unsigned.is_empty() {
-                        section {
-                            h2 { "Requests that were not signed" }
-                            ul { @for request in &status.unsigned { li { (with_code(&request.to_string())) } } }
-                        }
-                    }
-                }
-                footer {
-                    "Seen from " (status.own_name()) ". "
-                    @if let Some(host) = &status.heartbeats_to { "Alerts go to " (host) ". " }
-                    @if let Some(age_s) = status.backup_age_s { "Last backup " (duration(age_s)) " ago. " }
-                    "Quorate " (status.version) ". This page is updated every 5 seconds."
-                }
+                (header(&overview))
+                main { (sections(&overview)) }
+                footer { (overview.footer) " This page refreshes every 5 seconds." }
             }
         }
     };
     page.into_string()
 }
 
-fn card(problem: &Problem) -> Markup {
-    let cost = match problem.cost {
-        Cost::Stake => "risks your stake",
-        Cost::Now => "needs you now",
-        Cost::Soon => "costs rewards soon",
-        Cost::Later => "can cost rewards later",
-        Cost::Little | Cost::Nothing => "when you have time",
-    };
+fn header(overview: &Overview) -> Markup {
+    let headline = &overview.headline;
     html! {
-        small { (cost) }
-        h2 data-code=(problem.code.name()) { (with_code(&problem.what)) }
-        @for line in problem.next.lines() { p { (with_code(line)) } }
-        @if !problem.commands.is_empty() { pre { (problem.commands.join("\n")) } }
+        header class=(class(headline.outlook)) {
+            h1 {
+                span aria-hidden="true" { (headline.outlook.symbol()) }
+                (capital(&headline.title))
+            }
+            @if let Some(reason) = overview.reason() { p { (with_code(&reason)) } }
+            @if let Some(tolerance) = &overview.fault_tolerance { p { (tolerance.text) } }
+
+            // On a phone, the header is all that is sure to be visible without scrolling.
+            @for node in overview.nodes.iter().filter(|node| node.is_failing) {
+                p { strong { (node.name) ": " (node.state_with_downtime()) } }
+            }
+        }
     }
 }
 
-/// Marks the commands in a text, which are in backticks.
-fn with_code(text: &str) -> Markup {
+fn sections(overview: &Overview) -> Markup {
+    let (serious, notes): (Vec<_>, Vec<_>) = overview
+        .problems
+        .iter()
+        .partition(|problem| problem.cost <= Cost::Later);
+    let nodes_first = overview.keys.len() > 4
+        || overview
+            .nodes
+            .iter()
+            .any(|node| node.is_failing || node.lacks_keys);
+
     html! {
-        @for (index, part) in text.split('`').enumerate() {
-            @if index.is_multiple_of(2) { (part) } @else { code { (part) } }
+        @for problem in serious { (card(problem)) }
+        @if nodes_first {
+            (nodes::section(overview))
+            (keys::section(overview))
+        } @else {
+            (keys::section(overview))
+            (nodes::section(overview))
         }
+        @for problem in notes { (card(problem)) }
+
+        @if !overview.unsigned.is_empty() {
+            section {
+                h2 { "Requests that were not signed" }
+                ul { @for request in &overview.unsigned { li { (with_code(request)) } } }
+            }
+        }
+    }
+}
+
+fn card(problem: &Problem) -> Markup {
+    let (outlook, label) = severity(problem);
+    let classes = outlook.map(|outlook| format!("problem {}", class(outlook)));
+    html! {
+        section class=[classes] {
+            small { (capital(label)) }
+            h2 data-code=(problem.code.name()) { (with_code(&problem.what)) }
+            @for line in problem.next.lines() { p { (with_code(line)) } }
+            @if !problem.commands.is_empty() { pre { (problem.commands.join("\n")) } }
+        }
+    }
+}
+
+const fn class(outlook: Outlook) -> &'static str {
+    match outlook {
+        Outlook::Good => "good",
+        Outlook::Warning => "warn",
+        Outlook::Bad => "bad",
     }
 }

@@ -3,8 +3,8 @@
 use rules::member::{Fingerprint, Power};
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Baker, BakerKey, Facts, KeyFacts, NodeFacts, NodeReport, Note, Reason, Role, Speed, Unsigned,
-    UnsignedRequest,
+    Baker, BakerKey, Facts, KeyFacts, NodeFacts, NodeReport, Note, Reason, RecentMisses, Role,
+    Speed, Unsigned, UnsignedRequest,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -57,6 +57,8 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         blocks_due: Some(2),
         is_partial: false,
         missed: Some(3),
+        checked_s: Some(2),
+        recent_misses: RecentMisses::default(),
         missed_s: Some(5000),
         missing: 0,
         denunciations: 0,
@@ -145,6 +147,8 @@ pub(crate) fn healthy(size: u8) -> Facts {
         backup_age_s: Some(10_800),
         enrolled: [(hash(0), key(0))].into(),
         minute_ms: 60_000,
+        page_url: Some("http://10.0.0.2:7201/".to_owned()),
+        log_format: Some(2),
         connect: Some("quorate connect 10.0.0.1".to_owned()),
         ..Facts::default()
     }
@@ -176,6 +180,19 @@ pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
     key.signed.insert(Kind::Attestation, (last, seconds.into()));
     key.attested.retain(|level| *level <= last);
     key.missed_s = Some(30);
+    key.recent_misses
+        .record((last.get() + 1..HEAD).map(level), true);
+}
+
+/// Makes the key a small delegate's, which has had no rights since it attested `seconds` ago.
+pub(crate) fn without_rights(facts: &mut Facts, seconds: u32) {
+    let key = the_key(facts);
+    let last = level(HEAD - seconds / 6);
+
+    key.signed = [(Kind::Attestation, (last, seconds.into()))].into();
+    key.attested = vec![last];
+    key.baked.clear();
+    key.recent_misses.tracked_since = Some(level(1));
 }
 
 /// Records that the first node gave this reply to the last `count` attestations.

@@ -8,6 +8,8 @@
 )]
 
 mod cluster;
+mod headlines;
+mod rendering;
 mod situations;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,12 +36,21 @@ fn snapshot(name: &str) -> String {
         .map(|problem| format!("{} {:?}", problem.code.name(), problem.cost))
         .collect();
 
+    let text = rendering::plain_text(&status, 80, name == "dead node");
     let screen = match name {
-        "healthy" | "dead node" => format!("{}\n\n", status.cluster_screen()),
-        _ if name.starts_with("two bakers") => {
-            format!("{}\n{}", status.keys[0].text, numbered(&problems))
+        "healthy" | "dead node" => format!("{text}\n{}\n\n", status.cluster_screen()),
+        "baker off for three levels"
+        | "attestations refused"
+        | "two dead nodes"
+        | "silent levels" => format!("{text}\n"),
+        _ => {
+            let (top, _) = text.split_once("\nNODE ").unwrap_or((&text, ""));
+            if name.starts_with("two bakers") {
+                format!("{top}{}\n\n", status.keys[0].text)
+            } else {
+                format!("{top}\n")
+            }
         }
-        _ => format!("{}\n{}", status.signing.title, numbered(&problems)),
     };
     format!(
         "== {name}: {:?} [{}]\n{screen}",
@@ -224,7 +235,9 @@ fn only_a_lasting_recovery_restarts_the_grace_period() {
 
 #[test]
 fn a_node_of_an_earlier_version_shows_its_warnings() {
-    let old = r#"{"version": "0.6.0", "me": 1, "warnings": ["the disk is slow"], "not_baking": "no key"}"#;
+    let old = r#"{
+        "version": "0.6.0", "me": 1, "warnings": ["the disk is slow"], "not_baking": "no key"
+    }"#;
     let status: Status = serde_json::from_str(old).unwrap();
     assert_eq!(
         numbered(&status.problems()),
@@ -250,6 +263,8 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
         ("large", large),
         ("refused", facts("attestations refused")),
         ("cut", facts("link cut")),
+        ("stopped", facts("baker off for a moment")),
+        ("dead", facts("dead node")),
         ("bakers", facts("two bakers, one is off")),
     ] {
         let html = page(&Status::new(facts));

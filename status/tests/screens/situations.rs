@@ -2,11 +2,14 @@
 
 use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::state::{KeyRole, NodeStatus};
-use status::{BakerKey, Facts, Fault, Finding, OldNode, Reason, Rival, Silence, Stuck, Verdict};
+use status::{
+    BakerKey, Facts, Fault, Finding, OldNode, Reason, RecentMisses, Rival, Silence, Stuck, Verdict,
+};
 use tezos::{ChainId, Curve, Round, SecretKey};
 
 use crate::cluster::{
     HEAD, dead, degraded, hash, healthy, key, level, refuse, silent, the_key, two_bakers,
+    without_rights,
 };
 
 const KIND_REFUSAL: &str =
@@ -265,10 +268,24 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("baker off", |facts| silent(facts, 360)),
     ("baker off for a moment", |facts| silent(facts, 150)),
+    ("baker off for three levels", |facts| silent(facts, 18)),
+    ("baker off, and the leader runs 0.7.0", |facts| {
+        silent(facts, 120);
+        the_key(facts).recent_misses = RecentMisses::default();
+        the_key(facts).missing = 8;
+    }),
+    ("baker off, and the chain cannot be seen", |facts| {
+        without_rights(facts, 90);
+        the_key(facts).missed = None;
+        the_key(facts).checked_s = None;
+    }),
+    ("large baker whose octez-node has just stalled", |facts| {
+        silent(facts, 30);
+        the_key(facts).recent_misses = RecentMisses::default();
+        the_key(facts).missed_s = Some(5000);
+    }),
     ("small baker without a turn", |facts| {
-        silent(facts, 900);
-        the_key(facts).signed.remove(&tezos::Kind::Block);
-        the_key(facts).missed_s = Some(5000)
+        without_rights(facts, 900)
     }),
     ("missed while signing", |facts| the_key(facts).missing = 90),
     ("a few missed", |facts| the_key(facts).missing = 4),
@@ -291,6 +308,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("silent levels", |facts| {
         let key = the_key(facts);
         key.signed.clear();
+        key.attested.clear();
+        key.baked.clear();
         key.enrolled_s = 70;
         key.missed_s = Some(5);
         key.first_level = Some(level(HEAD + 20));

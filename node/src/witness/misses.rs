@@ -1,0 +1,168 @@
+//! Detects missed attestations within three levels, and finds their exact levels.
+//!
+//! Octez's default access list hides attestation rights, so we watch the delegate's count of missed
+//! levels instead. Block `n + 1` increments it if the delegate had rights at level `n` and its
+//! attestation is absent. A delegate without rights therefore never raises a false alarm, and a
+//! lagging octez-node only delays the news.
+//!
+//! The count is read once a minute while the key is signing, and every ten seconds while it is
+//! quiet. Any further RPCs are made only when the count changes.
+
+use std::time::Duration;
+
+use status::RecentMisses;
+use tezos::{Level, PublicKeyHash};
+use tokio::time::Instant;
+
+use super::poll::{FINALITY_DEPTH, KeyActivity};
+use crate::hello::tally::Tally;
+use crate::octez_node::OctezNode;
+
+/// How many blocks to search for new misses. This covers a minute on Mainnet.
+const SEARCH_DEPTH: usize = 12;
+
+/// The leader's polling state for one key.
+pub(super) struct MissTracker {
+    highest_level: Option<Level>,
+    /// When the key last signed a new level, or the count was last requested.
+    quiet_since: Instant,
+    /// After a failure, only the regular poll retries, in case the RPC is blocked.
+    has_failed: bool,
+    /// Whether new misses could belong to the key's observation period.
+    was_observing: bool,
+    missed_this_minute: u32,
+}
+
+impl MissTracker {
+    pub(super) fn new() -> Self {
+        Self {
+            highest_level: None,
+            quiet_since: Instant::now(),
+            has_failed: false,
+            was_observing: false,
+            missed_this_minute: 0,
+        }
+    }
+
+    /// Notes the key's progress. Call this before anything advances the tally's head.
+    pub(super) fn observe(&mut self, tally: &Tally, key: &KeyActivity) {
+        if key.highest_level != self.highest_level {
+            self.highest_level = key.highest_level;
+            self.quiet_since = Instant::now();
+        }
+
+        // The chain counts the last levels of the observation period slightly after it has ended.
+        self.was_observing = tally
+            .head
+            .zip(key.first_level)
+            .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINALITY_DEPTH));
+    }
+
+    /// Returns whether the key has been quiet long enough for a check between the regular polls.
+    pub(super) fn is_due(&self, witness_interval: Duration) -> bool {
+        // Just under two intervals, so that timer jitter can't postpone the check by a whole tick.
+        !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(1.9)
+    }
+
+    /// Updates the tally's misses, and returns the number of new ones that weren't intended.
+    pub(super) async fn check(
+        &mut self,
+        node: &OctezNode,
+        tally: &mut Tally,
+        key: &KeyActivity,
+        now_s: u64,
+    ) -> u32 {
+        self.quiet_since = Instant::now();
+
+        // The chain counts misses per delegate, so they only apply to its active consensus key.
+        let is_active = key.bakes
+            && tally
+                .baker
+                .as_ref()
+                .is_none_or(|baker| baker.signs_with(key.hash));
+        let Some(delegate) = tally.delegate.filter(|_| is_active) else {
+            tally.missed = None;
+            tally.recent_misses = RecentMisses::default();
+            return 0;
+        };
+
+        let new_misses = refresh(node, delegate, tally, key, now_s).await;
+        self.has_failed = new_misses.is_none();
+        if self.was_observing {
+            return 0;
+        }
+
+        let new_misses = new_misses.unwrap_or(0);
+        self.missed_this_minute = self.missed_this_minute.saturating_add(new_misses);
+        new_misses
+    }
+
+    /// Hands the misses since the last regular poll to the tally, which judges whole minutes.
+    pub(super) fn finish_minute(&mut self, tally: &mut Tally) {
+        tally.add_missing(std::mem::take(&mut self.missed_this_minute));
+    }
+}
+
+/// Returns the number of new misses, or `None` if octez-node gave no usable response.
+async fn refresh(
+    node: &OctezNode,
+    delegate: PublicKeyHash,
+    tally: &mut Tally,
+    key: &KeyActivity,
+    now_s: u64,
+) -> Option<u32> {
+    let count = node.missed_levels(delegate).await.ok()?;
+
+    // The count also changes with a new cycle, or if our octez-node lags behind the last leader's.
+    if tally.missed.is_some_and(|missed| missed.levels != count) {
+        let position = node.position().await.ok()?;
+        let is_current = tally.set_head(position.level, now_s);
+        if !is_current {
+            return None;
+        }
+        tally.set_cycle(position.cycle, position.cycle_start());
+    }
+
+    // A miss above the head came from a bogus response, and no signature would ever resolve it.
+    let head = tally.head?;
+    if tally.recent_misses.newest() > Some(head) {
+        tally.recent_misses = RecentMisses::default();
+    }
+    tally.recent_misses.tracked_since.get_or_insert(head);
+
+    let new_misses = tally.set_missed(count, now_s);
+    if new_misses == 0 {
+        return Some(0);
+    }
+
+    let mut levels = locate(node, delegate, head, count.saturating_sub(new_misses)).await;
+    let is_exact = !levels.is_empty();
+    levels.retain(|level| Some(*level) >= key.first_level);
+    tally.recent_misses.record(levels, is_exact);
+    Some(new_misses)
+}
+
+/// Walks back from the head until the count is down to `known`, and returns the missed levels. The
+/// result is incomplete if octez-node doesn't serve earlier blocks.
+async fn locate(node: &OctezNode, delegate: PublicKeyHash, head: Level, known: u32) -> Vec<Level> {
+    let mut missed = Vec::new();
+    let mut next_count = None;
+    for level in (0..=head.get())
+        .rev()
+        .take(SEARCH_DEPTH)
+        .filter_map(Level::new)
+    {
+        let Ok(count) = node.missed_levels_at(delegate, level).await else {
+            break;
+        };
+
+        if next_count > Some(count) {
+            missed.push(level);
+        }
+        if count <= known {
+            break;
+        }
+        next_count = Some(count);
+    }
+    missed
+}

@@ -1,0 +1,178 @@
+//! The keys in the overview, each with a strip that shows what happened at its recent levels.
+
+use std::collections::BTreeSet;
+
+use rules::state::KeyRole;
+use serde::{Deserialize, Serialize};
+use tezos::{Level, PublicKeyHash};
+
+use crate::words::duration;
+use crate::{Cost, KeyFacts, KeyToday, LEVEL_S, Reason, Status};
+
+const STRIP_LEVELS: u32 = 100;
+/// The page reloads every five seconds, so it has to stay small even with 1,000 keys.
+const KEYS_MAX: usize = 24;
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct KeyRow {
+    pub(crate) hash: PublicKeyHash,
+    pub(crate) role: String,
+    /// The delegate that the key signs for, unless that is the key itself.
+    pub(crate) delegate: Option<PublicKeyHash>,
+    pub(crate) summary: String,
+    pub(crate) needs_attention: bool,
+    /// One sentence for each kind of message that the key has signed.
+    pub(crate) last_signed: Vec<String>,
+    pub(crate) strip: Option<Strip>,
+}
+
+/// Returns the keys that fit on the page, starting with those that need attention.
+pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
+    let troubled: BTreeSet<_> = status
+        .problems()
+        .iter()
+        .filter(|problem| problem.cost <= Cost::Later)
+        .filter_map(|problem| problem.key)
+        .collect();
+    let needs_attention =
+        |today: &KeyToday| today.problem.is_some() || troubled.contains(&today.key);
+
+    let mut keys: Vec<_> = status.keys.iter().collect();
+    keys.sort_by_cached_key(|today| {
+        let rank = status.enrolled.get(&today.key).map(|key| {
+            let is_companion = key.policy.role == KeyRole::Companion;
+            (!key.enabled, key.signed.is_empty(), is_companion)
+        });
+        (!needs_attention(today), rank)
+    });
+
+    keys.into_iter()
+        .take(KEYS_MAX)
+        .map(|today| KeyRow::new(status, today, needs_attention(today)))
+        .collect()
+}
+
+impl KeyRow {
+    fn new(status: &Status, today: &KeyToday, needs_attention: bool) -> Self {
+        // The details are missing if the status was decoded from JSON.
+        let key = status.enrolled.get(&today.key);
+        let role = match key.map(|key| key.policy.role) {
+            Some(KeyRole::Baker) => "Baker key",
+            Some(KeyRole::Consensus) => "Consensus key",
+            Some(KeyRole::Companion) => "Companion key",
+            None => "Key",
+        };
+        let last_signed = key
+            .into_iter()
+            .flat_map(|key| &key.signed)
+            .map(|(kind, (level, age_s))| {
+                format!("Last {kind}: {level}, {} ago.", duration(*age_s))
+            })
+            .collect();
+
+        Self {
+            hash: today.key,
+            role: role.to_owned(),
+            delegate: key
+                .and_then(|key| key.baker.as_ref())
+                .map(|baker| baker.address)
+                .filter(|address| *address != today.key),
+            summary: today.text.clone(),
+            needs_attention,
+            last_signed,
+            strip: key.and_then(|key| Strip::new(status, key)),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Strip {
+    /// One mark per level, ending with the head.
+    pub(crate) marks: Vec<Mark>,
+    head: u32,
+    is_head_estimated: bool,
+}
+
+impl Strip {
+    fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
+        let missed: BTreeSet<Level> = key.recent_misses.levels().collect();
+        let mut unsigned = BTreeSet::<Level>::new();
+        let mut sightings: Vec<_> = key.signed.values().copied().chain(key.head).collect();
+        for requests in status.unsigned_for(key.hash) {
+            if let Some(level) = requests.levels.last() {
+                sightings.push((*level, requests.last.age_s));
+            }
+            if requests.last.reason != Reason::BelowFirstLevel {
+                unsigned.extend(&requests.levels);
+            }
+        }
+
+        // The chain keeps growing when we hear nothing about it. If the strip stopped at the last
+        // level that we saw, an outage would look like a perfect run. The estimate stays one level
+        // short, so that a slightly late block doesn't open a gap.
+        let highest = sightings.iter().map(|(level, _)| *level).max()?;
+        let age_s = sightings
+            .iter()
+            .filter(|(level, _)| *level == highest)
+            .map(|(_, age_s)| *age_s)
+            .min()?;
+        let unseen = u32::try_from(age_s / LEVEL_S).ok()?.saturating_sub(1);
+        let head = highest.get().saturating_add(unseen);
+
+        let marks = (0..STRIP_LEVELS)
+            .rev()
+            .map(|depth| match head.checked_sub(depth).and_then(Level::new) {
+                Some(level) if missed.contains(&level) => Mark::Missed,
+                Some(level) if key.baked.contains(&level) => Mark::Block,
+                Some(level) if key.attested.contains(&level) => Mark::Attested,
+                Some(level) if unsigned.contains(&level) => Mark::Unsigned,
+                Some(_) | None => Mark::Idle,
+            })
+            .collect();
+        Some(Self {
+            marks,
+            head,
+            is_head_estimated: unseen > 0,
+        })
+    }
+
+    /// Describes the range that the last `shown` marks cover.
+    pub(crate) fn caption(&self, shown: usize) -> String {
+        let about = if self.is_head_estimated { "about " } else { "" };
+        format!("{shown} levels up to {about}{}", self.head)
+    }
+}
+
+/// What happened at one level.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Mark {
+    Attested,
+    Block,
+    /// The delegate had attestation rights, but its attestation isn't on the chain.
+    Missed,
+    /// A request was refused or failed.
+    Unsigned,
+    #[serde(other)]
+    Idle,
+}
+
+impl Mark {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Attested,
+        Self::Block,
+        Self::Missed,
+        Self::Unsigned,
+        Self::Idle,
+    ];
+
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::Attested => "attested",
+            Self::Block => "block",
+            Self::Missed => "missed",
+            Self::Unsigned => "not signed",
+            Self::Idle => "no activity",
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The model behind both the status page and `quorate status`.
+//!
+//! It decides what is shown, which leaves only the layout to the two renderers. Nodes serve it as
+//! JSON at `GET /overview`, possibly to another version, so any new field needs a default.
+
+mod keys;
+mod nodes;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::keys::{KeyRow, Mark, Strip};
+pub(crate) use self::nodes::{BakerRow, Link, NodeRow};
+use crate::words::{capital, duration};
+use crate::{Code, Cost, Headline, NodeReport, Outlook, Problem, Speed, Status};
+
+/// Everything that the status page shows.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Overview {
+    pub headline: Headline,
+    /// `None` until the node is in a cluster.
+    pub(crate) fault_tolerance: Option<FaultTolerance>,
+    pub problems: Vec<Problem>,
+    /// Whether nodes are still reporting in, so that the status may soon improve.
+    pub settling: bool,
+    pub(crate) keys: Vec<KeyRow>,
+    pub(crate) omitted_keys: usize,
+    pub(crate) nodes: Vec<NodeRow>,
+    pub(crate) links: Vec<Link>,
+    pub(crate) bakers: Vec<BakerRow>,
+    pub(crate) latency: Option<String>,
+    pub(crate) unsigned: Vec<String>,
+    pub(crate) footer: String,
+    pub(crate) page_url: Option<String>,
+    pub(crate) internals: Option<Internals>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct FaultTolerance {
+    pub(crate) outlook: Outlook,
+    pub(crate) text: String,
+}
+
+/// Raft details, which aren't on the status page and are only available over the admin socket.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Internals {
+    pub(crate) member: String,
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) term: u64,
+    pub(crate) log_format: Option<u16>,
+    pub(crate) nodes: Vec<NodeReport>,
+}
+
+impl Overview {
+    /// Builds the public overview, which reveals no more than the status page.
+    pub fn new(status: &Status) -> Self {
+        let keys = keys::rows(status);
+        Self {
+            headline: status.signing.clone(),
+            fault_tolerance: fault_tolerance(status),
+            problems: status.problems(),
+            settling: status.settling,
+            omitted_keys: status.keys.len().saturating_sub(keys.len()),
+            keys,
+            nodes: status.nodes.iter().map(NodeRow::new).collect(),
+            links: nodes::links(&status.nodes),
+            bakers: nodes::bakers(status),
+            latency: latency(status),
+            unsigned: status
+                .unexpected_unsigned()
+                .map(ToString::to_string)
+                .collect(),
+            footer: footer(status),
+            page_url: None,
+            internals: None,
+        }
+    }
+
+    /// Builds the overview for the admin socket, which adds the page's URL and Raft internals.
+    ///
+    /// This also accepts a status that was decoded from an older node's JSON. The result then lacks
+    /// the details that JSON omits, such as the level strips.
+    pub fn for_admin(status: &Status) -> Self {
+        let internals = Internals {
+            member: status.member.clone(),
+            cluster_id: status.cluster_id.clone(),
+            term: status.term,
+            log_format: status.log_format,
+            nodes: status.nodes.clone(),
+        };
+        Self {
+            page_url: status.page_url.clone(),
+            internals: Some(internals),
+            ..Self::new(status)
+        }
+    }
+
+    /// Adapts an overview that was fetched from the node at `page_url` for display on a baker host.
+    ///
+    /// **Invariant:** the baker host never suggests a command that a node has sent, because that
+    /// node could be compromised. The node's fixes and quoted replies are therefore dropped.
+    #[must_use]
+    pub fn for_baker_host(mut self, page_url: String) -> Self {
+        for problem in &mut self.problems {
+            let is_local = matches!(
+                problem.code,
+                Code::BakerSilent | Code::BakerBehind | Code::Balancer | Code::NotAsked
+            );
+            let fix = if is_local {
+                "Run `quorate check` on each baker host to find the cause."
+            } else {
+                "Run `quorate status` on a node to see the fix."
+            };
+            problem.next = fix.to_owned();
+            problem.commands.clear();
+        }
+
+        self.unsigned.clear();
+        self.internals = None;
+        self.page_url = Some(page_url);
+        self
+    }
+
+    /// Returns the headline's reason as a sentence, unless it would just repeat the first problem.
+    pub(crate) fn reason(&self) -> Option<String> {
+        let reason = &self.headline.reason;
+        if reason.is_empty()
+            || self
+                .problems
+                .first()
+                .is_some_and(|first| first.what == *reason)
+        {
+            return None;
+        }
+
+        // Keys are case sensitive.
+        if reason.starts_with("tz") {
+            return Some(format!("{reason}."));
+        }
+        Some(format!("{}.", capital(reason)))
+    }
+}
+
+/// Returns how a problem should look, and a label that says the same without color.
+pub(crate) fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
+    match problem.cost {
+        Cost::Stake => (Some(Outlook::Bad), "slashing risk"),
+        Cost::Now
+            if matches!(
+                problem.code,
+                Code::NoCluster | Code::Starting | Code::Stopping
+            ) =>
+        {
+            (Some(Outlook::Warning), "not ready")
+        }
+        Cost::Now => (Some(Outlook::Bad), "urgent"),
+        Cost::Soon => (Some(Outlook::Warning), "fix soon"),
+        // No alert fires during the first minutes, but whoever is looking should act now.
+        Cost::Later if problem.code == Code::BakerSilent => (Some(Outlook::Bad), "urgent"),
+        Cost::Later => (Some(Outlook::Warning), "warning"),
+        Cost::Little | Cost::Nothing => (None, "note"),
+    }
+}
+
+fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {
+    status.me?;
+    if status.settling {
+        return Some(FaultTolerance {
+            outlook: Outlook::Warning,
+            text: "Fault tolerance: unknown until all nodes have reported.".to_owned(),
+        });
+    }
+
+    let outlook = match status.may_fail {
+        None => Outlook::Bad,
+        Some(0) => Outlook::Warning,
+        Some(_) => Outlook::Good,
+    };
+    Some(FaultTolerance {
+        outlook,
+        text: status.summary(),
+    })
+}
+
+fn latency(status: &Status) -> Option<String> {
+    let speed = status
+        .nodes
+        .iter()
+        .map(|node| node.facts.note.speed)
+        .fold(Speed::default(), Speed::and);
+    let average = nodes::milliseconds(speed.total_us.checked_div(speed.signed)?);
+    let slowest = nodes::milliseconds(speed.slowest_us);
+
+    Some(format!(
+        "Signed in the last hour: {}. Latency: {average} average, {slowest} maximum.",
+        speed.signed
+    ))
+}
+
+fn footer(status: &Status) -> String {
+    let mut footer = format!(
+        "Seen from {} (Quorate {}).",
+        status.own_name(),
+        status.version
+    );
+    if let Some(host) = &status.heartbeats_to {
+        footer.push_str(&format!(" Monitoring pings go to {host}."));
+    }
+    if let Some(age_s) = status.backup_age_s {
+        footer.push_str(&format!(" Last backup {} ago.", duration(age_s)));
+    }
+    footer
+}

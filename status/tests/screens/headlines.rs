@@ -1,0 +1,193 @@
+//! Property tests that compare every screen with what really happened on a generated chain.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+use rules::state::KeyRole;
+use status::{Code, Facts, KeyFacts, Outlook, Status, page};
+use tezos::Kind;
+
+use crate::cluster::{HEAD, hash, healthy, key, level};
+use crate::rendering::plain_text;
+use crate::situations::SITUATIONS;
+
+const HEALTHY: &str = "Quorate is signing";
+
+/// A delegate's recent past. Levels are given by their depth below the head.
+#[derive(Clone, Debug)]
+struct History {
+    /// The levels with attestation rights, newest first.
+    rights: Vec<u32>,
+    /// How many of the newest rights passed without a request.
+    missed: usize,
+    /// Whether the baker has signed a block just now.
+    has_baked: bool,
+    /// The time since octez-node was last polled.
+    checked_s: u64,
+}
+
+fn history(missed: impl Strategy<Value = usize>) -> impl Strategy<Value = History> {
+    // A large delegate has rights at every level, and a small one waits minutes between them.
+    let gaps = select(&[1_u32, 3, 80][..]).prop_flat_map(|gap_max| vec(1..=gap_max, 100));
+
+    (gaps, missed, any::<bool>(), 0..=10_u64).prop_map(|(gaps, missed, has_baked, checked_s)| {
+        let rights = gaps
+            .iter()
+            .scan(0, |depth, gap| {
+                *depth += gap;
+                Some(*depth)
+            })
+            .collect();
+        History {
+            rights,
+            missed,
+            has_baked,
+            checked_s,
+        }
+    })
+}
+
+impl History {
+    fn key(&self) -> KeyFacts {
+        let (missed, attested) = self.rights.split_at(self.missed);
+        let to_level = |depth: &u32| level(HEAD - depth);
+        let age_s = |depth: &u32| u64::from(depth * 6);
+
+        let mut key = key(7);
+        key.attested = attested.iter().rev().map(to_level).collect();
+        key.signed = [(
+            Kind::Attestation,
+            (to_level(&attested[0]), age_s(&attested[0])),
+        )]
+        .into();
+        if self.has_baked {
+            key.signed.insert(Kind::Block, (level(HEAD), 1));
+        }
+
+        key.checked_s = Some(self.checked_s);
+        key.missed_s = missed.first().map(age_s);
+        key.recent_misses.tracked_since = Some(level(1));
+        key.recent_misses.record(missed.iter().map(to_level), true);
+        key
+    }
+}
+
+fn status_with(mut facts: Facts, key: KeyFacts) -> Status {
+    facts.enrolled.insert(key.hash, key);
+    Status::new(facts)
+}
+
+fn status_with_only(key: KeyFacts) -> Status {
+    let mut facts = healthy(3);
+    facts.enrolled.clear();
+    status_with(facts, key)
+}
+
+fn assert_no_screen_reports_health(status: &Status) {
+    assert_ne!(status.signing.outlook, Outlook::Good, "{}", status.signing);
+    for screen in [
+        page(status),
+        plain_text(status, 200, false),
+        status.cluster_screen(),
+    ] {
+        assert!(
+            !screen.contains(HEALTHY) && !screen.contains('✓'),
+            "{screen}"
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(55),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn no_screen_reports_health_while_levels_are_missed(
+        history in history(1..60_usize),
+        (_, other_trouble) in select(SITUATIONS),
+    ) {
+        let alone = status_with_only(history.key());
+        assert_no_screen_reports_health(&alone);
+        prop_assert_eq!(alone.signing.outlook, Outlook::Bad);
+        prop_assert_eq!(alone.problems()[0].code, Code::BakerSilent);
+
+        let visible = history.rights[..history.missed].iter().filter(|depth| **depth < 100);
+        let strip = format!("up to {HEAD}, {} missed", visible.count());
+        prop_assert!(page(&alone).contains(&strip));
+
+        // Neither a working key nor an unrelated problem can hide the misses.
+        let mut facts = healthy(3);
+        other_trouble(&mut facts);
+        assert_no_screen_reports_health(&status_with(facts, history.key()));
+    }
+
+    #[test]
+    fn no_screen_reports_health_while_signed_attestations_miss_the_chain(
+        history in history(Just(0)),
+    ) {
+        let mut key = history.key();
+        key.recent_misses.record(key.attested.last().copied(), true);
+        key.missed_s = Some(history.checked_s);
+
+        let status = status_with_only(key);
+        assert_no_screen_reports_health(&status);
+        prop_assert!(status.problems().iter().all(|problem| problem.code != Code::BakerSilent));
+    }
+
+    #[test]
+    fn a_baker_that_uses_all_its_rights_is_healthy(history in history(Just(0))) {
+        let status = status_with_only(history.key());
+        prop_assert_eq!(status.signing.outlook, Outlook::Good);
+        prop_assert_eq!(&status.signing.title, HEALTHY);
+        prop_assert_eq!(status.problems(), []);
+    }
+
+    #[test]
+    fn an_old_signature_is_not_enough_without_evidence_from_the_chain(
+        age_s in 60..3000_u64,
+        history in history(Just(0)),
+        gap in select(&["unreachable", "stale", "just started"][..]),
+    ) {
+        let mut key = history.key();
+        for (_, signed_s) in key.signed.values_mut() {
+            *signed_s = age_s;
+        }
+        match gap {
+            "unreachable" => {
+                key.missed = None;
+                key.checked_s = None;
+            }
+            "stale" => key.checked_s = Some(55),
+            _ => key.recent_misses.tracked_since = Some(level(HEAD + 1)),
+        }
+
+        assert_no_screen_reports_health(&status_with_only(key));
+    }
+
+    #[test]
+    fn misses_are_not_blamed_on_a_key_that_should_not_be_attesting(
+        history in history(1..60_usize),
+        state in select(&["companion", "pending", "retired", "observing"][..]),
+    ) {
+        let mut key = history.key();
+        let registered = &mut key.baker.as_mut().unwrap().keys[0];
+        match state {
+            "companion" => key.policy.role = KeyRole::Companion,
+            "pending" => registered.pending = Some(9),
+            "retired" => registered.hash = hash(0),
+            _ => {
+                key.signed.clear();
+                key.enrolled_s = 120;
+                key.first_level = Some(level(HEAD + 10));
+            }
+        }
+
+        let status = status_with(healthy(3), key);
+        prop_assert_eq!(status.problems(), []);
+        prop_assert!(status.signing.title.starts_with(HEALTHY));
+    }
+}

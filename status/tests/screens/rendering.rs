@@ -1,0 +1,153 @@
+//! Tests the layout of the text and HTML overviews, and what each audience gets to see.
+
+use status::{Overview, Reason, Status, TextOptions, page};
+
+use crate::cluster::{dead, key, refuse, silent, the_key};
+use crate::facts;
+use crate::situations::SITUATIONS;
+
+const TERMINAL: TextOptions = TextOptions {
+    width: 80,
+    verbose: false,
+    piped: false,
+};
+
+/// Renders a status as the CLI does, including the trip through JSON, but without styles.
+pub(crate) fn plain_text(status: &Status, width: usize, verbose: bool) -> String {
+    let json = serde_json::to_string(&Overview::for_admin(status)).unwrap();
+    let overview: Overview = serde_json::from_str(&json).unwrap();
+    let styled = overview.to_text(TextOptions {
+        width,
+        verbose,
+        ..TERMINAL
+    });
+
+    let mut parts = styled.split("\x1b[");
+    let mut plain = parts.next().unwrap().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|c: char| c.is_ascii_digit());
+        plain.push_str(rest.strip_prefix('m').unwrap());
+    }
+    plain
+}
+
+#[test]
+fn every_screen_fits_80_columns_even_with_long_names() {
+    for (name, _) in SITUATIONS {
+        let mut long_names = facts(name);
+        for node in &mut long_names.nodes {
+            node.name = node.name.repeat(10);
+        }
+
+        for facts in [facts(name), long_names] {
+            for line in plain_text(&Status::new(facts), 80, true).lines() {
+                // A command's argument can't be broken.
+                let is_one_word = !line.trim_matches([' ', '\\']).contains(' ');
+                assert!(line.chars().count() <= 80 || is_one_word, "{name}: {line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn control_characters_from_outside_are_escaped() {
+    let hostile = "a\x1b[2J\r\t\u{9b}\u{202e}\nforged";
+    let mut facts = facts("healthy");
+    silent(&mut facts, 360);
+    refuse(&mut facts, Reason::KindNotAllowed, 60, hostile);
+    dead(&mut facts, 3).name = hostile.to_owned();
+    facts.nodes[1].facts.note.checks.clear();
+    facts.connect = Some(hostile.to_owned());
+    facts.page_url = Some(hostile.to_owned());
+    facts.member = hostile.to_owned();
+
+    let text = plain_text(&Status::new(facts), 200, true);
+    assert!(text.contains(r"\u{1b}[2J"), "{text}");
+    assert!(!text.contains(['\x1b', '\r', '\t', '\u{9b}', '\u{202e}']));
+    assert!(!text.contains("\nforged"), "{text}");
+}
+
+#[test]
+fn raft_internals_require_verbose_output_and_the_admin_socket() {
+    let status = Status::new(facts("healthy"));
+    let public = Overview::new(&status).to_text(TextOptions {
+        verbose: true,
+        ..TERMINAL
+    });
+
+    for internal in ["term 4", "log format 2", "APPLIED", &status.member] {
+        assert!(plain_text(&status, 80, true).contains(internal));
+        assert!(!plain_text(&status, 80, false).contains(internal));
+        assert!(!public.contains(internal));
+    }
+}
+
+#[test]
+fn piped_output_keeps_the_member_line_even_for_an_older_node() {
+    let json = serde_json::to_string(&Status::new(facts("healthy"))).unwrap();
+    let status: Status = serde_json::from_str(&json).unwrap();
+
+    let text = Overview::for_admin(&status).to_text(TextOptions {
+        piped: true,
+        ..TERMINAL
+    });
+    assert!(text.contains("\nmember: 10.0.0.2:7101#0202\n"), "{text}");
+    assert!(text.contains("9812 attestations"), "{text}");
+}
+
+#[test]
+fn a_baker_host_does_not_repeat_commands_from_a_node() {
+    let mut facts = facts("attestations refused");
+    dead(&mut facts, 3);
+    let overview = Overview::new(&Status::new(facts)).for_baker_host("http://paris/".to_owned());
+
+    let text = overview.to_text(TERMINAL);
+    assert!(
+        !text.contains("--kind") && !text.contains("invite"),
+        "{text}"
+    );
+    assert!(text.contains("http://paris/"), "{text}");
+}
+
+#[test]
+fn expected_refusals_of_the_observation_period_are_hidden() {
+    for name in ["silent levels", "healthy"] {
+        let expected = Status::new(facts(name));
+        let mut facts = facts(name);
+        refuse(&mut facts, Reason::BelowFirstLevel, 30, "high watermark");
+        let status = Status::new(facts);
+
+        assert_eq!(page(&status), page(&expected));
+        assert_eq!(status.cluster_screen(), expected.cluster_screen());
+        assert_eq!(status.unsigned.len(), 1, "the JSON output still lists them");
+    }
+}
+
+#[test]
+fn the_strip_keeps_advancing_without_an_octez_node() {
+    let mut facts = facts("baker off, and the chain cannot be seen");
+    the_key(&mut facts).head = None;
+
+    let text = plain_text(&Status::new(facts), 80, false);
+    assert!(text.contains(&format!("▄{}\n", "·".repeat(14))), "{text}");
+    assert!(text.contains("up to about"), "{text}");
+}
+
+#[test]
+fn the_page_shows_dead_nodes_before_keys() {
+    let mut facts = facts("dead node");
+    facts
+        .enrolled
+        .extend((1..4).map(key).map(|key| (key.hash, key)));
+
+    let html = page(&Status::new(facts));
+    let positions = [
+        "ohio: unreachable",
+        "</header>",
+        "data-code",
+        "<table",
+        "Consensus key",
+    ]
+    .map(|text| html.find(text).unwrap());
+    assert!(positions.is_sorted(), "{positions:?}");
+}
