@@ -1,6 +1,7 @@
 //! A cluster notices another signer with its key, and never stops a key without one (R24).
 
 mod bakery;
+mod headline;
 mod runs;
 mod situations;
 mod today;
@@ -25,7 +26,7 @@ use crate::support::world::{CHAIN, PATIENCE, level_round};
 async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     let mut bakery = Bakery::start(Curve::Bls12_381, 100, "audit_file = \"audit\"").await;
     bakery.enroll(&["--head", &bakery.chain.head()]).await;
-    let silent = "signs from level 130, in about 3 minutes; no other signer seen so far";
+    let silent = "starts signing at level 130, in about 3 minutes; no other signer seen so far";
     bakery.shows(silent).await;
     bakery.looked().await;
     bakery.other_signs(102);
@@ -47,7 +48,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     }
     let (_, check) = bakery.world.said(3, &["check"]).await;
     assert!(
-        check.starts_with("Another signer uses your key.\n\n1. "),
+        check.starts_with("Another signer is using your key.\n\n1. "),
         "{check}"
     );
     println!(
@@ -176,7 +177,7 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     let stopped = || async {
         let status = new.runs(&["cluster", "status"]).await;
         status
-            .starts_with("another signer uses your key")
+            .starts_with("Another signer is using your key")
             .then_some(())
             .ok_or(status)
     };
@@ -230,7 +231,7 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
             _ => bakery.looked().await,
         }
         if matches!(fault, Fault::Restarts | Fault::Floods | Fault::NoJson) {
-            bakery.shows("obody looks for another signer").await;
+            bakery.shows("cannot detect other signers").await;
         }
         bakery.bake(level + 1, Kind::ALL).await;
     }
@@ -273,7 +274,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     .await;
     chain.asked(LOOK, 45).await;
     bakery.other_signs(120);
-    bakery.shows("nother signer uses your key").await;
+    bakery.shows("nother signer is using your key").await;
 }
 
 #[tokio::test]

@@ -329,7 +329,7 @@ async fn what_the_chain_knows_is_named() {
     scene.has(Code::KeyNeeded, Cost::Now).await;
     chain.facts().keys = Some((stranger().hash(), Some(scene.bakery.key.hash())));
     scene.is_well().await;
-    scene.bakery.shows("is active from cycle 9").await;
+    scene.bakery.shows("becomes active in cycle 9").await;
     chain.facts().denunciations = 1;
     scene.has(Code::Denounced, Cost::Stake).await;
 }

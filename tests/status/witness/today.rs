@@ -137,8 +137,10 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     // A small baker has no turn for six minutes. Then it has one, and is off.
     bakery.chain.asked("secret", 6).await;
     bakery.chain.facts().missed = 1;
-    bakery.is_silent(leader, "Check that your baker runs").await;
-    bakery.shows("the chain counts them as missed").await;
+    bakery
+        .is_silent(leader, "Check that your baker is running")
+        .await;
+    bakery.shows("the chain shows that it had rights").await;
     bakery.bake(101, Kind::ALL).await;
     bakery.is_well().await;
 
@@ -154,7 +156,7 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     bakery
         .is_silent(leader, "has signed no attestations for")
         .await;
-    bakery.shows("nobody looks for another signer").await;
+    bakery.shows("cannot detect other signers").await;
     bakery.chain.facts().fault = Fault::None;
     bakery.bake(102, Kind::ALL).await;
     bakery.is_well().await;
@@ -163,7 +165,7 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     for follower in bakery.world.followers().await {
         bakery.world.kill(follower);
     }
-    bakery.is_silent(leader, "no majority").await;
+    bakery.is_silent(leader, "No quorum").await;
 }
 
 #[tokio::test]
@@ -183,7 +185,7 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     let leader = bakery.world.leader().await;
     let failed = format!(
-        "heartbeat_url has no effect now: {} answers 404",
+        "heartbeat_url is not working: {} responded with 404",
         bakery.chain.url
     );
     let status = bakery.status(leader, |status| status.warnings.concat().contains(&failed));

@@ -1,0 +1,128 @@
+//! The headline follows the chain: it reports missed rights promptly, and nothing else as a miss.
+
+use serde_json::Value;
+use status::{Code, Outlook, Overview, Status, TextOptions};
+use tezos::{Curve, Kind};
+
+use super::bakery::Bakery;
+use crate::support::world::CHAIN;
+
+const UNKNOWN_PROTOCOL: &str = "PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY";
+
+/// Starts a cluster at level 100, and waits until it tracks its delegate's misses.
+async fn monitored_bakery(first_level: u32) -> Bakery {
+    let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    let hash = bakery.key.hash();
+    bakery.chain.facts().baker = Some((hash, hash));
+
+    bakery
+        .enroll(&["--chain", &format!("{CHAIN}={first_level}")])
+        .await;
+    counted(&bakery, 1, 0).await;
+    bakery
+}
+
+/// Returns the first status in which a node knows of exactly this many misses.
+async fn counted(bakery: &Bakery, id: u64, missed: u32) -> Status {
+    bakery
+        .status(id, |status| {
+            status.keys.iter().any(|key| key.missed == Some(missed))
+        })
+        .await
+}
+
+/// Advances the chain to the block that counts `level` as missed.
+fn miss(bakery: &Bakery, level: u32) {
+    let mut chain = bakery.chain.facts();
+    chain.missed_at.push(level);
+    chain.level = level + 1;
+}
+
+fn has(status: &Status, code: Code) -> bool {
+    status.problems().iter().any(|problem| problem.code == code)
+}
+
+#[tokio::test]
+async fn every_node_reports_the_first_right_that_passes_without_a_request() {
+    let bakery = monitored_bakery(90).await;
+    bakery.bake(100, &[Kind::Attestation]).await;
+
+    // The delegate has no rights at the next three levels.
+    bakery.chain.facts().level = 104;
+    bakery.chain.asked("participation", 12).await;
+    assert!(!has(&counted(&bakery, 1, 0).await, Code::BakerSilent));
+
+    miss(&bakery, 104);
+    for id in 1..=3 {
+        let status = counted(&bakery, id, 1).await;
+        assert!(has(&status, Code::BakerSilent), "{status:#?}");
+        assert_eq!(status.signing.outlook, Outlook::Bad);
+    }
+
+    let json: Value = serde_json::from_str(&bakery.get(2, "/overview").await.body).unwrap();
+    assert!(json["internals"].is_null(), "{json}");
+    let overview: Overview = serde_json::from_value(json).unwrap();
+    let text = overview.to_text(TextOptions {
+        width: 80,
+        verbose: false,
+        piped: false,
+    });
+    assert!(text.contains("levels up to 105"), "{text}");
+    assert!(
+        bakery
+            .get(2, "/")
+            .await
+            .body
+            .contains("up to 105, 1 missed")
+    );
+
+    bakery.bake(105, &[Kind::Attestation]).await;
+    bakery
+        .status(3, |status| !has(status, Code::BakerSilent))
+        .await;
+}
+
+#[tokio::test]
+async fn a_quiet_key_is_checked_between_the_regular_polls() {
+    let bakery = monitored_bakery(90).await;
+    let before = bakery.chain.requests("participation");
+
+    // Each regular poll requests the denunciations once.
+    bakery.chain.asked("denunciations", 4).await;
+    assert!(bakery.chain.requests("participation") - before > 8);
+}
+
+#[tokio::test]
+async fn observation_periods_and_late_attestations_are_not_mistaken_for_a_stopped_baker() {
+    let bakery = monitored_bakery(103).await;
+    miss(&bakery, 102);
+    assert!(!has(&counted(&bakery, 1, 1).await, Code::BakerSilent));
+
+    // A lagging octez-node reports minutes later that this attestation wasn't included.
+    bakery.bake(103, &[Kind::Attestation]).await;
+    bakery.chain.asked("denunciations", 3).await;
+    miss(&bakery, 103);
+
+    let status = counted(&bakery, 1, 2).await;
+    assert!(!has(&status, Code::BakerSilent), "{status:#?}");
+    assert_eq!(status.signing.outlook, Outlook::Warning);
+}
+
+#[tokio::test]
+async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
+    let bakery = monitored_bakery(90).await;
+    // Mainnet's configuration still lists upgrades to protocols that predate Quorate.
+    bakery.chain.facts().upgrades = vec![(28, "PsYLVpVv"), (150, UNKNOWN_PROTOCOL)];
+    bakery.shows("PtVersai activates at level 151").await;
+
+    // An unusable response doesn't clear the warning.
+    bakery.chain.stub("user_activated_upgrades", "<html>");
+    bakery.chain.asked("user_activated_upgrades", 1).await;
+    bakery.chain.asked("denunciations", 2).await;
+    assert!(has(&counted(&bakery, 1, 0).await, Code::NewProtocol));
+
+    bakery.chain.facts().level = 151;
+    bakery
+        .status(1, |status| !has(status, Code::NewProtocol))
+        .await;
+}
