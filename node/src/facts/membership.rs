@@ -1,4 +1,5 @@
-//! The node list, signed with this node's identity key so that a baker host can follow it: `GET /membership`.
+//! The node list, signed with this node's identity key so that a baker host can follow it: `GET
+//! /membership`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +28,6 @@ static WAITERS: Semaphore = Semaphore::const_new(crate::ops::CONNECTIONS_MAX / 4
 pub struct Membership {
     /// The ID of the cluster, in hexadecimal.
     pub cluster_id: String,
-    /// The voting members.
     pub nodes: Vec<Server>,
 }
 
@@ -54,22 +54,18 @@ impl SignedMembership {
         })
     }
 
-    /// Returns the signer and what it signed, if the signature is valid. The caller decides whether to trust the signer.
+    /// Returns the signer and what it signed, if the signature is valid. The caller decides whether
+    /// to trust the signer.
     pub fn verify(&self, nonce: &[u8; 32]) -> Option<(Fingerprint, Membership)> {
         let spki = hex::decode(&self.public_key).ok()?;
-        let public_key =
-            UnparsedPublicKey::new(&ED25519, spki.last_chunk::<ED25519_PUBLIC_KEY_LEN>()?);
-        public_key
-            .verify(
-                &message(nonce, &self.membership),
-                &hex::decode(&self.signature).ok()?,
-            )
+        let raw_key = spki.last_chunk::<ED25519_PUBLIC_KEY_LEN>()?;
+        let signature = hex::decode(&self.signature).ok()?;
+        UnparsedPublicKey::new(&ED25519, raw_key)
+            .verify(&message(nonce, &self.membership), &signature)
             .ok()?;
 
-        Some((
-            fingerprint_of(&spki),
-            foreign(self.membership.as_bytes()).ok()?,
-        ))
+        let membership = foreign(self.membership.as_bytes()).ok()?;
+        Some((fingerprint_of(&spki), membership))
     }
 }
 
@@ -77,7 +73,7 @@ impl Observer {
     /// Waits a few seconds for the voters to differ from `known`, and returns whether they do.
     pub(crate) async fn voters_change_from(&self, known: &BTreeSet<Fingerprint>) -> bool {
         let permit = WAITERS.try_acquire();
-        let patience = if permit.is_ok() {
+        let wait = if permit.is_ok() {
             WAIT_MAX
         } else {
             Duration::ZERO
@@ -88,7 +84,7 @@ impl Observer {
             let voters = view.voters.iter().filter_map(|id| view.members.get(id));
             BTreeSet::from_iter(voters.map(|voter| voter.fingerprint)) != *known
         });
-        matches!(timeout(patience, changed).await, Ok(Ok(_)))
+        matches!(timeout(wait, changed).await, Ok(Ok(_)))
     }
 
     /// Returns `None` while this node isn't in a cluster.
@@ -128,13 +124,10 @@ mod tests {
         assert!(edited.verify(&[7; 32]).is_none());
 
         let public_key = hex::encode(NodeKey::from_seed(&[2; 32]).unwrap().spki());
-        assert!(
-            SignedMembership {
-                public_key,
-                ..signed
-            }
-            .verify(&[7; 32])
-            .is_none()
-        );
+        let impostor = SignedMembership {
+            public_key,
+            ..signed
+        };
+        assert!(impostor.verify(&[7; 32]).is_none());
     }
 }

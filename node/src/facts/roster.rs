@@ -1,4 +1,6 @@
-//! What a baker's machine must know of the cluster: `GET /nodes`.
+//! The nodes and keys that a baker host needs to know about: `GET /nodes`.
+//!
+//! Released versions of `quorate connect` read these types, so their fields can't be renamed.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +9,13 @@ use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
 use serde::{Deserialize, Serialize};
-use status::{Baker, KeyFacts, NodeReport};
+use status::{Baker, Facts, KeyFacts, NodeReport};
 use tezos::message::OperationName;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::{Observer, milliseconds};
 
-/// How many of the last attestations of a key are listed.
+/// The number of recent attestations that are listed for each key.
 const LEVELS_MAX: usize = 8;
 
 /// The nodes and keys of a cluster. No field can hold free text.
@@ -21,11 +23,11 @@ const LEVELS_MAX: usize = 8;
 pub struct Roster {
     /// The ID of the cluster, in hexadecimal. Version 0.7.0 doesn't report it.
     pub cluster_id: Option<String>,
-    /// The voters, the one that was asked first.
+    /// The voters, starting with the node that sent this roster.
     pub nodes: Vec<Server>,
-    /// Whether they take requests only over HTTPS.
+    /// Whether the signer API requires HTTPS.
     pub https: bool,
-    /// The time limit of a request.
+    /// The timeout for a signing request.
     pub deadline_ms: u64,
     /// The log format that a baker can rely on. Released clients require 3 before they connect a
     /// second baker, so formats up to 3 count as soon as the cluster can activate them on demand.
@@ -39,13 +41,13 @@ pub struct Roster {
 /// A node, as a load balancer knows it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Server {
-    /// No other one has it.
+    /// Unique within the roster.
     pub name: NodeName,
-    /// Where it takes requests.
+    /// The address of the signer API.
     pub signer: Address,
-    /// Its port for health checks.
+    /// The port for health checks, on the same host.
     pub ops_port: u16,
-    /// Whether the node that was asked hears it.
+    /// Whether the roster's sender can reach this node.
     pub answers: bool,
     /// The fingerprint of its identity key. Version 0.7.0 doesn't report it.
     pub fingerprint: Option<Fingerprint>,
@@ -54,51 +56,93 @@ pub struct Server {
 /// An enabled key.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct RosterKey {
-    /// The hash of its public key.
     pub key: PublicKeyHash,
-    /// How the baker uses it.
     pub role: KeyRole,
-    /// The delegate that it signs for, with that delegate's active and pending keys, if the chain monitor knows them.
+    /// The delegate that it signs for, with that delegate's active and pending keys, if the chain
+    /// monitor knows them.
     pub delegate: Option<Baker>,
-    /// The chains that it signs on, unless that is any.
+    /// `None` if the key can sign on any chain.
     pub chains: Option<Vec<ChainId>>,
-    /// The keys that may sign its requests. Without any, everybody may ask.
+    /// The keys that can authenticate a request. If empty, no authentication is required.
     pub authorized_keys: Vec<PublicKey>,
-    /// Those of them that have baked, each with the last level that it got.
+    /// The last level signed for each authorized key that a baker has used.
     pub bakers: BTreeMap<PublicKeyHash, Level>,
-    /// Whether each node has only a share of it.
+    /// Whether this is a threshold key.
     pub shared: bool,
     /// Whether it signs for `octez-client sign message`.
     pub signs_text: bool,
-    /// Whether its policy rules out attestations, as for a payout key. Version 0.7.0 doesn't report it.
+    /// Whether its policy rules out attestations, as for a payout key. Version 0.7.0 doesn't report
+    /// it.
     #[serde(default)]
     pub never_attests: bool,
-    /// The last levels that it has attested, the newest first.
+    /// Recently attested levels, newest first.
     pub attested: Vec<Level>,
-    /// The seconds since the last one.
+    /// The seconds since the last attestation.
     pub attested_s: Option<u64>,
 }
 
 impl Roster {
-    /// Returns the key, if all others are companions. Otherwise, only a person knows which keys a baker has.
+    /// Returns the only key that isn't a companion key. If there are several, the operator has to
+    /// say which of them a baker should use.
     pub fn only_key(&self) -> Option<&RosterKey> {
-        let mut main = self.keys.iter().filter(|it| it.role != KeyRole::Companion);
-        main.next().filter(|_| main.next().is_none())
+        let mut candidates = self
+            .keys
+            .iter()
+            .filter(|key| key.role != KeyRole::Companion);
+        match (candidates.next(), candidates.next()) {
+            (Some(only), None) => Some(only),
+            _ => None,
+        }
     }
 }
 
 impl RosterKey {
-    /// Returns whether this is one of its authorized keys.
-    pub fn authorizes(&self, client: PublicKeyHash) -> bool {
-        self.authorized_keys.iter().any(|it| it.hash() == client)
+    fn new(facts: &Facts, key: &KeyFacts) -> Self {
+        let mut attested = key.attested.clone();
+        attested.sort_by(|a, b| b.cmp(a));
+        attested.truncate(LEVELS_MAX);
+
+        // The replicated state tracks bakers only for a key that has several authorized keys.
+        let last_attestation = key.signed.get(&Kind::Attestation);
+        let mut bakers = key.bakers.clone();
+        if let Some(client) = key.policy.only_client()
+            && let Some((level, _)) = last_attestation
+        {
+            bakers.entry(client).or_insert(*level);
+        }
+
+        let shared = facts.shared_keys.contains(&key.hash);
+        Self {
+            key: key.hash,
+            role: key.policy.role,
+            delegate: key.baker.clone(),
+            chains: match &key.policy.chains {
+                Chains::Listed(chains) => Some(chains.keys().copied().collect()),
+                Chains::Any { .. } => None,
+            },
+            authorized_keys: key.policy.authorized_keys.clone(),
+            bakers,
+            shared,
+            signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
+                && !shared
+                && !facts.is_in_device(&key.hash),
+            never_attests: !key.policy.kinds.contains(&Kind::Attestation),
+            attested,
+            attested_s: last_attestation.map(|(_, age_s)| *age_s),
+        }
     }
 
-    /// Returns whether a baker with this last level bakes now. The slower of two may lack the newest one.
+    pub fn authorizes(&self, client: PublicKeyHash) -> bool {
+        self.authorized_keys.iter().any(|key| key.hash() == client)
+    }
+
+    /// Returns whether a baker whose last signature was for `level` is still active.
     pub fn is_current(&self, level: Level) -> bool {
         self.is_baking() && self.is_latest(level)
     }
 
-    /// Returns whether a level is among the last two that it has attested, however long ago.
+    /// Returns whether a level is among the last two attested, however long ago. Two levels count
+    /// because the slower of two bakers may not have requested the newest one yet.
     pub fn is_latest(&self, level: Level) -> bool {
         self.attested
             .iter()
@@ -115,65 +159,19 @@ impl RosterKey {
 
 impl Observer {
     pub(crate) fn roster(&self) -> Roster {
-        let (facts, config) = (self.facts(), &self.config);
-        let server = |(node, (name, host)): (&NodeReport, (String, &str))| {
-            // A node that is off, or has version 0.6.0, probably has the ports of this one.
-            let usual = || {
-                Some((
-                    format!("{host}:{}", config.signer.listen.port())
-                        .parse()
-                        .ok()?,
-                    config.ops_listen.port(),
-                ))
-            };
-            let (signer, ops_port) = node.facts.note.ports.clone().or_else(usual)?;
-            Some((
-                facts.me != Some(node.id),
-                Server {
-                    name: name.parse().ok()?,
-                    signer,
-                    ops_port,
-                    answers: node.answers(),
-                    fingerprint: Some(node.fingerprint),
-                },
-            ))
-        };
-        let mut nodes = Vec::from_iter(
-            facts
-                .nodes
-                .iter()
-                .filter(|node| node.votes)
-                .zip(facts.hosts())
-                .filter_map(server),
-        );
-        nodes.sort_by_key(|(is_other, _)| *is_other);
-        let key = |key: &KeyFacts| {
-            let mut attested = key.attested.clone();
-            attested.sort_by(|a, b| b.cmp(a));
-            attested.truncate(LEVELS_MAX);
-            let only = key
-                .policy
-                .only_client()
-                .zip(key.signed.get(&Kind::Attestation).map(|(level, _)| *level));
-            RosterKey {
-                key: key.hash,
-                role: key.policy.role,
-                delegate: key.baker.clone(),
-                chains: match &key.policy.chains {
-                    Chains::Listed(chains) => Some(chains.keys().copied().collect()),
-                    Chains::Any { .. } => None,
-                },
-                authorized_keys: key.policy.authorized_keys.clone(),
-                bakers: only.into_iter().chain(key.bakers.clone()).collect(),
-                shared: facts.shared_keys.contains(&key.hash),
-                signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
-                    && !facts.shared_keys.contains(&key.hash)
-                    && !facts.is_in_device(&key.hash),
-                never_attests: !key.policy.kinds.contains(&Kind::Attestation),
-                attested,
-                attested_s: key.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s),
-            }
-        };
+        let facts = self.facts();
+
+        let mut voters: Vec<_> = facts
+            .nodes
+            .iter()
+            .filter(|node| node.votes)
+            .zip(facts.hosts())
+            .collect();
+        voters.sort_by_key(|(node, _)| facts.me != Some(node.id));
+        let nodes = voters
+            .into_iter()
+            .filter_map(|(node, (name, host))| self.server(node, &name, host))
+            .collect();
 
         let active_log_format = self
             .cluster
@@ -181,19 +179,39 @@ impl Observer {
             .map_or(0, |replica| replica.state().format);
         let on_demand = (active_log_format..=BAKERS_FORMAT)
             .rfind(|format| self.cluster.supports_format(*format));
+
         Roster {
             cluster_id: facts.cluster_id.clone(),
-            nodes: nodes.into_iter().map(|(_, node)| node).collect(),
-            https: config.signer.tls.is_some(),
-            deadline_ms: milliseconds(config.times.deadline),
+            nodes,
+            https: self.config.signer.tls.is_some(),
+            deadline_ms: milliseconds(self.config.times.deadline),
             log_format: on_demand.unwrap_or(active_log_format),
             active_log_format: Some(active_log_format),
             keys: facts
                 .enrolled
                 .values()
                 .filter(|key| key.enabled)
-                .map(key)
+                .map(|key| RosterKey::new(&facts, key))
                 .collect(),
         }
+    }
+
+    fn server(&self, node: &NodeReport, name: &str, host: &str) -> Option<Server> {
+        let (signer, ops_port) = match &node.facts.note.ports {
+            Some(reported) => reported.clone(),
+            // A node that is down or runs version 0.6.0 reports no ports, but probably uses ours.
+            None => {
+                let signer = format!("{host}:{}", self.config.signer.listen.port());
+                (signer.parse().ok()?, self.config.ops_listen.port())
+            }
+        };
+
+        Some(Server {
+            name: name.parse().ok()?,
+            signer,
+            ops_port,
+            answers: node.answers(),
+            fingerprint: Some(node.fingerprint),
+        })
     }
 }
