@@ -81,7 +81,7 @@ impl Prompt {
         for warning in warnings {
             output::danger(warning);
         }
-        self.confirm(&format!("A baker may lose signatures. {question}"))
+        self.confirm(&format!("This could interrupt baking. {question}"))
     }
 
     /// Asks until the answer is yes or no, so that a typo doesn't end a long dialog.
@@ -127,7 +127,7 @@ pub(crate) fn has_terminal() -> bool {
 pub(crate) fn missing(options: &str) -> ExitError {
     ExitError::new(
         Exit::Config,
-        format!("there is no terminal for questions. Add: {options}"),
+        format!("cannot prompt without a terminal. Add: {options}"),
     )
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn pasted(
 ) -> Result<Zeroizing<String>> {
     HAS_ASKED.store(true, Ordering::Relaxed);
     suspend(|| terminal::secret(question, continues))
-        .map_err(|error| ExitError::io(format!("the terminal cannot be read: {error}")))
+        .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))
 }
 
 /// Asks for a password without showing it.
@@ -211,7 +211,7 @@ pub(crate) fn password(question: &str) -> Result<Password> {
             format!("cannot ask for a password ({error}); use `--password-file`"),
         )
     })?;
-    // A copy may have empty lines around it.
+    // A pasted password may have empty lines around it.
     Ok(Password::new(typed.trim_matches('\n').as_bytes()))
 }
 

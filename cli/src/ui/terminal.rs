@@ -1,6 +1,7 @@
-//! Reads secrets at the terminal.
+//! Reads secrets from the terminal without echoing them.
 //!
-//! **Invariant:** nothing that was pasted is left for the shell, which would show it and keep it in its history.
+//! **Invariant:** no part of a paste is left for the shell, which would display it and save it in
+//! its history.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -12,116 +13,147 @@ use rustix::termios::{
 use tezos::printed::visible;
 use zeroize::Zeroizing;
 
-/// More than the `secret_keys` of a large baker has.
+/// Enough for a large baker's `secret_keys` file.
 pub(crate) const SECRET_BYTES_MAX: usize = 256 * 1024;
 
-/// A paste has ended after this pause, in tenths of a second.
+// Read timeouts are in tenths of a second.
+const NO_TIMEOUT: u8 = 0;
+/// A pause of this length ends a paste.
 const PAUSE: u8 = 3;
-/// The same after an empty line in a text that is not complete.
+/// The pause after an empty line in an incomplete secret, where more input is likely.
 const LONG_PAUSE: u8 = 10;
 
-/// The terminal, while it shows nothing that is typed. Dropping it discards the rest of the input.
-struct Hidden {
+const CTRL_C: u8 = 0x03;
+const CTRL_D: u8 = 0x04;
+/// What Ctrl-D reads as if it was typed before we changed the terminal's mode.
+const EARLY_CTRL_D: u8 = 0x00;
+const CTRL_U: u8 = 0x15;
+const BACKSPACE: u8 = 0x08;
+const DELETE: u8 = 0x7f;
+
+/// The terminal with echo turned off. Dropping it restores the mode and discards unread input.
+struct SilentTerminal {
     file: File,
-    before: Termios,
+    original_mode: Termios,
 }
 
-impl Hidden {
+impl SilentTerminal {
     fn open() -> io::Result<Self> {
         let file = File::options().read(true).write(true).open("/dev/tty")?;
-        let hidden = Self {
-            before: tcgetattr(&file)?,
+        let terminal = Self {
+            original_mode: tcgetattr(&file)?,
             file,
         };
-        hidden.wait(0).map(|()| hidden)
+        terminal.set_timeout(NO_TIMEOUT)?;
+        Ok(terminal)
     }
 
-    /// Sets how long a read waits, in tenths of a second. 0 is without a limit.
-    fn wait(&self, tenths: u8) -> io::Result<()> {
-        let mut mode = self.before.clone();
-        // Lines of the terminal have at most 4,096 bytes, and Ctrl-C would leave it without echo.
+    fn set_timeout(&self, tenths: u8) -> io::Result<()> {
+        let mut mode = self.original_mode.clone();
+        // Canonical mode limits a line to 4,096 bytes. We also handle Ctrl-C ourselves, because the
+        // signal would leave echo turned off.
         mode.local_modes
             .remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
-        mode.special_codes[SpecialCodeIndex::VMIN] = u8::from(tenths == 0);
+        mode.special_codes[SpecialCodeIndex::VMIN] = u8::from(tenths == NO_TIMEOUT);
         mode.special_codes[SpecialCodeIndex::VTIME] = tenths;
         Ok(tcsetattr(&self.file, OptionalActions::Now, &mode)?)
     }
 
-    /// Returns the next byte, unless the time is over.
-    fn byte(&self) -> io::Result<Option<u8>> {
+    /// Returns the next byte, or `None` after a timeout or a hangup.
+    fn read_byte(&self) -> io::Result<Option<u8>> {
         let mut byte = [0];
-        Ok(((&self.file).read(&mut byte)? == 1).then_some(byte[0]))
+        let count = (&self.file).read(&mut byte)?;
+        Ok((count == 1).then_some(byte[0]))
+    }
+
+    fn write(&self, text: &str) -> io::Result<()> {
+        write!(&self.file, "{}", visible(text))
     }
 }
 
-impl Drop for Hidden {
+impl Drop for SilentTerminal {
     fn drop(&mut self) {
-        tcsetattr(&self.file, OptionalActions::Flush, &self.before).ok();
+        tcsetattr(&self.file, OptionalActions::Flush, &self.original_mode).ok();
     }
 }
 
-/// Asks for a secret, and reads until a line has ended and nothing more comes. If the text then `continues`, it asks
-/// for the rest.
+/// Prompts for a secret, and reads until the input pauses at the end of a line. If `continues` says
+/// that the text is incomplete, this prompts for the rest.
 pub(crate) fn secret(
     question: &str,
     continues: impl Fn(&str) -> bool,
 ) -> io::Result<Zeroizing<String>> {
-    let terminal = Hidden::open()?;
-    let say = |text: &str| write!(&terminal.file, "{}", visible(text));
-    say(question)?;
-    let (mut bytes, mut seen) = (Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX)), 0);
+    let terminal = SilentTerminal::open()?;
+    terminal.write(question)?;
+
+    // The buffer must never grow, because reallocating would leave a copy of the secret behind.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX));
+    // The length of the input at the most recent prompt.
+    let mut prompted_at = 0;
     loop {
-        let is_blank = bytes
-            .get(seen..)
-            .unwrap_or_default()
-            .trim_ascii()
-            .is_empty();
-        let has_line = bytes.len() > seen && bytes.ends_with(b"\n");
-        terminal.wait(match has_line {
-            false => 0,
-            true if is_blank && seen > 0 => LONG_PAUSE,
-            true => PAUSE,
-        })?;
-        match terminal.byte()? {
+        let new_input = bytes.get(prompted_at..).unwrap_or_default();
+        let has_line = new_input.ends_with(b"\n");
+        let has_nothing_to_add = prompted_at > 0 && new_input.trim_ascii().is_empty();
+        let timeout = if !has_line {
+            NO_TIMEOUT
+        } else if has_nothing_to_add {
+            LONG_PAUSE
+        } else {
+            PAUSE
+        };
+        terminal.set_timeout(timeout)?;
+
+        match terminal.read_byte()? {
             None if has_line => {
-                say("\n")?;
+                terminal.write("\n")?;
                 let text = node::input::text(&bytes)
-                    .map_err(|what| io::Error::other(format!("the input {what}")))?;
+                    .map_err(|reason| io::Error::other(format!("the input {reason}")))?;
                 if bytes.len() == SECRET_BYTES_MAX {
                     return Err(io::Error::other("the input is too long"));
-                } else if is_blank && seen > 0 || !continues(&text) {
+                }
+                if has_nothing_to_add || !continues(&text) {
                     return Ok(text);
                 }
-                say("no complete key yet; paste the rest, or press Enter: ")?;
-                seen = bytes.len();
+
+                terminal.write("no complete key yet; paste the rest, or press Enter: ")?;
+                prompted_at = bytes.len();
             }
-            // Ctrl-D is 0 if it was typed ahead.
-            Some(0 | 4) if !bytes.is_empty() && bytes.len() < SECRET_BYTES_MAX => bytes.push(b'\n'),
-            // Ctrl-C, Ctrl-D, or the terminal is gone.
-            end @ (None | Some(0 | 3 | 4)) => {
-                say("\n")?;
+            Some(CTRL_D | EARLY_CTRL_D) if !bytes.is_empty() && bytes.len() < SECRET_BYTES_MAX => {
+                bytes.push(b'\n');
+            }
+            key @ (None | Some(CTRL_C | CTRL_D | EARLY_CTRL_D)) => {
+                terminal.write("\n")?;
                 drop(terminal);
-                end.filter(|end| *end == 3)
-                    .map(|_| kill_process(getpid(), Signal::INT));
+                if key == Some(CTRL_C) {
+                    kill_process(getpid(), Signal::INT).ok();
+                }
                 return Err(io::Error::other("canceled"));
             }
-            // Backspace takes all bytes of a character, and Ctrl-U everything.
-            Some(8 | 0x7f) => while bytes.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
-            Some(0x15) => bytes.clear(),
+            Some(BACKSPACE | DELETE) => pop_character(&mut bytes),
+            Some(CTRL_U) => bytes.clear(),
             Some(byte) => {
                 bytes.truncate(SECRET_BYTES_MAX - 1);
                 bytes.push(if byte == b'\r' { b'\n' } else { byte });
             }
         }
-        seen = seen.min(bytes.len());
+        prompted_at = prompted_at.min(bytes.len());
     }
 }
 
-/// Discards the input, until a paste has ended.
+fn pop_character(utf8: &mut Vec<u8>) {
+    while let Some(byte) = utf8.pop() {
+        let is_continuation = byte & 0xc0 == 0x80;
+        if !is_continuation {
+            return;
+        }
+    }
+}
+
+/// Discards any pending input, including the rest of a paste that is still arriving.
 pub(crate) fn discard_input() {
-    if let Ok(terminal) = Hidden::open()
-        && terminal.wait(1).is_ok()
+    if let Ok(terminal) = SilentTerminal::open()
+        && terminal.set_timeout(1).is_ok()
     {
-        while terminal.byte().is_ok_and(|byte| byte.is_some()) {}
+        while terminal.read_byte().is_ok_and(|byte| byte.is_some()) {}
     }
 }
