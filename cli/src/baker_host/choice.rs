@@ -46,8 +46,9 @@ pub(crate) fn choose(
     let ranked = candidates
         .iter()
         .enumerate()
-        .filter_map(|(index, old)| Some((old.kinship(new, listen)?, index, old)));
-    let Some((_, index, old)) = ranked.min_by_key(|(kinship, index, _)| (*kinship, *index)) else {
+        .filter_map(|(index, old)| Some((old.affinity(new, listen)?, index, old)));
+    let Some((_, index, old)) = ranked.min_by_key(|(affinity, index, _)| (*affinity, *index))
+    else {
         return Choice::Create;
     };
 
@@ -62,7 +63,7 @@ pub(crate) fn choose(
 
 /// Why a new cluster might take over a load balancer, strongest reason first.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-enum Kinship {
+enum Affinity {
     SameCluster,
     Requested,
     SameMachines,
@@ -72,30 +73,30 @@ enum Kinship {
 }
 
 impl Candidate {
-    fn kinship(&self, new: &Profile, listen: Option<SocketAddr>) -> Option<Kinship> {
+    fn affinity(&self, new: &Profile, listen: Option<SocketAddr>) -> Option<Affinity> {
         let old = &self.cluster;
         if old.id.is_some() && old.id == new.id {
-            return Some(Kinship::SameCluster);
+            return Some(Affinity::SameCluster);
         }
         if self.is_running && (old.has_other_chains(new) || !old.keys.is_subset(&new.keys)) {
             return None;
         }
         if listen == Some(self.listen) {
-            return Some(Kinship::Requested);
+            return Some(Affinity::Requested);
         }
         if !old.addresses.is_disjoint(&new.addresses) {
-            return Some(Kinship::SameMachines);
+            return Some(Affinity::SameMachines);
         }
         if listen.is_some() {
             return None;
         }
         if old.has_other_chains(new) || old.has_other_keys(new) {
-            return self.is_unused.then_some(Kinship::Unused);
+            return self.is_unused.then_some(Affinity::Unused);
         }
         Some(if old.keys.is_empty() {
-            Kinship::NothingKnown
+            Affinity::NothingKnown
         } else {
-            Kinship::SameKeys
+            Affinity::SameKeys
         })
     }
 }

@@ -48,7 +48,7 @@ impl<'a> Client<'a> {
             .filter(|dir| dir.is_dir())
             .map(Wallet);
         wallet
-            .and_then(|wallet| Self::of(programs, wallet))
+            .and_then(|wallet| Self::open(programs, wallet))
             .ok_or_else(|| {
                 ExitError::new(
                     Exit::Config,
@@ -57,7 +57,7 @@ impl<'a> Client<'a> {
             })
     }
 
-    pub(crate) fn of(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
+    pub(crate) fn open(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
         let all_bakers = || programs.iter().filter(|program| program.is_baker);
         let mut bakers = Vec::from_iter(all_bakers().filter(|baker| uses(baker, &wallet.0)));
         bakers.sort_by_key(|baker| (baker.pid.is_none(), !baker.is_enabled));
@@ -132,13 +132,13 @@ impl<'a> Client<'a> {
     }
 
     /// Returns an octez-client command for this wallet.
-    pub(crate) fn line<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> Line {
+    pub(crate) fn command<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> Line {
         let dir = self.dir_in_commands().to_string_lossy();
         let words = Vec::from_iter(words);
         if self.obstacle.is_some() {
-            return self.command(&[&[OCTEZ_CLIENT, "--base-dir", &dir], &*words].concat());
+            return self.as_owner(&[&[OCTEZ_CLIENT, "--base-dir", &dir], &*words].concat());
         }
-        self.command(
+        self.as_owner(
             &[
                 &[
                     &*self.program,
@@ -156,27 +156,33 @@ impl<'a> Client<'a> {
     /// Returns the command that shows whether octez-client works. It refuses a missing directory.
     pub(crate) fn prepare(&self) -> Line {
         match self.wallet.0.exists() {
-            true => self.line(["list", "known", "addresses"]),
-            false => self.command(&["mkdir", "-m", "700", &self.wallet.0.to_string_lossy()]),
+            true => self.command(["list", "known", "addresses"]),
+            false => self.as_owner(&["mkdir", "-m", "700", &self.wallet.0.to_string_lossy()]),
         }
     }
 
     /// Returns the command that creates its request key, unless it has one.
-    pub(crate) async fn create_request_key(&self) -> Option<Line> {
+    pub(crate) async fn create_authorized_key(&self) -> Option<Line> {
         if self.aliases.iter().any(|alias| alias.name == REQUESTS) {
             return None;
         }
 
         // Octez encrypts a new key, and accepts `--unencrypted`, only while it reaches a Mainnet node.
         if self.obstacle.is_some() {
-            return Some(self.line(["--endpoint", "http://127.0.0.1:1", "gen", "keys", REQUESTS]));
+            return Some(self.command([
+                "--endpoint",
+                "http://127.0.0.1:1",
+                "gen",
+                "keys",
+                REQUESTS,
+            ]));
         }
         let is_mainnet = self
             .rpc("/version")
             .await
             .is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
         Some(
-            self.line(
+            self.command(
                 ["gen", "keys", REQUESTS]
                     .into_iter()
                     .chain(is_mainnet.then_some("--unencrypted")),
@@ -185,7 +191,7 @@ impl<'a> Client<'a> {
     }
 
     /// Returns the command that backs up its keys, if it has any, and the backup's location.
-    pub(crate) fn copy(&self) -> Option<(Line, String)> {
+    pub(crate) fn backup(&self) -> Option<(Line, String)> {
         let dir = self.dir_in_commands();
         let names = ["secret_keys", "public_keys", "public_key_hashs"];
         let existing = names
@@ -199,7 +205,7 @@ impl<'a> Client<'a> {
 
         let mut words = vec!["install", "-D", "-m", "600", "-t", &copy];
         words.extend(files.iter().map(String::as_str));
-        let line = self.command(&words);
+        let line = self.as_owner(&words);
         (!files.is_empty()).then_some((line, copy))
     }
 
@@ -212,7 +218,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    fn command(&self, words: &[&str]) -> Line {
+    fn as_owner(&self, words: &[&str]) -> Line {
         Line::of(
             if self.obstacle.is_some() {
                 Uid::effective()
@@ -249,7 +255,7 @@ impl<'a> Client<'a> {
         in_use: &BTreeSet<PublicKeyHash>,
     ) {
         let chain = self.chain().await;
-        let own_keys = Vec::from_iter(roster.keys.iter().filter(|key| self.signs(key.key)));
+        let own_keys = Vec::from_iter(roster.keys.iter().filter(|key| self.can_sign_with(key.key)));
         let mut delegates = merge(roster.keys.iter().filter_map(|key| key.delegate.as_ref()));
 
         // The cluster can take minutes to notice a registration, so prefer the baker's own octez-node.
@@ -282,9 +288,9 @@ impl<'a> Client<'a> {
             };
             // The manager key alone says little, because it may be there for voting or for another network.
             let has_other_baker = keys.iter().any(|key| in_use.contains(&key.hash));
-            keys.iter().any(|key| self.signs(key.hash))
+            keys.iter().any(|key| self.can_sign_with(key.hash))
                 || own_keys.iter().any(is_former_key)
-                || self.signs(*address) && bakes_on_chain && !has_other_baker
+                || self.can_sign_with(*address) && bakes_on_chain && !has_other_baker
         });
         self.needed = delegates.into_values().flatten().collect();
         self.needed
@@ -306,7 +312,7 @@ impl<'a> Client<'a> {
         )
         .await
         .ok()
-        .map(|got| got.body)
+        .map(|response| response.body)
     }
 
     /// Returns whether it points at a connection's load balancer, or is meant to.
@@ -338,19 +344,19 @@ impl<'a> Client<'a> {
     }
 
     /// Returns whether a baker may use it. If no baker was found, any wallet could be the baker's.
-    pub(crate) fn bakes_among(&self, all: &[Self]) -> bool {
+    pub(crate) fn may_bake(&self, all: &[Self]) -> bool {
         self.has_baker() || !all.iter().any(Self::has_baker)
     }
 
-    pub(crate) fn may_ask(&self, key: &RosterKey) -> bool {
+    pub(crate) fn is_authorized_for(&self, key: &RosterKey) -> bool {
         key.authorized_keys.is_empty()
             || key
                 .authorized_keys
                 .iter()
-                .any(|authorized| self.signs(authorized.hash()))
+                .any(|authorized| self.can_sign_with(authorized.hash()))
     }
 
-    pub(crate) fn signs(&self, key: PublicKeyHash) -> bool {
+    pub(crate) fn can_sign_with(&self, key: PublicKeyHash) -> bool {
         self.aliases
             .iter()
             .any(|alias| alias.key == key && alias.signs != Signs::Never)
@@ -358,11 +364,11 @@ impl<'a> Client<'a> {
 
     /// Returns whether it has this key, or needs it.
     pub(crate) fn wants(&self, key: PublicKeyHash) -> bool {
-        self.signs(key) || self.needed.iter().any(|needed| needed.hash == key)
+        self.can_sign_with(key) || self.needed.iter().any(|needed| needed.hash == key)
     }
 
     /// Returns the name for a key that it cannot sign with yet.
-    pub(crate) fn name_for(&self, key: PublicKeyHash) -> String {
+    pub(crate) fn alias_for(&self, key: PublicKeyHash) -> String {
         let known = self.aliases.iter().find(|alias| alias.key == key);
         known.map_or_else(|| format!("quorate-{key}"), |alias| alias.name.clone())
     }

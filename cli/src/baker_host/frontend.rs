@@ -9,7 +9,8 @@ use crate::local::network::{is_own, private_addresses};
 use crate::local::wallets::{Alias, Signs};
 
 /// The default address, which is also octez-signer's.
-pub(crate) const USUAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6732);
+pub(crate) const DEFAULT_ADDRESS: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6732);
 
 /// What Podman and Docker call the host. These names resolve only inside a container.
 const HOST_NAMES: [&str; 2] = ["host.containers.internal", "host.docker.internal"];
@@ -31,7 +32,7 @@ impl Frontend {
 
     pub(super) fn bound_to(primary: SocketAddr, binds: Vec<SocketAddr>) -> Self {
         let ip = if primary.ip().is_unspecified() {
-            USUAL.ip()
+            DEFAULT_ADDRESS.ip()
         } else {
             primary.ip()
         };

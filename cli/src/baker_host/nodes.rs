@@ -33,10 +33,10 @@ pub(crate) enum RosterError {
 
 /// Asks a node for its cluster.
 pub(crate) async fn roster(ops: &str) -> Result<Roster, RosterError> {
-    let got = get(&format!("http://{ops}/nodes"), None)
+    let response = get(&format!("http://{ops}/nodes"), None)
         .await
         .map_err(|_error| RosterError::Unreachable)?;
-    match foreign::<Roster>(got.body.as_bytes()) {
+    match foreign::<Roster>(response.body.as_bytes()) {
         Ok(roster) if roster.nodes.is_empty() => Err(RosterError::Unusable(
             "is in no cluster yet. Finish `quorate setup` there",
         )),
@@ -150,10 +150,10 @@ pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
     let ask = async |node: &Node| get(&format!("http://{}/baker-host", node.ops()), None).await;
 
     let mut all = HostReports::default();
-    for got in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
-        all.has_old_nodes |= got.status == 404;
+    for response in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
+        all.has_old_nodes |= response.status == 404;
         all.reports
-            .extend(foreign::<HostReport>(got.body.as_bytes()).ok());
+            .extend(foreign::<HostReport>(response.body.as_bytes()).ok());
     }
     all
 }
@@ -183,10 +183,10 @@ pub(crate) async fn signed_lists(record: &Record) -> Result<Responses> {
         }
     }
 
-    let leads = responses.leads(record);
+    let new_addresses = responses.new_addresses(record);
     responses
         .0
-        .extend(join_all(leads.into_iter().map(ask)).await);
+        .extend(join_all(new_addresses.into_iter().map(ask)).await);
     Ok(responses)
 }
 
@@ -196,7 +196,10 @@ pub(crate) async fn wait_for_change(record: &Record, limit: Duration) {
     let voters = Vec::from_iter(pinned.map(|key| key.to_string())).join(",");
     let watch = async |node: &Node| {
         let url = format!("http://{}/membership/changes?voters={voters}", node.ops());
-        if !get(&url, None).await.is_ok_and(|got| got.status == 200) {
+        if !get(&url, None)
+            .await
+            .is_ok_and(|response| response.status == 200)
+        {
             sleep(limit).await;
         }
     };
@@ -206,7 +209,7 @@ pub(crate) async fn wait_for_change(record: &Record, limit: Duration) {
 }
 
 async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
-    let Ok(got) = get(
+    let Ok(response) = get(
         &format!("http://{ops}/membership?nonce={}", hex::encode(nonce)),
         None,
     )
@@ -214,11 +217,11 @@ async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
     else {
         return Response::Unreachable;
     };
-    if got.status == 404 {
+    if response.status == 404 {
         return Response::Unsupported;
     }
 
-    let signed = serde_json::from_str::<SignedMembership>(&got.body).ok();
+    let signed = serde_json::from_str::<SignedMembership>(&response.body).ok();
     let Some((signer, membership)) = signed.and_then(|signed| signed.verify(nonce)) else {
         return Response::Invalid;
     };

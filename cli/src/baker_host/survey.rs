@@ -79,7 +79,7 @@ impl Survey {
     pub(crate) fn clients(&self) -> Vec<Client<'_>> {
         self.wallets()
             .into_iter()
-            .filter_map(|wallet| Client::of(&self.programs, wallet))
+            .filter_map(|wallet| Client::open(&self.programs, wallet))
             .collect()
     }
 
@@ -89,7 +89,7 @@ impl Survey {
 
         let mut clients = self.clients();
         clients.retain(|client| {
-            let shares_key = cluster.keys.iter().any(|key| client.signs(*key));
+            let shares_key = cluster.keys.iter().any(|key| client.can_sign_with(*key));
             let is_unrelated =
                 |other: &Connection| !shares_key || other.profile().has_other_chains(&cluster);
             client.uses(connection)
@@ -108,7 +108,7 @@ pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster
     in_use.retain(|key| {
         clients
             .iter()
-            .any(|client| client.has_baker() && client.signs(*key))
+            .any(|client| client.has_baker() && client.can_sign_with(*key))
     });
 
     let has_baker = clients.iter().any(Client::has_baker);

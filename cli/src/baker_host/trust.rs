@@ -95,7 +95,7 @@ impl Responses {
     }
 
     /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is enough to try them.
-    pub(super) fn leads(&self, record: &Record) -> BTreeSet<String> {
+    pub(super) fn new_addresses(&self, record: &Record) -> BTreeSet<String> {
         let votes = Vec::from_iter(
             record
                 .nodes
@@ -104,10 +104,10 @@ impl Responses {
         );
         let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
 
-        let mut leads = BTreeSet::new();
+        let mut new_addresses = BTreeSet::new();
         for trusted in pinned.chain(votes.iter().map(|(signer, _)| *signer)) {
             for (_, list) in &votes {
-                leads.extend(
+                new_addresses.extend(
                     list.nodes
                         .iter()
                         .find(|node| node.fingerprint == Some(trusted))
@@ -115,8 +115,8 @@ impl Responses {
                 );
             }
         }
-        leads.retain(|address| !self.0.contains_key(address));
-        leads
+        new_addresses.retain(|address| !self.0.contains_key(address));
+        new_addresses
     }
 
     fn vote_of(
@@ -273,9 +273,16 @@ mod tests {
             nodes: [node_at(1, 1), node_at(2, 22), node_at(3, 33)].into(),
             ..list(&[])
         };
-        let leads = signed(&[(1, 1)], &moved).leads(&record());
-        assert_eq!(Vec::from_iter(leads), ["10.0.0.22:7201", "10.0.0.33:7201"]);
-        assert!(signed(&[(9, 1)], &moved).leads(&record()).is_empty());
+        let new_addresses = signed(&[(1, 1)], &moved).new_addresses(&record());
+        assert_eq!(
+            Vec::from_iter(new_addresses),
+            ["10.0.0.22:7201", "10.0.0.33:7201"]
+        );
+        assert!(
+            signed(&[(9, 1)], &moved)
+                .new_addresses(&record())
+                .is_empty()
+        );
 
         assert_eq!(
             decide(&record(), &signed(&[(1, 1), (2, 22), (3, 33)], &moved)),

@@ -7,13 +7,13 @@ use status::Cost;
 
 use crate::Result;
 use crate::baker_host::connection::Connection;
-use crate::baker_host::frontend::USUAL;
+use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
 use crate::local::machine::Machine;
 use crate::local::runtime;
 use crate::operations::check::findings::{Findings, found};
-use crate::operations::check::{baker, cluster, devices, machine};
+use crate::operations::check::{baker, cluster, devices, local_node};
 use crate::ui::output;
 
 #[derive(Debug, clap::Args)]
@@ -56,9 +56,9 @@ impl CheckArgs {
             && file.try_exists().is_ok_and(|exists| !exists);
         if self.url.is_none() && !has_no_node {
             Machine::with(file, async |machine| {
-                devices::look(&mut findings, machine);
-                if let Some(status) = machine::look(&mut findings, machine).await {
-                    cluster::look(&mut findings, machine, &status).await?;
+                devices::check(&mut findings, machine);
+                if let Some(status) = local_node::check(&mut findings, machine).await {
+                    cluster::check(&mut findings, machine, &status).await?;
                 }
                 Ok(())
             })?;
@@ -67,9 +67,9 @@ impl CheckArgs {
         let url = self
             .url
             .clone()
-            .or_else(|| (has_no_node && !is_baker_host).then(|| USUAL.to_string()));
+            .or_else(|| (has_no_node && !is_baker_host).then(|| DEFAULT_ADDRESS.to_string()));
         if let Some(url) = url {
-            runtime()?.block_on(baker::look_at(
+            runtime()?.block_on(baker::check_url(
                 &mut findings,
                 machine,
                 &Survey::take(connections),
@@ -100,7 +100,7 @@ impl CheckArgs {
                     connection.frontend().url
                 ));
             }
-            baker::look(&mut findings, machine, survey, connection, None).await;
+            baker::check(&mut findings, machine, survey, connection, None).await;
             let printed = std::mem::take(&mut findings).print(self.all);
             result = result.and(printed);
         }

@@ -9,7 +9,7 @@ use tezos::PublicKeyHash;
 
 use super::shared::path;
 use crate::Result;
-use crate::baker_host::frontend::USUAL;
+use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::services;
 use crate::local::machine::Machine;
 use crate::operations::connect::{Connect, follow, show, take_survey};
@@ -84,7 +84,7 @@ impl ConnectArgs {
 fn node_address(text: &str) -> Result<Address, &'static str> {
     let address = Address::typed(text, OPS_PORT)?;
     // People copy the addresses in `quorate cluster status`, and in wallets.
-    match [PEERS_PORT, USUAL.port()].contains(&address.port()) {
+    match [PEERS_PORT, DEFAULT_ADDRESS.port()].contains(&address.port()) {
         true => Address::typed(address.host(), OPS_PORT),
         false => Ok(address),
     }

@@ -13,7 +13,7 @@ use tezos::PublicKeyHash;
 
 use super::findings::{Findings, found};
 use super::ports::{closed, through, try_all};
-use super::{connected, following, requests, wallets};
+use super::{baker_process, connected, following, wallets};
 use crate::Result;
 use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
@@ -27,7 +27,7 @@ use crate::local::octez::{starts_baker, unidentified_units};
 use crate::local::old_signer::NO_KEY;
 
 /// Checks the signer at a typed address.
-pub(crate) async fn look_at(
+pub(crate) async fn check_url(
     findings: &mut Findings,
     machine: &Machine,
     survey: &Survey,
@@ -65,11 +65,11 @@ pub(crate) async fn look_at(
         || survey.clients(),
         |connection| survey.clients_for(connection),
     );
-    let signers = wallets::look(findings, machine, survey, &clients, &frontend, given, &[]).await;
+    let signers = wallets::check(findings, machine, survey, &clients, &frontend, given, &[]).await;
 
     clients.retain(|client| client.aliases.iter().any(|alias| frontend.serves(alias)));
-    for client in clients.iter().filter(|client| client.bakes_among(&clients)) {
-        requests::look(findings, base, client, &[], &signers).await;
+    for client in clients.iter().filter(|client| client.may_bake(&clients)) {
+        baker_process::check(findings, base, client, &[], &signers).await;
     }
     findings.notes.push(
         "Not checked: the cluster's health, and whether it has signed for your baker.".to_owned(),
@@ -78,7 +78,7 @@ pub(crate) async fn look_at(
 }
 
 /// Checks a connection, from its load balancer to its bakers. `named` is the wallet that `connect` was just given.
-pub(crate) async fn look(
+pub(crate) async fn check(
     findings: &mut Findings,
     machine: &Machine,
     survey: &Survey,
@@ -93,7 +93,7 @@ pub(crate) async fn look(
 
     let mut clients = survey.clients_for(connection);
     let keys = Vec::from_iter(roster.iter().flat_map(|roster| &roster.keys));
-    let signers = wallets::look(findings, machine, survey, &clients, &frontend, None, &keys).await;
+    let signers = wallets::check(findings, machine, survey, &clients, &frontend, None, &keys).await;
     for dir in connection.record.wallets.keys().filter(|dir| !dir.exists()) {
         let problem = found(
             Cost::Later,
@@ -126,7 +126,7 @@ pub(crate) async fn look(
         clients.is_empty() && connected::report(findings, &frontend, None, &keys, &reports);
     for client in clients
         .iter()
-        .filter(|client| client.bakes_among(&clients) || is_named(client))
+        .filter(|client| client.may_bake(&clients) || is_named(client))
     {
         let mut keys = keys.clone();
         keys.retain(|key| {
@@ -136,8 +136,8 @@ pub(crate) async fn look(
                 .any(|alias| alias.key == key.key && frontend.serves(alias))
         });
 
-        requests::look(findings, &frontend.url, client, &keys, &signers).await;
-        requests::starts_at_boot(findings, client);
+        baker_process::check(findings, &frontend.url, client, &keys, &signers).await;
+        baker_process::starts_at_boot(findings, client);
         connected::needed_keys(findings, client, &keys);
         is_connected |= connected::report(findings, &frontend, Some(client), &keys, &reports);
     }
@@ -164,7 +164,7 @@ async fn load_balancer(
         // One node has said that, so the wallets count if the others say otherwise.
         return get(&format!("{url}/keys/{NO_KEY}"), None)
             .await
-            .is_ok_and(|got| got.body.contains(UNKNOWN_KEY_MARK));
+            .is_ok_and(|response| response.body.contains(UNKNOWN_KEY_MARK));
     }
 
     let is_up = answers(findings, &url, ("Run", "quorate connect")).await;
@@ -186,7 +186,7 @@ async fn load_balancer(
         "both ports of each node are open to this machine",
         closed(&tried).await,
     );
-    let mut known = following::look(findings, machine, connection, roster).await;
+    let mut known = following::check(findings, machine, connection, roster).await;
     known.retain(|node| {
         tried
             .iter()
@@ -286,17 +286,17 @@ async fn answers(findings: &mut Findings, base: &str, start: (&str, &str)) -> bo
         Err(error) => {
             Some(none(format!("nothing answers at {shown} ({error})")).run(start.0, start.1))
         }
-        Ok(got) if (502..=504).contains(&got.status) => Some(
+        Ok(response) if (502..=504).contains(&response.status) => Some(
             none(format!("{shown} reaches no node that is ready"))
                 .run("On a node, run", "quorate check"),
         ),
-        Ok(got) if got.body.contains(UNKNOWN_KEY_MARK) => None,
-        Ok(got) => Some(
+        Ok(response) if response.body.contains(UNKNOWN_KEY_MARK) => None,
+        Ok(response) => Some(
             found(
                 Cost::Now,
                 format!(
                     "{shown} does not answer as Quorate does: {:.200}",
-                    format!("{:?}", got.body)
+                    format!("{:?}", response.body)
                 ),
             )
             .run(

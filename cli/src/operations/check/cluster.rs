@@ -15,7 +15,7 @@ use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Scan, Sighting};
 
-pub(crate) async fn look(
+pub(crate) async fn check(
     findings: &mut Findings,
     machine: &Machine,
     status: &Status,

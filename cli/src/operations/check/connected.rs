@@ -117,7 +117,7 @@ pub(super) fn needed_keys(findings: &mut Findings, client: &Client<'_>, keys: &[
     let missing = client
         .needed
         .iter()
-        .filter(|key| !client.signs(key.hash))
+        .filter(|key| !client.can_sign_with(key.hash))
         .map(|BakerKey { hash, pending, .. }| {
             let (cost, when) = match pending {
                 Some(cycle) => (Cost::Soon, format!("from cycle {cycle} on")),
@@ -215,7 +215,7 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
     let level = key
         .bakers
         .iter()
-        .filter(|(baker, _)| client.signs(**baker))
+        .filter(|(baker, _)| client.can_sign_with(**baker))
         .map(|(_, level)| *level)
         .max()?;
     if key.attested.last().is_some_and(|oldest| level < *oldest) {
@@ -235,7 +235,7 @@ fn unloaded_pending_key(client: &Client<'_>) -> Option<Problem> {
     let key = client
         .needed
         .iter()
-        .find(|key| key.pending.is_some() && client.signs(key.hash))?;
+        .find(|key| key.pending.is_some() && client.can_sign_with(key.hash))?;
     let changed_after = baker_age(client)?.checked_sub(client.wallet.keys_age()?)?;
 
     let cost = if changed_after > STARTUP {
@@ -273,7 +273,7 @@ fn unnamed_keys(baker: &Program, client: &Client<'_>, keys: &[&RosterKey]) -> Op
         return None;
     }
 
-    let names = and(missing.iter().map(|key| client.name_for(*key)));
+    let names = and(missing.iter().map(|key| client.alias_for(*key)));
     let what = format!(
         "The command line of {} names its keys, but not {names}",
         baker.name()

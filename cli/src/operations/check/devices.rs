@@ -15,7 +15,7 @@ use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::wallets::{Signs, Wallet};
 
-pub(crate) fn look(findings: &mut Findings, machine: &Machine) {
+pub(crate) fn check(findings: &mut Findings, machine: &Machine) {
     let signers = BTreeSet::from_iter(machine.signers());
     if signers.is_empty() {
         return;

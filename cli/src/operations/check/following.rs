@@ -15,7 +15,7 @@ use crate::local::machine::Machine;
 use crate::local::systemd::Unit;
 
 /// Returns the cluster's nodes that the load balancer knows.
-pub(super) async fn look(
+pub(super) async fn check(
     findings: &mut Findings,
     machine: &Machine,
     connection: &Connection,

@@ -97,14 +97,14 @@ pub(crate) async fn through(url: &str, name: &str) -> Option<Problem> {
     let start = Instant::now();
     let why = loop {
         let why = match get(&format!("{url}/keys/{NO_KEY}"), Some(name)).await {
-            Ok(got) if got.node.as_deref() != Some(name) => {
+            Ok(response) if response.node.as_deref() != Some(name) => {
                 "is not ready, so the load balancer does not use it".to_owned()
             }
-            Ok(got) if got.body.contains(UNKNOWN_KEY_MARK) => return None,
-            Ok(got) => format!(
+            Ok(response) if response.body.contains(UNKNOWN_KEY_MARK) => return None,
+            Ok(response) => format!(
                 "answers {} through the load balancer: {:.200}",
-                got.status,
-                format!("{:?}", got.body)
+                response.status,
+                format!("{:?}", response.body)
             ),
             Err(error) => format!("does not answer through the load balancer: {error}"),
         };

@@ -22,7 +22,7 @@ use crate::local::wallets::{Alias, Signs, Wallet};
 /// Checks that nothing here signs with the cluster's keys in another way, and returns the signers that might.
 ///
 /// `given` is a key that the baker requests, and `keys` are the cluster's keys if they are known.
-pub(super) async fn look<'a>(
+pub(super) async fn check<'a>(
     findings: &mut Findings,
     machine: &Machine,
     survey: &'a Survey,
@@ -77,7 +77,7 @@ pub(super) async fn look<'a>(
     ) {
         match get(&format!("{}/keys/{key}", frontend.url), None)
             .await
-            .map(|got| got.status)
+            .map(|response| response.status)
         {
             Ok(200) => drop(enrolled.insert(key)),
             Ok(404) => drop(unknown.insert(key)),

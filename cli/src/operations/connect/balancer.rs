@@ -10,7 +10,7 @@ use status::words::and;
 use crate::Result;
 use crate::baker_host::choice::{Candidate, Choice, Profile, choose};
 use crate::baker_host::connection::{Connection, WriteLock};
-use crate::baker_host::frontend::USUAL;
+use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::record::{Node, Record};
 use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
@@ -239,16 +239,19 @@ fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<Socket
 
     // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but defaults to ours.
     let stopped = active_signers(&survey.programs, &[]).filter(|signer| signer.pid.is_none());
-    let reserved =
-        Vec::from_iter(stopped.map(|signer| signer.address().unwrap_or_else(|| USUAL.to_string())));
-    (USUAL.port()..)
+    let reserved = Vec::from_iter(stopped.map(|signer| {
+        signer
+            .address()
+            .unwrap_or_else(|| DEFAULT_ADDRESS.to_string())
+    }));
+    (DEFAULT_ADDRESS.port()..)
         .take(20)
         .filter(|port| {
             !reserved
                 .iter()
                 .any(|address| address.ends_with(&format!(":{port}")))
         })
-        .find_map(|port| claim(SocketAddr::new(USUAL.ip(), port)).ok())
+        .find_map(|port| claim(SocketAddr::new(DEFAULT_ADDRESS.ip(), port)).ok())
         .ok_or_else(|| {
             ExitError::failed("none of the usual ports is free; choose an address with `--listen`")
         })

@@ -27,7 +27,7 @@ use super::check::ports::{closed, firewall, through, try_all};
 use crate::Result;
 use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
-use crate::baker_host::frontend::USUAL;
+use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::nodes::{self, RosterError};
 use crate::baker_host::services;
 use crate::baker_host::survey::{Survey, find_needed_keys};
@@ -207,7 +207,7 @@ impl Connect {
         }
 
         note("");
-        baker::look(
+        baker::check(
             &mut findings,
             machine,
             &take_survey(machine),
@@ -264,13 +264,13 @@ impl Connect {
         // A new key can't disturb a running baker, so the host's tools may add one to a container's wallet.
         let from_host = client
             .container()
-            .and_then(|_| Client::of(&[], client.wallet.clone()));
+            .and_then(|_| Client::open(&[], client.wallet.clone()));
         let client = from_host
             .as_ref()
             .filter(|client| client.obstacle.is_none())
             .unwrap_or(client);
 
-        if let Some(create) = client.create_request_key().await {
+        if let Some(create) = client.create_authorized_key().await {
             let directory = (!client.wallet.0.exists()).then(|| client.prepare());
             let lines = Vec::from_iter(directory.into_iter().chain([create]));
             if let Some(obstacle) = client.obstacle {
@@ -287,7 +287,9 @@ impl Connect {
         let key = if client.obstacle.is_some() {
             client.wallet.public_key(REQUESTS)
         } else {
-            let shown = client.line(["show", "address", REQUESTS]).run_for("60")?;
+            let shown = client
+                .command(["show", "address", REQUESTS])
+                .run_for("60")?;
             shown
                 .split_whitespace()
                 .find_map(|word| word.parse::<PublicKey>().ok())
@@ -318,7 +320,7 @@ async fn roster_from(node: &Address) -> Result<Roster> {
             node.bare_host(),
             node.port(),
             firewall(
-                &Address::typed(node.host(), USUAL.port()).unwrap_or_default(),
+                &Address::typed(node.host(), DEFAULT_ADDRESS.port()).unwrap_or_default(),
                 node.port()
             )
             .await
@@ -360,18 +362,18 @@ async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Pr
         .connections
         .iter()
         .chain([connection])
-        .any(|ours| ours.frontend().accepts(USUAL))
+        .any(|ours| ours.frontend().accepts(DEFAULT_ADDRESS))
     {
         return None;
     }
-    get(&format!("http://{USUAL}/keys/{NO_KEY}"), None)
+    get(&format!("http://{DEFAULT_ADDRESS}/keys/{NO_KEY}"), None)
         .await
         .ok()
-        .filter(|got| got.body.contains(UNKNOWN_KEY_MARK))?;
+        .filter(|response| response.body.contains(UNKNOWN_KEY_MARK))?;
 
     let hint = found(
         Cost::Nothing,
-        format!("Quorate also answers at http://{USUAL}, which was left as it is"),
+        format!("Quorate also answers at http://{DEFAULT_ADDRESS}, which was left as it is"),
     );
     Some(hint.next(
         "If that is your earlier load balancer, take Quorate out of it once no wallet uses it.",

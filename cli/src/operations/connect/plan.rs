@@ -48,7 +48,7 @@ pub(super) fn targets<'a>(
     let users = |key| {
         clients
             .iter()
-            .filter(|client| client.bakes_among(clients) && client.wants(key))
+            .filter(|client| client.may_bake(clients) && client.wants(key))
             .count()
     };
     let is_new = keys.iter().all(|key| users(*key) == 0);
@@ -82,7 +82,7 @@ pub(super) fn targets<'a>(
         let has_twin = keys.iter().any(|key| users(key.key) > 1);
         Target {
             client,
-            bakes: client.bakes_among(clients),
+            bakes: client.may_bake(clients),
             keys,
             is_only_baker,
             has_twin,
@@ -233,7 +233,11 @@ impl Target<'_> {
 
     fn has_remote_twin(&self) -> bool {
         let has_other = |key: &&RosterKey| {
-            !key.shared && key.bakers.keys().any(|baker| !self.client.signs(*baker))
+            !key.shared
+                && key
+                    .bakers
+                    .keys()
+                    .any(|baker| !self.client.can_sign_with(*baker))
         };
         self.is_only_baker && self.keys.iter().any(has_other)
     }
@@ -244,14 +248,14 @@ impl Target<'_> {
         let key = self
             .keys
             .iter()
-            .find(|key| key.signs_text && client.may_ask(key))?
+            .find(|key| key.signs_text && client.is_authorized_for(key))?
             .key;
         let alias = client
             .aliases
             .iter()
             .find(|alias| alias.key == key && alias.signs != Signs::Never);
-        let name = alias.map_or_else(|| client.name_for(key), |alias| alias.name.clone());
-        Some(client.line(["sign", "message", "quorate", "for", &name]))
+        let name = alias.map_or_else(|| client.alias_for(key), |alias| alias.name.clone());
+        Some(client.command(["sign", "message", "quorate", "for", &name]))
     }
 
     /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in the clearest case.
@@ -290,7 +294,7 @@ struct Change<'a> {
     /// The entries that still sign in another way.
     replaced: Vec<&'a Alias>,
     imports: Vec<(String, PublicKeyHash)>,
-    create_request_key: Option<Line>,
+    create_authorized_key: Option<Line>,
 }
 
 impl<'a> Change<'a> {
@@ -316,25 +320,29 @@ impl<'a> Change<'a> {
         }));
         let mut imports =
             Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
-        for key in target.keys.iter().filter(|key| !client.signs(key.key)) {
-            imports.push((client.name_for(key.key), key.key));
+        for key in target
+            .keys
+            .iter()
+            .filter(|key| !client.can_sign_with(key.key))
+        {
+            imports.push((client.alias_for(key.key), key.key));
         }
 
-        let mut create_request_key = None;
+        let mut create_authorized_key = None;
         if target.is_only_baker
             && !target
                 .keys
                 .iter()
-                .any(|key| key.shared || client.may_ask(key))
+                .any(|key| key.shared || client.is_authorized_for(key))
         {
-            create_request_key = client.create_request_key().await;
+            create_authorized_key = client.create_authorized_key().await;
         }
         Self {
             target,
             url,
             replaced,
             imports,
-            create_request_key,
+            create_authorized_key,
         }
     }
 
@@ -342,9 +350,9 @@ impl<'a> Change<'a> {
         let client = self.target.client;
         let mut lines = Vec::new();
         if let Some(url) = self.url.as_ref().filter(|_| !self.imports.is_empty()) {
-            lines.extend(client.copy().map(|(line, _)| line));
+            lines.extend(client.backup().map(|(line, _)| line));
             for (name, key) in &self.imports {
-                lines.push(client.line([
+                lines.push(client.command([
                     "import",
                     "secret",
                     "key",
@@ -354,7 +362,7 @@ impl<'a> Change<'a> {
                 ]));
             }
         }
-        lines.extend(self.create_request_key.clone());
+        lines.extend(self.create_authorized_key.clone());
         lines
     }
 
@@ -362,7 +370,7 @@ impl<'a> Change<'a> {
     fn manual_steps(&self, signers: &[Sighting<'_>]) -> Option<Problem> {
         let client = self.target.client;
         if self.imports.is_empty()
-            && (self.create_request_key.is_none() || client.obstacle.is_none())
+            && (self.create_authorized_key.is_none() || client.obstacle.is_none())
         {
             return None;
         }
@@ -422,7 +430,7 @@ impl<'a> Change<'a> {
 
     fn describe_backup(&self) -> Option<String> {
         let client = self.target.client;
-        let (_, copy) = client.copy()?;
+        let (_, copy) = client.backup()?;
         let content = if self
             .replaced
             .iter()

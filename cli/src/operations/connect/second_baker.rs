@@ -31,7 +31,7 @@ pub(super) async fn check(
         let mut users = Vec::from_iter(
             clients
                 .iter()
-                .filter(|it| it.bakes_among(clients) && it.wants(key.key)),
+                .filter(|it| it.may_bake(clients) && it.wants(key.key)),
         );
         if users.is_empty() && (named.contains(&key.key) || roster.only_key().is_some()) {
             users.extend(Client::only_baker(clients).ok());
@@ -86,12 +86,12 @@ async fn refusal(
         let names = client.aliases.iter().filter(|it| {
             (key.authorizes(it.key) || it.name == REQUESTS) && it.signs != Signs::Never
         });
-        let forget = names.map(|it| client.line(["forget", "address", &it.name, "--force"]));
+        let forget = names.map(|it| client.command(["forget", "address", &it.name, "--force"]));
         let stops = BTreeSet::from_iter(client.running_bakers().flat_map(stop_command));
         let lines = Vec::from_iter(
             stops
                 .into_iter()
-                .chain(client.copy().map(|(line, _)| line))
+                .chain(client.backup().map(|(line, _)| line))
                 .chain(forget),
         );
         format!(
@@ -116,11 +116,11 @@ fn level_of(client: &Client<'_>, key: &RosterKey) -> Option<Level> {
             .first()
             .copied()
             .or(Some(Level::ZERO))
-            .filter(|_| client.may_ask(key)),
+            .filter(|_| client.is_authorized_for(key)),
         false => key
             .bakers
             .iter()
-            .filter(|(baker, _)| client.signs(**baker))
+            .filter(|(baker, _)| client.can_sign_with(**baker))
             .map(|(_, level)| *level)
             .max(),
     }

@@ -16,7 +16,7 @@ use crate::local::user;
 use crate::local::worker::Task;
 
 /// Returns the status of the node, if it runs.
-pub(crate) async fn look(findings: &mut Findings, machine: &Machine) -> Option<Status> {
+pub(crate) async fn check(findings: &mut Findings, machine: &Machine) -> Option<Status> {
     let invalid = Task::CheckConfig.run::<()>(&machine.file).err();
     let is_valid = invalid.is_none();
     let invalid = invalid

@@ -15,7 +15,7 @@ use crate::local::old_signer::Sighting;
 use crate::local::wallets::{Alias, REQUESTS, Signs, Wallet};
 
 /// `keys` are those that the wallet asks for at `base`, as far as they are known.
-pub(super) async fn look(
+pub(super) async fn check(
     findings: &mut Findings,
     base: &str,
     client: &Client<'_>,
@@ -155,7 +155,7 @@ async fn request_key(
     let listed = get(&format!("{base}/authorized_keys"), None).await;
     let Some(listed) = listed
         .ok()
-        .filter(|got| got.status == 200 && got.body.contains("tz"))
+        .filter(|response| response.status == 200 && response.body.contains("tz"))
     else {
         return;
     };
