@@ -1,6 +1,7 @@
 //! Decides which load balancer serves the cluster that `quorate connect` was given.
 //!
-//! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or chain that the new one doesn't.
+//! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or
+//! chain that the new one doesn't.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -81,12 +82,15 @@ impl Candidate {
         if self.is_running && (old.has_other_chains(new) || !old.keys.is_subset(&new.keys)) {
             return None;
         }
+
         if listen == Some(self.listen) {
             return Some(Affinity::Requested);
         }
         if !old.addresses.is_disjoint(&new.addresses) {
             return Some(Affinity::SameMachines);
         }
+
+        // Requesting a different address means that the operator wants a second load balancer.
         if listen.is_some() {
             return None;
         }
@@ -103,6 +107,7 @@ impl Candidate {
 
 impl Profile {
     pub(crate) fn of(roster: &Roster) -> Self {
+        // If one key can sign on any chain, the cluster has no fixed set of chains.
         let chains: Option<Vec<_>> = roster.keys.iter().map(|key| key.chains.clone()).collect();
         Self {
             id: roster.cluster_id.clone(),
@@ -151,7 +156,8 @@ mod tests {
     fn only_the_same_cluster_or_its_successor_takes_over_a_load_balancer() {
         let listen = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
 
-        // The new cluster, `--listen`, and the choices while the old cluster is running and while it is down.
+        // The new cluster, `--listen`, and the choices while the old cluster is running and while
+        // it is down.
         for (case, new, port, expected) in [
             (
                 "a node was replaced",

@@ -1,16 +1,14 @@
 //! A wallet, together with its bakers and the octez-client that can change it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use node::octez_node::OctezNode;
 use raft_store::disk;
+use status::BakerKey;
 use status::words::and;
-use status::{Baker, BakerKey};
 use tezos::{ChainId, PublicKeyHash};
 
 use super::connection::Connection;
@@ -22,9 +20,7 @@ use crate::local::wallets::{Alias, COPY, REQUESTS, Signs, Wallet};
 
 const OCTEZ_CLIENT: &str = "octez-client";
 
-/// Limits the requests to octez-node for a wallet with a large address book.
-const DELEGATE_LOOKUPS_MAX: usize = 16;
-
+/// Builds commands for one wallet. They run as its owner, so root never writes to the wallet.
 pub(crate) struct Client<'a> {
     pub(crate) wallet: Wallet,
     pub(crate) aliases: Vec<Alias>,
@@ -33,9 +29,12 @@ pub(crate) struct Client<'a> {
     pub(crate) bakers: Vec<&'a Program>,
     /// The active and pending keys of its delegates that the cluster holds.
     pub(crate) needed: Vec<BakerKey>,
-    /// Why this host can't run octez-client for it. Its commands are then written for the operator to run elsewhere.
+    /// Why this host can't run octez-client for it. Its commands are then written for the operator
+    /// to run elsewhere.
     pub(crate) obstacle: Option<&'static str>,
-    endpoint: String,
+    /// The URL of its octez-node.
+    pub(super) endpoint: String,
+    /// The octez-client executable.
     program: String,
 }
 
@@ -52,17 +51,19 @@ impl<'a> Client<'a> {
             .ok_or_else(|| {
                 ExitError::new(
                     Exit::Config,
-                    format!("{} is no wallet of octez that can be read", dir.display()),
+                    format!("{} is not a readable Octez wallet", dir.display()),
                 )
             })
     }
 
+    /// Returns `None` if the wallet can't be read.
     pub(crate) fn open(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
         let all_bakers = || programs.iter().filter(|program| program.is_baker);
         let mut bakers = Vec::from_iter(all_bakers().filter(|baker| uses(baker, &wallet.0)));
         bakers.sort_by_key(|baker| (baker.pid.is_none(), !baker.is_enabled));
 
         let user = owner(&wallet.0).or_else(|| bakers.first().map(|baker| baker.user))?;
+        // Any user can start a process that looks like a baker and names someone else's wallet.
         bakers.retain(|baker| {
             let is_system_service = baker
                 .service
@@ -74,7 +75,8 @@ impl<'a> Client<'a> {
                 || baker.container.is_some()
         });
 
-        // The program is that of a baker of the same user, so nobody can make another user run it.
+        // Take the executable only from the owner's bakers. Otherwise, one user could make us run a
+        // program as another.
         let own_bakers = bakers.iter().copied().chain(all_bakers());
         let program = own_bakers
             .filter(|baker| baker.user == user && baker.container.is_none())
@@ -108,66 +110,68 @@ impl<'a> Client<'a> {
         })
     }
 
-    /// Returns the wallet of the only baker here, or the only wallet. Bakers on the host take precedence over containers.
-    pub(crate) fn only_baker(all: &[Self]) -> Result<&Self> {
+    /// Returns the wallet of the only baker here, or the only wallet. Bakers on the host take
+    /// precedence over containers.
+    pub(crate) fn only_baker(clients: &[Self]) -> Result<&Self> {
         let rank = |client: &Self| (client.has_baker(), client.container().is_none());
-        let best = all.iter().map(rank).max();
+        let best = clients.iter().map(rank).max();
+        let candidates: Vec<_> = clients
+            .iter()
+            .filter(|client| Some(rank(client)) == best)
+            .collect();
 
-        let what = match Vec::from_iter(all.iter().filter(|client| Some(rank(client)) == best))
-            .as_slice()
-        {
-            [one] => return Ok(one),
-            [] => "no baker and no wallet of octez was found here".to_owned(),
-            several => {
-                format!(
-                    "this machine has the wallets {}",
-                    and(several.iter().map(|client| client.wallet.0.display()))
-                )
-            }
+        let reason = match candidates.as_slice() {
+            [only] => return Ok(only),
+            [] => "no baker or Octez wallet was found on this host".to_owned(),
+            several => format!(
+                "this host has several wallets: {}",
+                and(several.iter().map(|client| client.wallet.0.display()))
+            ),
         };
         Err(ExitError::new(
             Exit::Config,
-            format!("{what}.\nName that of your baker: add --base-dir DIR"),
+            format!("{reason}.\nSpecify your baker's wallet with `--base-dir DIR`."),
         ))
     }
 
     /// Returns an octez-client command for this wallet.
     pub(crate) fn command<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> Line {
         let dir = self.dir_in_commands().to_string_lossy();
-        let words = Vec::from_iter(words);
-        if self.obstacle.is_some() {
-            return self.as_owner(&[&[OCTEZ_CLIENT, "--base-dir", &dir], &*words].concat());
-        }
-        self.as_owner(
-            &[
-                &[
-                    &*self.program,
-                    "--base-dir",
-                    &dir,
-                    "--endpoint",
-                    &self.endpoint,
-                ],
-                &*words,
+        let mut command = if self.obstacle.is_some() {
+            vec![OCTEZ_CLIENT, "--base-dir", &dir]
+        } else {
+            vec![
+                &*self.program,
+                "--base-dir",
+                &dir,
+                "--endpoint",
+                &self.endpoint,
             ]
-            .concat(),
-        )
+        };
+        for word in words {
+            command.push(word);
+        }
+        self.as_owner(&command)
     }
 
-    /// Returns the command that shows whether octez-client works. It refuses a missing directory.
+    /// Returns a harmless command that shows whether octez-client works. If the wallet's directory
+    /// is missing, which octez-client rejects, the command creates it instead.
     pub(crate) fn prepare(&self) -> Line {
-        match self.wallet.0.exists() {
-            true => self.command(["list", "known", "addresses"]),
-            false => self.as_owner(&["mkdir", "-m", "700", &self.wallet.0.to_string_lossy()]),
+        if self.wallet.0.exists() {
+            self.command(["list", "known", "addresses"])
+        } else {
+            self.as_owner(&["mkdir", "-m", "700", &self.wallet.0.to_string_lossy()])
         }
     }
 
-    /// Returns the command that creates its request key, unless it has one.
+    /// Returns the command that creates its authorized key, unless it has one.
     pub(crate) async fn create_authorized_key(&self) -> Option<Line> {
         if self.aliases.iter().any(|alias| alias.name == REQUESTS) {
             return None;
         }
 
-        // Octez encrypts a new key, and accepts `--unencrypted`, only while it reaches a Mainnet node.
+        // Octez encrypts a new key, and accepts `--unencrypted`, only while it reaches a Mainnet
+        // node.
         if self.obstacle.is_some() {
             return Some(self.command([
                 "--endpoint",
@@ -181,32 +185,31 @@ impl<'a> Client<'a> {
             .rpc("/version")
             .await
             .is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
-        Some(
-            self.command(
-                ["gen", "keys", REQUESTS]
-                    .into_iter()
-                    .chain(is_mainnet.then_some("--unencrypted")),
-            ),
-        )
+
+        let mut words = vec!["gen", "keys", REQUESTS];
+        if is_mainnet {
+            words.push("--unencrypted");
+        }
+        Some(self.command(words))
     }
 
     /// Returns the command that backs up its keys, if it has any, and the backup's location.
     pub(crate) fn backup(&self) -> Option<(Line, String)> {
         let dir = self.dir_in_commands();
-        let names = ["secret_keys", "public_keys", "public_key_hashs"];
-        let existing = names
+        let files: Vec<_> = ["secret_keys", "public_keys", "public_key_hashs"]
             .into_iter()
-            .filter(|name| self.wallet.0.join(name).exists());
-        let files = Vec::from_iter(existing.map(|name| dir.join(name).display().to_string()));
-        let copy = dir
-            .join(disk::free_path(&self.wallet.0.join(COPY)).file_name()?)
-            .display()
-            .to_string();
+            .filter(|name| self.wallet.0.join(name).exists())
+            .map(|name| dir.join(name).display().to_string())
+            .collect();
+        if files.is_empty() {
+            return None;
+        }
 
-        let mut words = vec!["install", "-D", "-m", "600", "-t", &copy];
+        let on_host = disk::free_path(&self.wallet.0.join(COPY));
+        let destination = dir.join(on_host.file_name()?).display().to_string();
+        let mut words = vec!["install", "-D", "-m", "600", "-t", &destination];
         words.extend(files.iter().map(String::as_str));
-        let line = self.as_owner(&words);
-        (!files.is_empty()).then_some((line, copy))
+        Some((self.as_owner(&words), destination))
     }
 
     /// Says where the operator must run this wallet's commands.
@@ -219,14 +222,13 @@ impl<'a> Client<'a> {
     }
 
     fn as_owner(&self, words: &[&str]) -> Line {
-        Line::of(
-            if self.obstacle.is_some() {
-                Uid::effective()
-            } else {
-                self.user
-            },
-            words.iter().copied(),
-        )
+        // A command that the operator runs elsewhere must not switch to a user of this host.
+        let user = if self.obstacle.is_some() {
+            Uid::effective()
+        } else {
+            self.user
+        };
+        Line::of(user, words.iter().copied())
     }
 
     fn dir_in_commands(&self) -> &Path {
@@ -248,56 +250,7 @@ impl<'a> Client<'a> {
             .is_some_and(|chain| is_other_chain(chain, roster))
     }
 
-    /// `in_use` are the keys in the wallets of this host's bakers.
-    pub(super) async fn find_needed_keys(
-        &mut self,
-        roster: &Roster,
-        in_use: &BTreeSet<PublicKeyHash>,
-    ) {
-        let chain = self.chain().await;
-        let own_keys = Vec::from_iter(roster.keys.iter().filter(|key| self.can_sign_with(key.key)));
-        let mut delegates = merge(roster.keys.iter().filter_map(|key| key.delegate.as_ref()));
-
-        // The cluster can take minutes to notice a registration, so prefer the baker's own octez-node.
-        if chain.is_some()
-            && let Ok(octez_node) = self.endpoint.parse::<OctezNode>()
-        {
-            let addresses = own_keys
-                .iter()
-                .filter_map(|key| Some(key.delegate.as_ref()?.address));
-            let addresses = addresses.chain(self.aliases.iter().map(|alias| alias.key));
-            for address in BTreeSet::from_iter(addresses.take(DELEGATE_LOOKUPS_MAX)) {
-                delegates.extend(
-                    octez_node
-                        .keys_of(address)
-                        .await
-                        .map(|keys| (address, keys)),
-                );
-            }
-        }
-
-        let bakes_on_chain =
-            self.is_in_use() && chain.is_some_and(|chain| !is_other_chain(chain, roster));
-        delegates.retain(|address, keys| {
-            let is_former_key = |key: &&RosterKey| {
-                key.key != *address
-                    && key
-                        .delegate
-                        .as_ref()
-                        .is_some_and(|delegate| delegate.address == *address)
-            };
-            // The manager key alone says little, because it may be there for voting or for another network.
-            let has_other_baker = keys.iter().any(|key| in_use.contains(&key.hash));
-            keys.iter().any(|key| self.can_sign_with(key.hash))
-                || own_keys.iter().any(is_former_key)
-                || self.can_sign_with(*address) && bakes_on_chain && !has_other_baker
-        });
-        self.needed = delegates.into_values().flatten().collect();
-        self.needed
-            .retain(|needed| roster.keys.iter().any(|key| key.key == needed.hash));
-    }
-
-    async fn chain(&self) -> Option<ChainId> {
+    pub(super) async fn chain(&self) -> Option<ChainId> {
         serde_json::from_str(&self.rpc("/chains/main/chain_id").await?).ok()
     }
 
@@ -306,13 +259,9 @@ impl<'a> Client<'a> {
         if self.bakers.iter().any(|baker| baker.has_own_network()) {
             return None;
         }
-        get(
-            &format!("{}{path}", self.endpoint.trim_end_matches('/')),
-            None,
-        )
-        .await
-        .ok()
-        .map(|response| response.body)
+
+        let url = format!("{}{path}", self.endpoint.trim_end_matches('/'));
+        Some(get(&url, None).await.ok()?.body)
     }
 
     /// Returns whether it points at a connection's load balancer, or is meant to.
@@ -336,7 +285,7 @@ impl<'a> Client<'a> {
             .filter(|baker| baker.pid.is_some())
     }
 
-    /// Returns whether its baker runs, or starts with the machine.
+    /// Returns whether its baker is running or starts at boot.
     pub(crate) fn is_in_use(&self) -> bool {
         self.bakers
             .iter()
@@ -344,8 +293,8 @@ impl<'a> Client<'a> {
     }
 
     /// Returns whether a baker may use it. If no baker was found, any wallet could be the baker's.
-    pub(crate) fn may_bake(&self, all: &[Self]) -> bool {
-        self.has_baker() || !all.iter().any(Self::has_baker)
+    pub(crate) fn may_bake(&self, clients: &[Self]) -> bool {
+        self.has_baker() || !clients.iter().any(Self::has_baker)
     }
 
     pub(crate) fn is_authorized_for(&self, key: &RosterKey) -> bool {
@@ -356,10 +305,17 @@ impl<'a> Client<'a> {
                 .any(|authorized| self.can_sign_with(authorized.hash()))
     }
 
-    pub(crate) fn can_sign_with(&self, key: PublicKeyHash) -> bool {
+    /// Returns the keys that it can sign with, in the order in which Octez tries them for request
+    /// authentication.
+    pub(crate) fn signing_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
         self.aliases
             .iter()
-            .any(|alias| alias.key == key && alias.signs != Signs::Never)
+            .filter(|alias| alias.signs != Signs::Never)
+            .map(|alias| alias.key)
+    }
+
+    pub(crate) fn can_sign_with(&self, key: PublicKeyHash) -> bool {
+        self.signing_keys().any(|own| own == key)
     }
 
     /// Returns whether it has this key, or needs it.
@@ -367,32 +323,20 @@ impl<'a> Client<'a> {
         self.can_sign_with(key) || self.needed.iter().any(|needed| needed.hash == key)
     }
 
-    /// Returns the name for a key that it cannot sign with yet.
+    /// Returns the alias under which to import a key.
     pub(crate) fn alias_for(&self, key: PublicKeyHash) -> String {
         let known = self.aliases.iter().find(|alias| alias.key == key);
         known.map_or_else(|| format!("quorate-{key}"), |alias| alias.name.clone())
     }
 }
 
-fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {
+pub(super) fn is_other_chain(chain: ChainId, roster: &Roster) -> bool {
     let is_elsewhere = |key: &RosterKey| {
         key.chains
             .as_ref()
             .is_some_and(|chains| !chains.contains(&chain))
     };
     !roster.keys.is_empty() && roster.keys.iter().all(is_elsewhere)
-}
-
-/// Returns the keys of each delegate. The cluster refreshes each key's report separately, so some can be outdated.
-fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash, Vec<BakerKey>> {
-    let mut delegates: BTreeMap<_, Vec<BakerKey>> = BTreeMap::new();
-    for report in reports {
-        let keys = delegates.entry(report.address).or_default();
-        keys.extend(&report.keys);
-        keys.sort_by_key(|key| (key.hash, key.pending));
-        keys.dedup_by_key(|key| key.hash);
-    }
-    delegates
 }
 
 fn is_in_path(program: &str) -> bool {
@@ -410,29 +354,4 @@ pub(super) fn uses(program: &Program, wallet: &Path) -> bool {
 /// Returns the form in which records store a wallet's path.
 pub(crate) fn real_path(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use rules::state::KeyRole;
-
-    use super::*;
-
-    #[test]
-    fn an_outdated_report_does_not_hide_a_pending_key() {
-        let key = |hash: &str, pending| BakerKey {
-            hash: hash.parse().unwrap(),
-            role: KeyRole::Consensus,
-            pending,
-        };
-        let old = key("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", None);
-        let new = key("tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN", Some(9));
-
-        let reports = [vec![old, new], vec![old]].map(|keys| Baker {
-            address: old.hash,
-            keys,
-            is_deactivated: false,
-        });
-        assert_eq!(merge(reports.iter())[&old.hash], [old, new]);
-    }
 }

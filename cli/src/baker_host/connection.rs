@@ -52,7 +52,7 @@ impl Connection {
             }));
         };
 
-        let invalid = |what: &str| ExitError::failed(format!("{} {what}", path.display()));
+        let invalid = |reason: &str| ExitError::failed(format!("{} {reason}", path.display()));
         let Some(config) = HaproxyConfig::recognize(text) else {
             if record.is_none() && slot.number != 1 {
                 return Ok(None);
@@ -79,12 +79,11 @@ impl Connection {
 
     pub(crate) fn frontend(&self) -> Frontend {
         let listen = self.record.listen;
-        Frontend::bound_to(
-            listen,
-            self.config
-                .as_ref()
-                .map_or_else(|| vec![listen], HaproxyConfig::binds),
-        )
+        let binds = match &self.config {
+            Some(config) => config.binds(),
+            None => vec![listen],
+        };
+        Frontend::bound_to(listen, binds)
     }
 
     /// Returns the nodes that HAProxy is configured with.
@@ -156,6 +155,7 @@ impl Connection {
         if new.is_none() {
             return Ok(());
         }
+
         if let Some(text) = &old {
             write(&self.slot.haproxy_file("cfg.old"), text)?;
         }
@@ -187,9 +187,18 @@ impl WriteLock {
 }
 
 fn read_record(path: &Path) -> Result<Option<Record>> {
-    read(path)?.as_deref().map(Record::decode).transpose().map_err(|what| {
-        let advice = "The load balancer keeps its current nodes. To start over, move this file away and run `quorate connect ADDRESS`";
-        ExitError::new(Exit::Damaged, format!("{} {what}.\n{advice}", path.display()))
+    let Some(text) = read(path)? else {
+        return Ok(None);
+    };
+
+    Record::decode(&text).map(Some).map_err(|reason| {
+        let message = format!(
+            "{} {reason}.\n\
+             The load balancer keeps its current nodes. To start over, move this file away and \
+             run `quorate connect ADDRESS`",
+            path.display()
+        );
+        ExitError::new(Exit::Damaged, message)
     })
 }
 

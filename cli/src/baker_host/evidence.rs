@@ -1,9 +1,11 @@
 //! Decides whether a baker is connected.
 //!
-//! **Invariant:** only a consensus message that the cluster has signed for this host makes a baker connected. Processes
-//! and files can explain why that evidence is missing, but they never replace it.
+//! **Invariant:** only a consensus message that the cluster has signed for this host makes a baker
+//! connected. Processes and files can explain why that evidence is missing, but they never replace
+//! it.
 
-/// Older signatures prove nothing. Even the smallest baker has attestation rights several times in this period.
+/// Older signatures prove nothing. Even the smallest baker has attestation rights several times in
+/// this period.
 pub(crate) const AGE_S_MAX: u64 = 600;
 
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +16,8 @@ pub(crate) enum BakerState {
         age_s: u64,
         /// Whether its wallet has changed since it started. A baker reads its keys only once.
         has_stale_keys: bool,
-        /// Whether its wallet points at a loopback address, although its container has a network of its own.
+        /// Whether its wallet points at a loopback address, although its container has a network of
+        /// its own.
         is_cut_off: bool,
     },
 }
@@ -27,11 +30,13 @@ pub(crate) enum Signatures {
     },
     /// It is signing, but its nodes are too old to report for whom.
     ForSomeHost,
-    /// It is signing, but no node remembers doing so for this host. Nodes forget that when they restart.
+    /// It is signing, but no node remembers doing so for this host. Nodes forget that when they
+    /// restart.
     Elsewhere,
     /// The key used to attest, but has stopped.
     Lapsed,
-    /// The key has never attested, so it may have no rights yet. The cluster itself reports missed attestations.
+    /// The key has never attested, so it may have no rights yet. The cluster itself reports missed
+    /// attestations.
     None,
 }
 
@@ -40,12 +45,17 @@ pub(crate) enum Signatures {
 pub(crate) enum Verdict {
     Stopped,
     NeedsRestart,
-    Connected { age_s: u64 },
+    Connected {
+        age_s: u64,
+    },
+    /// The baker's container can't reach the load balancer.
     CutOff,
+    /// The nodes are too old to provide the evidence.
     Unverifiable,
     BakesElsewhere,
     WaitingForBaker,
     WaitingForRequest,
+    /// The baker has run for long enough that it should have attested.
     Overdue,
     WaitingForActivation,
 }
@@ -85,7 +95,6 @@ fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
                 is_cut_off: true, ..
             },
         ) => Verdict::CutOff,
-
         (
             _,
             BakerState::Running {

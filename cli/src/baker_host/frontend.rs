@@ -48,7 +48,8 @@ impl Frontend {
         self
     }
 
-    /// Returns whether a container with its own network can't reach the load balancer with this wallet entry.
+    /// Returns whether a container with its own network can't reach the load balancer with this
+    /// wallet entry.
     pub(crate) fn is_host_only(&self, alias: &Alias) -> bool {
         let is_loopback = |url: &str| {
             ["//127.", "//[::1]:", "//localhost:", "//0.0.0.0:"]
@@ -78,9 +79,10 @@ impl Frontend {
             return None;
         };
         let (base, key) = locator.rsplit_once('/')?;
-        key.parse()
-            .ok()
-            .filter(|_| base == self.url || self.listens_at(base))
+        if base != self.url && !self.listens_at(base) {
+            return None;
+        }
+        key.parse().ok()
     }
 
     fn listens_at(&self, url: &str) -> bool {

@@ -9,7 +9,8 @@ use super::record::Node;
 use crate::local::http::NODE_HEADER;
 
 /// Version 0.7.0 recognizes its own file by `MARK`, so the title must keep it.
-const TITLE: &str = "Written by `quorate connect`, which keeps the `server` lines up to date. You may change the rest.";
+const TITLE: &str = "Written by `quorate connect`, which keeps the `server` lines up to date. \
+                     You may change the rest.";
 const MARK: &str = "`quorate connect`, ";
 
 #[derive(Clone, Eq, PartialEq)]
@@ -42,7 +43,7 @@ impl HaproxyConfig {
             .collect()
     }
 
-    /// Replaces the first of these addresses.
+    /// Replaces the first address in [`Self::binds`].
     pub(super) fn with_listen(&self, listen: SocketAddr) -> Self {
         let mut lines = Vec::from_iter(self.0.lines().map(|line| format!("{line}\n")));
         if let Some((index, old)) = self.bind_lines().first()
@@ -76,6 +77,7 @@ impl HaproxyConfig {
                 fingerprint: None,
             })
         };
+
         self.settings()
             .iter()
             .filter(|setting| setting.section == "backend quorate")
@@ -105,6 +107,7 @@ impl HaproxyConfig {
                 options = [before, &["port", &port], after].concat();
             }
         }
+
         format!(
             "    server {} {} {}\n",
             node.name,
@@ -113,6 +116,7 @@ impl HaproxyConfig {
         )
     }
 
+    /// Returns the line index and the addresses of each `bind` that leads to the cluster.
     fn bind_lines(&self) -> Vec<(usize, &str)> {
         let settings = self.settings();
         let routes = settings.iter().filter(|line| {
@@ -179,8 +183,10 @@ mod tests {
 
     fn edited(bind: &str) -> HaproxyConfig {
         HaproxyConfig(format!(
-            "frontend stats\n    bind 127.0.0.1:8404\nfrontend baker\n    bind {bind}\n    default_backend quorate\n\
-             backend quorate\n    server n1 10.0.0.1:6732 backup check port 7201\nbackend mine\n    server a b:1 check port 2\n"
+            "frontend stats\n    bind 127.0.0.1:8404\n\
+             frontend baker\n    bind {bind}\n    default_backend quorate\n\
+             backend quorate\n    server n1 10.0.0.1:6732 backup check port 7201\n\
+             backend mine\n    server a b:1 check port 2\n"
         ))
     }
 

@@ -1,4 +1,6 @@
 //! Runs HAProxy and the follower, as systemd units where possible.
+//!
+//! The follower is `quorate connect --follow`, which updates HAProxy when the nodes change.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -27,7 +29,7 @@ pub(super) fn validate(config: &Path) -> Result<()> {
         .map(drop)
         .map_err(|error| {
             ExitError::failed(format!(
-                "HAProxy refuses {}, so nothing was changed:\n{error}",
+                "HAProxy rejected {}, so nothing was changed:\n{error}",
                 config.display()
             ))
         })
@@ -79,7 +81,8 @@ fn start_daemon(slot: &Slot) -> Result<()> {
         .arg(&pid_file);
 
     if let Some(running) = haproxy_daemon(slot) {
-        // A master process hands its listening sockets to the new worker, so that no connection is lost.
+        // A master process hands its listening sockets to the new worker, so that no connection is
+        // lost.
         if running.words().iter().any(|word| word == "-W")
             && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
         {
@@ -89,14 +92,10 @@ fn start_daemon(slot: &Slot) -> Result<()> {
         haproxy.args(["-sf", &running.0.to_string()]);
     }
 
-    if !haproxy
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
-    {
+    let status = haproxy.stdout(Stdio::null()).stderr(Stdio::null()).status();
+    if !status.is_ok_and(|status| status.success()) {
         return Err(ExitError::failed(format!(
-            "HAProxy does not start; try `{HAPROXY} -f {}`",
+            "HAProxy failed to start; to see why, run `{HAPROXY} -f {}`",
             config.display()
         )));
     }
@@ -113,8 +112,10 @@ pub(crate) fn start_follower() -> Result<()> {
     let program = std::env::current_exe().map_err(ExitError::io)?;
     if !program.ancestors().all(is_protected) {
         return Err(ExitError::failed(format!(
-            "{FOLLOWER_UNIT} was not installed, because it would run {} as root, and other users can write to that path.\n\
-             Install the package, or copy the program to /usr/local/bin, and run `quorate connect` again.",
+            "{FOLLOWER_UNIT} was not installed, because it would run {} as root, and other users \
+             can write to that path.\n\
+             Install the package, or copy the program to /usr/local/bin, and run `quorate \
+             connect` again.",
             program.display()
         )));
     }

@@ -12,7 +12,8 @@ use super::haproxy_config::HaproxyConfig;
 use crate::Result;
 use crate::local::machine::Machine;
 
-/// Names the files and the unit of one connection. The first slot has the names that version 0.7.0 used.
+/// Names the files and the unit of one connection. The first slot has the names that version 0.7.0
+/// used.
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct Slot {
     dir: PathBuf,
@@ -23,17 +24,10 @@ impl Slot {
     /// Returns the slots that contain a file.
     pub(crate) fn used(machine: &Machine) -> Vec<Self> {
         let dir = directory(machine);
-        let number = |name: &str| {
-            let between = |start: &str, end: &str| name.strip_prefix(start)?.strip_suffix(end);
-            match between("haproxy", ".cfg").or_else(|| between("connection", ".json"))? {
-                "" => Some(1),
-                suffix => suffix.strip_prefix('-')?.parse::<u32>().ok(),
-            }
-        };
-
         let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
-        let numbers =
-            BTreeSet::from_iter(entries.filter_map(|entry| number(entry.file_name().to_str()?)));
+        let numbers = BTreeSet::from_iter(
+            entries.filter_map(|entry| slot_number(entry.file_name().to_str()?)),
+        );
         numbers
             .into_iter()
             .map(|number| Self {
@@ -81,6 +75,14 @@ impl Slot {
         } else {
             format!("-{}", self.number)
         }
+    }
+}
+
+fn slot_number(file_name: &str) -> Option<u32> {
+    let between = |start: &str, end: &str| file_name.strip_prefix(start)?.strip_suffix(end);
+    match between("haproxy", ".cfg").or_else(|| between("connection", ".json"))? {
+        "" => Some(1),
+        suffix => suffix.strip_prefix('-')?.parse().ok(),
     }
 }
 

@@ -1,14 +1,13 @@
-//! Finds the bakers and wallets of this host, combining a fresh search with what its connections remember.
+//! Finds the bakers and wallets of this host, combining a fresh search with what its connections
+//! remember.
 
 use std::collections::BTreeSet;
-
-use futures_util::future::join_all;
-use node::facts::Roster;
 
 use super::client::{Client, real_path, uses};
 use super::connection::Connection;
 use crate::local::octez::Program;
 use crate::local::wallets::Wallet;
+use crate::ui::Progress;
 
 pub(crate) struct Survey {
     pub(crate) connections: Vec<Connection>,
@@ -17,21 +16,25 @@ pub(crate) struct Survey {
 
 impl Survey {
     pub(crate) fn take(connections: Vec<Connection>) -> Self {
+        let _progress = Progress::start("Searching for bakers and signers");
         let mut programs = Program::find(true);
         programs.retain(|program| program.is_baker || !program.is_opaque());
 
-        for (wallet, unit) in connections
-            .iter()
-            .flat_map(|connection| &connection.record.wallets)
-        {
-            if let Some(unit) = unit
-                && !programs.iter().any(|program| {
-                    program.is_baker && (program.belongs_to(unit) || uses(program, wallet))
-                })
-            {
-                programs.extend(Program::remembered(wallet, unit));
+        // A baker that a script starts is invisible while it is stopped, unless we recorded its
+        // unit.
+        for connection in &connections {
+            for (wallet, unit) in &connection.record.wallets {
+                let Some(unit) = unit else { continue };
+                let was_found = programs
+                    .iter()
+                    .filter(|program| program.is_baker)
+                    .any(|baker| baker.belongs_to(unit) || uses(baker, wallet));
+                if !was_found {
+                    programs.extend(Program::remembered(wallet, unit));
+                }
             }
         }
+
         Self {
             connections,
             programs,
@@ -48,34 +51,31 @@ impl Survey {
     /// Returns the wallets of clients and bakers, but not those of signers.
     pub(crate) fn wallets(&self) -> BTreeSet<Wallet> {
         let mut wallets = Wallet::all(&self.programs);
-        wallets.retain(|wallet| {
-            let users = self
-                .programs
-                .iter()
-                .filter(|program| program.wallet.as_ref() == Some(&wallet.0));
-            users
-                .map(|program| program.is_baker)
-                .max()
-                .unwrap_or_else(|| !wallet.0.to_string_lossy().ends_with("signer"))
-        });
+        wallets.retain(|wallet| !self.belongs_to_signer(wallet));
 
-        for recorded in self
-            .connections
-            .iter()
-            .flat_map(|connection| connection.record.wallets.keys())
-        {
-            if recorded.is_dir()
-                && !wallets
-                    .iter()
-                    .any(|wallet| real_path(&wallet.0) == *recorded)
-            {
-                wallets.insert(Wallet(recorded.clone()));
+        for connection in &self.connections {
+            for dir in connection.record.wallets.keys() {
+                if dir.is_dir() && !wallets.iter().any(|wallet| real_path(&wallet.0) == *dir) {
+                    wallets.insert(Wallet(dir.clone()));
+                }
             }
         }
         wallets
     }
 
-    /// Returns those that can be read.
+    fn belongs_to_signer(&self, wallet: &Wallet) -> bool {
+        let users: Vec<_> = self
+            .programs
+            .iter()
+            .filter(|program| program.wallet.as_ref() == Some(&wallet.0))
+            .collect();
+        if users.is_empty() {
+            return wallet.0.to_string_lossy().ends_with("signer");
+        }
+        !users.iter().any(|program| program.is_baker)
+    }
+
+    /// Opens the wallets that can be read.
     pub(crate) fn clients(&self) -> Vec<Client<'_>> {
         self.wallets()
             .into_iter()
@@ -83,7 +83,8 @@ impl Survey {
             .collect()
     }
 
-    /// Leaves out the wallets that belong to another cluster's connection, unless they could double sign with this one.
+    /// Leaves out the wallets that belong to another cluster's connection, unless they could double
+    /// sign with this one.
     pub(crate) fn clients_for(&self, connection: &Connection) -> Vec<Client<'_>> {
         let cluster = connection.profile();
 
@@ -100,20 +101,4 @@ impl Survey {
         });
         clients
     }
-}
-
-/// Fills in [`Client::needed`] for the wallets that a baker may use.
-pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster) {
-    let mut in_use = BTreeSet::from_iter(roster.keys.iter().map(|key| key.key));
-    in_use.retain(|key| {
-        clients
-            .iter()
-            .any(|client| client.has_baker() && client.can_sign_with(*key))
-    });
-
-    let has_baker = clients.iter().any(Client::has_baker);
-    let baking = clients
-        .iter_mut()
-        .filter(|client| client.has_baker() || !has_baker);
-    join_all(baking.map(|client| client.find_needed_keys(roster, &in_use))).await;
 }

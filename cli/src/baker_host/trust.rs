@@ -1,7 +1,7 @@
 //! Decides whether the load balancer may switch to a new node list without the operator.
 //!
-//! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed it. A trusted
-//! node keeps its address until it has responded at the new one.
+//! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed
+//! it. A trusted node keeps its address until it has responded at the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -51,29 +51,29 @@ pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList,
         }
     }
 
-    let Some((list, _)) = signers
-        .iter()
-        .find(|(_, signers)| signers.len() > record.nodes.len() / 2)
-    else {
-        if record
-            .nodes
-            .iter()
-            .any(|node| matches!(responses.0.get(&node.ops()), Some(Response::Unsupported)))
-        {
-            return Err(Refusal::OldVersion);
+    for (list, keys) in &signers {
+        if keys.len() > record.nodes.len() / 2 {
+            return Ok(list.clone());
         }
-        if signers.len() > 1 {
-            reasons.push("the nodes report different lists".to_owned());
-        }
-        return Err(Refusal::NoMajority(reasons));
-    };
+    }
 
-    Ok(list.clone())
+    let has_old_nodes = record
+        .nodes
+        .iter()
+        .any(|node| matches!(responses.0.get(&node.ops()), Some(Response::Unsupported)));
+    if has_old_nodes {
+        return Err(Refusal::OldVersion);
+    }
+    if signers.len() > 1 {
+        reasons.push("the nodes report different lists".to_owned());
+    }
+    Err(Refusal::NoMajority(reasons))
 }
 
 impl Responses {
-    /// A listed address can be unusable, because the node is behind NAT, or because it is down and its peers have guessed
-    /// its ports. That must neither cost us the node nor block other changes.
+    /// A listed address can be unusable, because the node is behind NAT, or because it is down and
+    /// its peers have guessed its ports. That must neither cost us the node nor block other
+    /// changes.
     fn without_unproven_moves(&self, list: &NodeList, record: &Record) -> NodeList {
         let key_at = |node: &Node| self.signed_at(node).map(|(key, _)| key);
 
@@ -94,7 +94,8 @@ impl Responses {
         }
     }
 
-    /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is enough to try them.
+    /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is
+    /// enough to try them.
     pub(super) fn new_addresses(&self, record: &Record) -> BTreeSet<String> {
         let votes = Vec::from_iter(
             record
@@ -119,6 +120,7 @@ impl Responses {
         new_addresses
     }
 
+    /// Returns the list that a trusted node has signed. The error follows the node's name.
     fn vote_of(
         &self,
         node: &Node,
@@ -130,7 +132,8 @@ impl Responses {
                 .values()
                 .filter_map(Response::signed)
                 .find(|(signer, _)| *signer == pinned),
-            // Version 0.7.0 stored only addresses, so the first key that we see at each of them is trusted.
+            // Version 0.7.0 stored only addresses, so the first key that we see at each of them is
+            // trusted.
             None => self.signed_at(node),
         };
         let (signer, list) = signed.ok_or_else(|| match self.0.get(&node.ops()) {
@@ -309,20 +312,20 @@ mod tests {
 
     #[test]
     fn an_adopted_installation_pins_the_keys_once_a_majority_is_upgraded() {
-        let all = list(&[1, 2, 3]);
-        let unpinned = all.nodes.iter().map(|node| Node {
+        let current = list(&[1, 2, 3]);
+        let unpinned = current.nodes.iter().map(|node| Node {
             fingerprint: None,
             ..node.clone()
         });
         let adopted = Record::new(record().listen, unpinned.collect());
 
-        let mut responses = signed(&[(1, 1)], &all);
+        let mut responses = signed(&[(1, 1)], &current);
         responses
             .0
             .extend([2, 3].map(|id| (node_at(id, id).ops(), Response::Unsupported)));
         assert_eq!(decide(&adopted, &responses), Err(Refusal::OldVersion));
 
-        responses.0.extend(signed(&[(2, 2)], &all).0);
-        assert_eq!(decide(&adopted, &responses), Ok(all));
+        responses.0.extend(signed(&[(2, 2)], &current).0);
+        assert_eq!(decide(&adopted, &responses), Ok(current));
     }
 }

@@ -1,4 +1,5 @@
-//! `quorate check`: looks at everything that a baker depends on, and prints the problems, the most expensive first.
+//! `quorate check`: looks at everything that a baker depends on, and prints the problems, the most
+//! expensive first.
 
 use std::path::Path;
 
@@ -12,7 +13,8 @@ use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
 use crate::local::machine::Machine;
 use crate::local::runtime;
-use crate::operations::check::findings::{Findings, found};
+use crate::operations::check::finding::{Finding, LocalCode};
+use crate::operations::check::report::Report;
 use crate::operations::check::{baker, cluster, devices, local_node};
 use crate::ui::output;
 
@@ -28,7 +30,7 @@ pub(super) struct CheckArgs {
 
 impl CheckArgs {
     pub(super) fn run(&self, file: &Path) -> Result<()> {
-        let mut findings = Findings::default();
+        let mut report = Report::default();
         let machine = &Machine {
             file: file.to_owned(),
         };
@@ -37,13 +39,13 @@ impl CheckArgs {
         for slot in Slot::used(machine) {
             match Connection::load(&slot) {
                 Ok(Some(connection)) => connections.push(connection),
-                Err(error) if slot.record_file().exists() => {
-                    findings.report([found(Cost::Soon, error.what)])
-                }
+                Err(error) if slot.record_file().exists() => report.add(Finding::new(
+                    LocalCode::ConnectionUnreadable,
+                    Cost::Soon,
+                    error.what,
+                )),
                 Err(error) if slot.has_our_config() => {
-                    findings
-                        .notes
-                        .push(format!("Not checked: the load balancer, because {error}."));
+                    report.note(format!("Not checked: the load balancer, because {error}."));
                     continue;
                 }
                 // The operator's own configuration can have the same name as ours.
@@ -56,9 +58,9 @@ impl CheckArgs {
             && file.try_exists().is_ok_and(|exists| !exists);
         if self.url.is_none() && !has_no_node {
             Machine::with(file, async |machine| {
-                devices::check(&mut findings, machine);
-                if let Some(status) = local_node::check(&mut findings, machine).await {
-                    cluster::check(&mut findings, machine, &status).await?;
+                devices::check(&mut report, machine);
+                if let Some(status) = local_node::check(&mut report, machine).await {
+                    cluster::check(&mut report, machine, &status).await?;
                 }
                 Ok(())
             })?;
@@ -70,25 +72,26 @@ impl CheckArgs {
             .or_else(|| (has_no_node && !is_baker_host).then(|| DEFAULT_ADDRESS.to_string()));
         if let Some(url) = url {
             runtime()?.block_on(baker::check_url(
-                &mut findings,
+                &mut report,
                 machine,
                 &Survey::take(connections),
                 &url,
             ))?;
         } else if !connections.is_empty() {
             return runtime()?.block_on(self.check_connections(
-                findings,
+                report,
                 machine,
                 &Survey::take(connections),
             ));
         }
-        findings.print(self.all)
+        report.print(self.all);
+        report.outcome()
     }
 
-    /// Prints one report for each cluster. The first also contains the `findings` so far.
+    /// Prints one report for each cluster. The first also contains the `report` so far.
     async fn check_connections(
         &self,
-        mut findings: Findings,
+        mut report: Report,
         machine: &Machine,
         survey: &Survey,
     ) -> Result<()> {
@@ -100,8 +103,9 @@ impl CheckArgs {
                     connection.frontend().url
                 ));
             }
-            baker::check(&mut findings, machine, survey, connection, None).await;
-            let printed = std::mem::take(&mut findings).print(self.all);
+            baker::check(&mut report, machine, survey, connection, None).await;
+            report.print(self.all);
+            let printed = std::mem::take(&mut report).outcome();
             result = result.and(printed);
         }
         result

@@ -1,4 +1,4 @@
-//! `quorate connect`: gives the baker of this machine a load balancer, and points its wallet there.
+//! `quorate connect`: sets up a load balancer on the baker host, and points the wallet at it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,70 +12,87 @@ use crate::Result;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::services;
 use crate::local::machine::Machine;
-use crate::operations::connect::{Connect, follow, show, take_survey};
+use crate::operations::connect::{Connect, authorized_key, follow, show, take_survey};
 use crate::operations::parse::key_hash;
 use crate::ui::Prompt;
 
+const EXAMPLES: &str = "\
+Examples:
+  quorate connect 10.0.0.1                 Connect through any node's address
+  quorate connect 10.0.0.1 --base-dir DIR  Connect a specific wallet
+  quorate connect                          Pick up new keys or nodes
+  quorate connect --request-key            Create the baker's authorized key";
+
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct ConnectArgs {
-    /// Address of any node. Default: those that the load balancer knows
+    /// Address of any node [default: the nodes that this host already knows]
     #[arg(value_name = "ADDRESS", value_parser = node_address)]
     node: Option<Address>,
-    /// Give the baker this key too. May be repeated. Default: the keys in its wallet and its active and pending keys, or the only one
+    /// Also add this key to the baker's wallet (repeatable)
+    ///
+    /// By default, Quorate connects the keys that are already in the wallet, and the delegate's
+    /// active and pending keys. If the cluster has only one key, it connects that key.
     #[arg(long, value_name = "KEY", value_parser = key_hash)]
     key: Vec<PublicKeyHash>,
-    /// Change only this wallet. Default: that of your baker, and each one that has a key of the cluster
+    /// Change only this Octez wallet
+    ///
+    /// By default, Quorate changes your baker's wallet and every other wallet that contains one of
+    /// the cluster's keys.
     #[arg(long, value_name = "DIR", value_parser = path::parser())]
     base_dir: Option<PathBuf>,
-    /// Address of the load balancer. Default: 127.0.0.1:6732, or the next free port
+    /// Address for the load balancer [default: 127.0.0.1:6732, or the next free port]
     #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
-    /// Only create the key with which your baker signs its requests, and print its public key
+    /// Only create the baker's authorized key, and print its public key
     #[arg(long, conflicts_with_all = ["node", "key", "listen"])]
     request_key: bool,
-    /// Only show the bakers and signers of this machine, and how to stop them
+    /// Only list the bakers and signers on this host, and how to stop them
     #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir"])]
     show: bool,
-    /// Run in the foreground, and update the load balancers whenever the nodes change. Needed only without systemd
+    /// Keep running, and update the load balancers when the nodes change
+    ///
+    /// You only need this on a host without systemd.
     #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir", "show"])]
     follow: bool,
-    /// Only install and restart the unit that runs `--follow`. The package does this when it is upgraded
+    /// Only install and restart the unit that runs `--follow`. The package does this when it is
+    /// upgraded
     #[arg(long, hide = true, exclusive = true)]
     install_follower: bool,
-    /// Run the commands without a question
+    /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
 }
 
 impl ConnectArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
-        let connect = Connect {
-            node: self.node,
-            key: self.key,
-            base_dir: self.base_dir,
-            listen: self.listen,
-            prompt: Prompt::new(self.yes),
-        };
-
+        let prompt = Prompt::new(self.yes);
         Machine::with(file, async |machine| {
             if self.follow {
                 return follow::run(machine).await;
             }
             if self.install_follower {
-                return if services::uses_systemd(machine) {
-                    services::start_follower()
-                } else {
-                    Ok(())
-                };
-            }
-            if self.show || self.request_key {
-                let survey = take_survey(machine);
-                if self.request_key {
-                    return connect.request_key(&survey).await;
+                if services::uses_systemd(machine) {
+                    services::start_follower()?;
                 }
-                show::run(machine, &survey.programs);
                 return Ok(());
             }
+            if self.request_key {
+                let survey = take_survey(machine);
+                return authorized_key::run(&survey, self.base_dir.as_deref(), prompt).await;
+            }
+            if self.show {
+                show::run(machine, &take_survey(machine).programs);
+                return Ok(());
+            }
+
+            let connect = Connect {
+                node: self.node,
+                key: self.key,
+                base_dir: self.base_dir,
+                listen: self.listen,
+                prompt,
+            };
             connect.run(machine).await
         })
     }
@@ -83,17 +100,17 @@ impl ConnectArgs {
 
 fn node_address(text: &str) -> Result<Address, &'static str> {
     let address = Address::typed(text, OPS_PORT)?;
-    // People copy the addresses in `quorate cluster status`, and in wallets.
-    match [PEERS_PORT, DEFAULT_ADDRESS.port()].contains(&address.port()) {
-        true => Address::typed(address.host(), OPS_PORT),
-        false => Ok(address),
+
+    // An address that was copied from a status screen or a wallet has the peer or signer port.
+    if [PEERS_PORT, DEFAULT_ADDRESS.port()].contains(&address.port()) {
+        return Address::typed(address.host(), OPS_PORT);
     }
+    Ok(address)
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
-    let address = text
-        .parse::<SocketAddr>()
+    text.parse::<SocketAddr>()
         .ok()
-        .filter(|address| address.port() != 0);
-    address.ok_or("expected an IP address and a port, such as 127.0.0.1:6732")
+        .filter(|address| address.port() != 0)
+        .ok_or("expected an IP address and a port, such as 127.0.0.1:6732")
 }

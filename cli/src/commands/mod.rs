@@ -68,7 +68,11 @@ enum Command {
     Setup(Box<setup::SetupArgs>),
     /// Set up another machine, with the line that `setup` or `invite` has printed
     Join(join::JoinArgs),
-    /// Connect the baker of this machine to the cluster, or update its load balancer
+    /// Connect this host's baker to the cluster
+    ///
+    /// Run this on the baker host. It sets up HAProxy in front of the nodes, backs up the baker's
+    /// wallet and points the wallet at HAProxy. It asks before changing a wallet or restarting a
+    /// baker, and is safe to run again.
     Connect(connect::ConnectArgs),
     /// Take this node out for three levels, and show whether your baker gets all signatures
     Drill(drill::DrillArgs),

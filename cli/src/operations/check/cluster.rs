@@ -1,240 +1,305 @@
-//! The problems that the node knows, and what only a command can find out about the cluster.
+//! Checks the cluster from one of its nodes.
+//!
+//! The node supplies its own problem list. We add what needs root, such as searching for other
+//! signers, or fresher data from the chain than the node has.
 
 use node::admin::KeyReports;
+use node::config::Config;
 use node::keys::device::listeners::open_to_others;
 use node::octez_node::OctezNode;
 use status::words::{and, capital, duration};
-use status::{Code, Cost, NodeReport, Problem, Status, needed_keys};
-use tezos::{ChainId, OperationName, PublicKeyHash};
+use status::{Code, Cost, Problem, Status, needed_keys};
+use tezos::{ChainId, Level, OperationName, PublicKeyHash};
 
-use super::findings::{Findings, found};
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
 use super::signers;
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Scan, Sighting};
+use crate::ui::Progress;
 
-pub(crate) async fn check(
-    findings: &mut Findings,
-    machine: &Machine,
-    status: &Status,
-) -> Result<()> {
-    let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
-    let headline = if status.not_baking.is_some() {
-        status.signing.title.clone()
-    } else {
-        status.signing.to_string()
-    };
-    findings.title = (!headline.is_empty()).then(|| format!("{}.", capital(&headline)));
+pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Status) -> Result<()> {
+    let _progress = Progress::start("Checking the chain and searching for other signers");
+    let config = machine.config()?;
+    let node = machine.node()?;
+    report.title = Some(format!("{}.", capital(&status.signing.to_string())));
+
+    // Without current state, further checks would only report side effects. And if the cluster has
+    // deferred to another signer, their advice would bring it back into conflict.
+    let mut problems = status.problems();
+    if has_current_state(status) && !status.has_given_way() {
+        let keys = node.keys().await?;
+        let cluster = Cluster {
+            machine,
+            config,
+            node,
+            status,
+            keys,
+        };
+        cluster.check_permissions(report);
+        cluster.check_chain(report, &mut problems).await;
+        cluster.check_local_signers(report).await;
+        check_drills(report, status);
+    }
+
+    let (serious, hints): (Vec<_>, Vec<_>) = problems
+        .into_iter()
+        .map(Finding::from)
+        .partition(Finding::fails_check);
+    report.record("the cluster reports no problems", serious);
+    report.extend(hints);
+    Ok(())
+}
+
+fn has_current_state(status: &Status) -> bool {
     let applied = |id| {
         status
             .nodes
             .iter()
-            .find(|node| Some(node.id) == id)
-            .and_then(|node| node.applied)
+            .find(|node| Some(node.id) == id)?
+            .applied
     };
     let is_cut_off = applied(status.me) < applied(status.leader)
-        && problems.iter().any(|it| {
+        && status.problems().iter().any(|problem| {
             matches!(
-                it.code,
+                problem.code,
                 Code::NewAddress | Code::LinkCut | Code::DiskHangs | Code::NodeBehind
             )
         });
-    // Without a leader, the rest would only show what follows from that. Beside a rival, it would keep this cluster going.
-    if status.leader.is_some() && !is_cut_off && !status.has_given_way() {
-        let reports = node.keys().await?;
-        let enabled = reports.enabled();
-        findings.report(
-            enabled
-                .iter()
-                .filter_map(|key| can_register_keys(&reports, *key)),
-        );
-        if let Some(chain) = config.octez_node.as_ref().filter(|_| !enabled.is_empty()) {
-            let compared = async {
-                let (id, _) = chain.head().await?;
-                // The node asks for these only every few minutes.
-                let keys = match config.baker {
-                    Some(baker) => chain.keys_of(baker).await?,
-                    None => Vec::new(),
-                };
-                let enrolled = |hash| reports.enrolled(hash).map(|it| (it.enabled, &it.policy));
-                let mut needed = needed_keys(&keys, id, enrolled, &status.rivals);
-                needed.retain(|new| {
-                    !problems
-                        .iter()
-                        .any(|it| it.key == new.key && it.cost <= Cost::Soon)
-                });
-                problems.extend(needed);
-                other_signers(findings, (chain, id), &node, &enabled).await
-            };
-            let failed = compared
-                .await
-                .err()
-                .filter(|_| problems.iter().all(|it| it.code != Code::Setting));
-            let failed = failed.map(|error| {
-                found(
-                    Cost::Later,
-                    format!("Nothing compares your keys with the chain: {error}"),
-                )
-            });
-            findings.add("the octez-node answers, and is synced", failed);
+    status.leader.is_some() && !is_cut_off
+}
+
+struct Cluster<'a> {
+    machine: &'a Machine,
+    config: Config,
+    node: AdminClient,
+    status: &'a Status,
+    keys: KeyReports,
+}
+
+impl Cluster<'_> {
+    /// Points out a permission that is easy to leave behind after a key rotation.
+    fn check_permissions(&self, report: &mut Report) {
+        for hash in self.keys.enabled() {
+            if let Some(key) = self.keys.enrolled(hash)
+                && key
+                    .policy
+                    .operations
+                    .contains(&OperationName::UpdateConsensusKey)
+            {
+                let diagnosis = format!(
+                    "{hash} can register consensus keys, so an attacker on the baker host could \
+                     take your tez"
+                );
+                report.add(
+                    Finding::new(LocalCode::CanRegisterKeys, Cost::Nothing, diagnosis).with_fix(
+                        "Unless you are rotating keys right now, remove `update_consensus_key` \
+                         from its operations.",
+                    ),
+                );
+            }
         }
-        // An open signer of this node is listed already, and ends the search.
-        if reports
+    }
+
+    async fn check_chain(&self, report: &mut Report, problems: &mut Vec<Problem>) {
+        let Some(octez_node) = &self.config.octez_node else {
+            return;
+        };
+        if self.keys.enabled().is_empty() {
+            return;
+        }
+
+        match self.compare_with_chain(report, octez_node, problems).await {
+            Ok(()) => report.record("octez-node is reachable and synced", None),
+            // The node has probably reported the same failure.
+            Err(_) if problems.iter().any(|problem| problem.code == Code::Setting) => {}
+            Err(error) => {
+                let diagnosis = format!("Cannot check your keys against the chain: {error}");
+                report.add(Finding::new(
+                    LocalCode::ChainUnavailable,
+                    Cost::Later,
+                    diagnosis,
+                ));
+            }
+        }
+    }
+
+    async fn compare_with_chain(
+        &self,
+        report: &mut Report,
+        octez_node: &OctezNode,
+        problems: &mut Vec<Problem>,
+    ) -> Result<()> {
+        let (chain, _) = octez_node.head().await?;
+
+        // The node fetches the delegate's keys only every few minutes.
+        let registered = match self.config.baker {
+            Some(baker) => octez_node.keys_of(baker).await?,
+            None => Vec::new(),
+        };
+        let enrolled = |hash| {
+            self.keys
+                .enrolled(hash)
+                .map(|key| (key.enabled, &key.policy))
+        };
+        let mut needed = needed_keys(&registered, chain, enrolled, &self.status.rivals);
+        needed.retain(|new| {
+            !problems
+                .iter()
+                .any(|known| known.key == new.key && known.cost <= Cost::Soon)
+        });
+        problems.extend(needed);
+
+        self.check_attestations(report, octez_node, chain).await
+    }
+
+    /// Looks for an attestation above the high watermarks, which only another signer can make
+    /// (R24).
+    async fn check_attestations(
+        &self,
+        report: &mut Report,
+        octez_node: &OctezNode,
+        chain: ChainId,
+    ) -> Result<()> {
+        let mut findings = Vec::new();
+        for hash in self.keys.enabled() {
+            let Some(level) = octez_node.last_attested(&[hash]).await? else {
+                continue;
+            };
+
+            // Watermarks that a quorum confirms after we read the chain cover everything that we
+            // signed.
+            let export = self.node.watermarks().await?;
+            if !export.confirmed {
+                return Ok(());
+            }
+
+            let is_ours = export
+                .keys
+                .iter()
+                .filter(|key| key.public_key_hash == hash)
+                .flat_map(|key| &key.enrolled.watermarks)
+                .any(|watermark| watermark.chain == chain && watermark.level >= level);
+            if !is_ours {
+                findings.push(foreign_attestation(hash, level));
+            }
+        }
+
+        report.record(
+            "the last minute of the chain shows no other signer",
+            findings,
+        );
+        Ok(())
+    }
+
+    async fn check_local_signers(&self, report: &mut Report) {
+        // An exposed upstream signer is already listed, and the search would only find it again.
+        if self
+            .keys
             .signers
             .iter()
-            .all(|it| open_to_others(it).is_none())
+            .any(|signer| open_to_others(signer).is_some())
         {
-            let mut programs = Program::find(machine.is_service());
-            programs.retain(|program| !program.is_one_of(&machine.signers()));
-            let sightings = old_signer::search(
-                &programs,
-                &[],
-                &enabled,
-                &LocalNode::running(&config, &reports),
-            )
-            .await;
-            let scan = Scan::of(&sightings, &[]);
-            findings
-                .notes
-                .extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
-            let old = old_signer(machine, status, &reports, &sightings, &scan);
-            findings.add(
-                "no signer at the usual ports of this machine, in its processes or in its units has your keys",
-                old,
-            );
+            return;
         }
-        if status.nodes.len() > 1 {
-            findings.notes.push(drills(status));
-            problems.extend(status.nodes.iter().filter(|node| node.drill_failed).map(|NodeReport { name, .. }| {
-                let next =
-                    format!("Run `quorate check` on the machine of your baker. When that finds nothing, run on {name}");
-                found(Cost::Later, format!("The last drill of {name} has failed, so your baker may stop without it"))
-                    .run(next, "quorate drill")
-            }));
-        }
-    }
-    let (hints, problems): (Vec<_>, Vec<_>) = problems
-        .into_iter()
-        .partition(|it| it.cost == Cost::Nothing);
-    findings
-        .add("the nodes see no problem with each other, your keys, the chain, disks, settings or backups", problems);
-    findings.report(hints);
-    Ok(())
-}
 
-fn old_signer(
-    machine: &Machine,
-    status: &Status,
-    reports: &KeyReports,
-    sightings: &[Sighting<'_>],
-    scan: &Scan,
-) -> Option<Problem> {
-    let mut old = match scan.dangers.first() {
-        Some(danger) => found(Cost::Stake, danger),
-        None => most_serious_signer(machine, sightings)?,
-    };
-    if reports
-        .keys
-        .iter()
-        .any(|key| !key.loaded && status.is_in_device(&key.public_key_hash))
-    {
-        let own = match reports.signers.first() {
-            Some(address) => format!("let it listen only at {address}"),
-            None => {
-                "move it as devices.md says, and run `quorate setup --signer ADDRESS`".to_owned()
-            }
+        let mut programs = Program::find(self.machine.is_service());
+        programs.retain(|program| !program.is_one_of(&self.machine.signers()));
+        let local_node = LocalNode::running(&self.config, &self.keys);
+        let sightings = old_signer::search(&programs, &[], &self.keys.enabled(), &local_node).await;
+
+        let scan = Scan::of(&sightings, &[]);
+        for doubt in &scan.doubts {
+            report.note(format!("Note: {doubt}."));
+        }
+        let finding = match scan.dangers.first() {
+            Some(danger) => Some(Finding::new(LocalCode::OldSigner, Cost::Stake, danger)),
+            None => self.most_serious_signer(&sightings),
         };
-        let otherwise = if old.next.is_empty() {
-            ""
-        } else {
-            " Otherwise:\n"
-        };
-        old.next = format!(
-            "If it is meant for the device of this node, keep it: {own}.{otherwise}{}",
-            old.next
+        report.record(
+            "no other signer with your keys was found on this host",
+            finding.map(|finding| self.with_device_advice(finding)),
         );
     }
-    Some(old)
-}
 
-fn most_serious_signer(machine: &Machine, sightings: &[Sighting<'_>]) -> Option<Problem> {
-    let problems = sightings.iter().filter_map(|sighting| {
-        let mut problem = signers::problem(sighting)?;
-        // On a packaged node, every release has failed the check while a signer with unknown keys is running.
-        if sighting
-            .program()
-            .is_some_and(|signer| signer.pid.is_some())
-            && machine.is_service()
-        {
-            problem.cost = problem.cost.min(Cost::Later);
-        }
-        Some(problem)
-    });
-    problems.min_by_key(|problem| problem.cost)
-}
+    fn most_serious_signer(&self, sightings: &[Sighting<'_>]) -> Option<Finding> {
+        let findings = sightings.iter().filter_map(|sighting| {
+            let mut finding = signers::finding(sighting)?;
+            // On a packaged node, every release has failed the check while a signer with unknown
+            // keys is running.
+            let is_running = sighting
+                .program()
+                .is_some_and(|signer| signer.pid.is_some());
+            if is_running && self.machine.is_service() {
+                finding.problem.cost = finding.problem.cost.min(Cost::Later);
+            }
+            Some(finding)
+        });
+        findings.min_by_key(|finding| finding.problem.cost)
+    }
 
-/// Points out a permission that is easy to leave behind after a key rotation.
-fn can_register_keys(reports: &KeyReports, key: PublicKeyHash) -> Option<Problem> {
-    reports.enrolled(key)?.policy.operations.contains(&OperationName::UpdateConsensusKey).then(|| {
-        found(
-            Cost::Nothing,
-            format!("{key} can register consensus keys, so an attacker on the baker host could take your tez"),
-        )
-        .next("Unless you are rotating keys right now, remove `update_consensus_key` from its operations.")
-    })
-}
-
-/// Says when each node has last passed a drill.
-fn drills(status: &Status) -> String {
-    let age = |node: &NodeReport| {
-        node.drill_age_s
-            .map_or_else(|| "never".to_owned(), |it| format!("{} ago", duration(it)))
-    };
-    let all = and(status
-        .nodes
-        .iter()
-        .map(|node| format!("{} {}", node.name, age(node))));
-    format!("Last passed `quorate drill`: {all}.")
-}
-
-/// Looks for an attestation above the high watermarks (R24). These are read after the chain, and confirmed by a
-/// majority, so an own signature is never above them.
-async fn other_signers(
-    findings: &mut Findings,
-    (chain, id): (&OctezNode, ChainId),
-    node: &AdminClient,
-    keys: &[PublicKeyHash],
-) -> Result<()> {
-    let mut problems = Vec::new();
-    for hash in keys {
-        let Some(level) = chain.last_attested(&[*hash]).await? else {
-            continue;
-        };
-        let own = node.watermarks().await?;
-        if !own.confirmed {
-            return Ok(());
-        }
-        let mut watermarks = own
+    /// If this node lacks a key that its peers keep in devices, the signer may be meant for its
+    /// own.
+    fn with_device_advice(&self, finding: Finding) -> Finding {
+        let lacks_device = self
+            .keys
             .keys
             .iter()
-            .filter(|key| key.public_key_hash == *hash)
-            .flat_map(|key| &key.enrolled.watermarks);
-        if !watermarks.any(|watermark| watermark.chain == id && watermark.level >= level) {
-            let what = format!(
-                "You can get slashed: another signer has attested level {level} with {hash}"
-            );
-            let disable = format!("quorate key disable {hash}");
-            problems.push(
-                found(Cost::Stake, what)
-                    .run("Unless you have just stopped it, run here now", disable),
-            );
+            .any(|key| !key.loaded && self.status.is_in_device(&key.public_key_hash));
+        if !lacks_device {
+            return finding;
         }
+
+        let step = match self.keys.signers.first() {
+            Some(address) => format!("configure it to listen only at {address}"),
+            None => "move it as described in devices.md, and run `quorate setup --signer ADDRESS`"
+                .to_owned(),
+        };
+        let mut fix = format!("If that signer serves this node's device, keep it: {step}.");
+        if !finding.problem.next.is_empty() {
+            fix = format!("{fix} Otherwise:\n{}", finding.problem.next);
+        }
+        finding.with_fix(fix)
     }
-    findings.add(
-        "the last minute of the chain shows no other signer",
-        problems,
-    );
-    Ok(())
+}
+
+fn foreign_attestation(key: PublicKeyHash, level: Level) -> Finding {
+    let diagnosis = format!("Another signer has attested level {level} with {key}");
+    Finding::cluster(Code::OtherSigner, Cost::Stake, diagnosis).with_command(
+        "You could be slashed for double signing. Unless you have just stopped that signer, run \
+         this now",
+        format!("quorate key disable {key}"),
+    )
+}
+
+fn check_drills(report: &mut Report, status: &Status) {
+    if status.nodes.len() < 2 {
+        return;
+    }
+
+    let history = status.nodes.iter().map(|node| match node.drill_age_s {
+        Some(age_s) => format!("{} {} ago", node.name, duration(age_s)),
+        None => format!("{} never", node.name),
+    });
+    report.note(format!(
+        "Last successful `quorate drill`: {}.",
+        and(history)
+    ));
+
+    for node in status.nodes.iter().filter(|node| node.drill_failed) {
+        let name = &node.name;
+        let diagnosis =
+            format!("The last drill on {name} failed, so baking may stop if that node goes down");
+        report.add(
+            Finding::new(LocalCode::DrillFailed, Cost::Later, diagnosis).with_command(
+                format!(
+                    "Run `quorate check` on the baker host. Once it passes, run this on {name}"
+                ),
+                "quorate drill",
+            ),
+        );
+    }
 }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;
+use status::Cost;
 use status::words::{and, duration};
-use status::{BakerKey, Cost, Problem};
 
-use super::findings::{Findings, found};
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
 use crate::baker_host::client::Client;
 use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Signatures, Verdict, judge};
 use crate::baker_host::frontend::Frontend;
@@ -16,12 +17,14 @@ use crate::local::octez::Program;
 use crate::local::process::Process;
 use crate::local::wallets::Alias;
 
-/// A start script can import keys and then `exec` the baker, whose process is then slightly older than its wallet.
+/// A start script can import keys and then `exec` the baker, whose process is then slightly older
+/// than its wallet.
 const STARTUP: Duration = Duration::from_secs(60);
 
-/// Reports whether the baker that uses `keys` is connected, and returns that too. Its wallet may be unknown.
-pub(super) fn report(
-    findings: &mut Findings,
+/// Reports whether the baker that uses `keys` is connected, and returns that too. Its wallet may be
+/// unknown.
+pub(super) fn check(
+    report: &mut Report,
     frontend: &Frontend,
     client: Option<&Client<'_>>,
     keys: &[&RosterKey],
@@ -33,105 +36,151 @@ pub(super) fn report(
         |baker| format!("your baker ({})", baker.name()),
     );
     let state = client.map_or(BakerState::NotFound, |client| state_of(client, frontend));
-    let not_yet = |cost, why: String| found(cost, format!("Not connected yet: {why}"));
 
     if keys.is_empty() {
-        findings.report([not_yet(
+        report.add(not_connected(
+            LocalCode::WalletNotConnected,
             Cost::Now,
-            format!("the wallet of {name} requests none of the cluster's enabled keys"),
-        )]);
+            &format!("{name} uses none of the cluster's enabled keys"),
+        ));
         return false;
     }
 
-    let evidence = Vec::from_iter(keys.iter().filter_map(|key| signatures(client, key, nodes)));
-    let problem = match judge(state, &evidence) {
-        Verdict::Connected { age_s } => {
-            findings.notes.push(format!("Connected: the cluster signed for {name} {} ago.", duration(age_s)));
-            findings.report(client.and_then(unloaded_pending_key));
-            return true;
-        }
-        // The advice for a stopped baker depends on the other bakers, so `requests` reports it.
-        Verdict::Stopped => return false,
-        Verdict::CutOff => {
-            not_yet(Cost::Now, format!("{name} can't reach this host's loopback address from its container"))
-                .run("Choose an address of this host that the container can reach, and run", "quorate connect ADDRESS --listen IP:PORT")
-        }
-        Verdict::NeedsRestart => not_yet(Cost::Now, format!("{name} started before its wallet last changed"))
-            .next("A baker reads its keys only at startup, so it may still be signing without Quorate. Restart it.\n\
-                   If its start script imports the keys from Quorate, wait until each key has attested instead."),
-        Verdict::Unverifiable => {
-            found(Cost::Nothing, format!("The cluster is signing, but can't confirm that it signs for {name}"))
-                .next("Nodes that run version 0.7.0 don't report which host they sign for. Upgrade them.")
-        }
-        Verdict::WaitingForActivation => {
-            not_yet(Cost::Nothing, "none of the wallet's keys in Quorate is an active consensus key".to_owned())
-                .run("Once one is active, run", "quorate check")
-        }
-        Verdict::WaitingForBaker => not_yet(
-            findings.advisory(Cost::Now),
-            "no baker was found, and the cluster hasn't signed for this host recently".to_owned(),
-        )
-        .run("Start your baker once its wallet uses Quorate. After its next attestation, run", "quorate check"),
-        Verdict::BakesElsewhere => not_yet(Cost::Nothing, "no baker was found here, and the cluster signs for another host".to_owned())
-            .next("That is normal if this host only votes or pays rewards."),
-        Verdict::Overdue => not_yet(findings.advisory(Cost::Now), format!("the cluster hasn't signed for {name} in over {}", duration(AGE_S_MAX)))
-            .next("Read the baker's log, and check its octez-node."),
-        Verdict::WaitingForRequest => {
-            let next = "That is normal until the key's first level and the baker's next attestation. If it lasts, read the\n\
-                        baker's log. To look again, run";
-            not_yet(Cost::Nothing, format!("the cluster hasn't signed for {name} recently"))
-                .run(next, "quorate check")
-        }
+    let evidence: Vec<_> = keys
+        .iter()
+        .filter_map(|key| signatures(client, key, nodes))
+        .collect();
+    let verdict = judge(state, &evidence);
+    let Verdict::Connected { age_s } = verdict else {
+        report.extend(explain(verdict, &name, report.unless_connecting(Cost::Now)));
+        return false;
     };
-    findings.report([problem]);
-    false
+
+    report.note(format!(
+        "Connected: the cluster signed for {name} {} ago.",
+        duration(age_s)
+    ));
+    report.extend(client.and_then(unloaded_pending_key));
+    true
 }
 
-/// Checks that the wallet and the baker's command line have every key that the delegate uses, or soon will.
-pub(super) fn needed_keys(findings: &mut Findings, client: &Client<'_>, keys: &[&RosterKey]) {
-    let dir = client.wallet.0.display();
-    if let Some(problem) = client
-        .bakers
-        .first()
-        .and_then(|baker| unnamed_keys(baker, client, keys))
-    {
-        // Without the chain's word, the missing key could just as well be a retired one.
-        let is_needed = client
-            .needed
-            .iter()
-            .any(|needed| Some(needed.hash) == problem.key);
-        let cost = if is_needed || findings.is_connecting {
-            problem.cost
-        } else {
-            Cost::Nothing
-        };
-        findings.report([Problem { cost, ..problem }]);
+/// `silence_cost` applies if the baker should have requested a signature by now.
+fn explain(verdict: Verdict, baker: &str, silence_cost: Cost) -> Option<Finding> {
+    let finding = match verdict {
+        // The advice for a stopped baker depends on the other bakers, so `baker_process` reports
+        // it.
+        Verdict::Connected { .. } | Verdict::Stopped => return None,
+        Verdict::CutOff => not_connected(
+            LocalCode::BakerCutOff,
+            Cost::Now,
+            &format!("{baker} can't reach this host's loopback address from its container"),
+        )
+        .with_command(
+            "Choose an address of this host that the container can reach, and run",
+            "quorate connect ADDRESS --listen IP:PORT",
+        ),
+        Verdict::NeedsRestart => not_connected(
+            LocalCode::BakerNeedsRestart,
+            Cost::Now,
+            &format!("{baker} started before its wallet last changed"),
+        )
+        .with_fix(
+            "A baker reads its keys only at startup, so it may still be signing without Quorate. \
+             Restart it. If its start script imports the keys from Quorate, wait until each key \
+             has attested instead.",
+        ),
+        Verdict::Unverifiable => Finding::new(
+            LocalCode::BakerUnconfirmed,
+            Cost::Nothing,
+            format!("The cluster can't confirm that it signs for {baker}"),
+        )
+        .with_fix(
+            "Nodes that run version 0.7.0 don't report which host they sign for. Upgrade them.",
+        ),
+        Verdict::WaitingForActivation => not_connected(
+            LocalCode::AwaitingActivation,
+            Cost::Nothing,
+            "none of the wallet's keys in Quorate is an active consensus key",
+        )
+        .with_command("Once one is active, run", "quorate check"),
+        Verdict::WaitingForBaker => not_connected(
+            LocalCode::BakerNotFound,
+            silence_cost,
+            "no baker was found, and the cluster hasn't signed for this host recently",
+        )
+        .with_command(
+            "Start your baker once its wallet uses Quorate. After its next attestation, run",
+            "quorate check",
+        ),
+        Verdict::BakesElsewhere => not_connected(
+            LocalCode::BakerElsewhere,
+            Cost::Nothing,
+            "no baker was found here, and the cluster signs for another host",
+        )
+        .with_fix("That is normal if this host only votes or pays rewards."),
+        Verdict::Overdue => not_connected(
+            LocalCode::BakerOverdue,
+            silence_cost,
+            &format!(
+                "the cluster hasn't signed for {baker} in over {}",
+                duration(AGE_S_MAX)
+            ),
+        )
+        .with_fix("Read the baker's log, and check its octez-node."),
+        Verdict::WaitingForRequest => not_connected(
+            LocalCode::AwaitingRequest,
+            Cost::Nothing,
+            &format!("the cluster hasn't signed for {baker} recently"),
+        )
+        .with_command(
+            "That is normal until the key's first level and the baker's next attestation. If it \
+             persists, read the baker's log. To check again, run",
+            "quorate check",
+        ),
+    };
+    Some(finding)
+}
+
+fn not_connected(code: LocalCode, cost: Cost, reason: &str) -> Finding {
+    Finding::new(code, cost, format!("Not connected yet: {reason}"))
+}
+
+/// Checks that the wallet and the baker's command line have every key that the delegate uses, or
+/// soon will.
+pub(super) fn check_needed_keys(report: &mut Report, client: &Client<'_>, keys: &[&RosterKey]) {
+    if let Some(baker) = client.bakers.first() {
+        check_command_line(report, baker, client, keys);
     }
+
+    let dir = client.wallet.0.display();
     if client.needed.is_empty() {
-        findings.notes.push(format!(
+        report.note(format!(
             "Not checked: whether {dir} has all of its baker's active and pending keys."
         ));
         return;
     }
 
-    let missing = client
-        .needed
-        .iter()
-        .filter(|key| !client.can_sign_with(key.hash))
-        .map(|BakerKey { hash, pending, .. }| {
-            let (cost, when) = match pending {
-                Some(cycle) => (Cost::Soon, format!("from cycle {cycle} on")),
-                None => (Cost::Now, "now".to_owned()),
-            };
-            found(
-                cost,
-                format!("The wallet {dir} lacks {hash}, which its baker needs {when}"),
-            )
-            .run("To add it, run", "quorate connect")
-        });
-    findings.add(
+    let mut findings = Vec::new();
+    for key in &client.needed {
+        if client.can_sign_with(key.hash) {
+            continue;
+        }
+        let (cost, when) = match key.pending {
+            Some(cycle) => (Cost::Soon, format!("from cycle {cycle} on")),
+            None => (Cost::Now, "now".to_owned()),
+        };
+        let diagnosis = format!(
+            "The wallet {dir} lacks {}, which its baker needs {when}",
+            key.hash
+        );
+        findings.push(
+            Finding::new(LocalCode::WalletLacksKey, cost, diagnosis)
+                .with_command("To add it, run", "quorate connect"),
+        );
+    }
+    report.record(
         "the wallet has your baker's active and pending keys that are in Quorate",
-        missing,
+        findings,
     );
 }
 
@@ -175,7 +224,10 @@ fn signatures(
         return Some(Signatures::ForThisHost { age_s });
     }
 
-    is_due(client, key).then_some(match key.attested_s {
+    if !is_due(client, key) {
+        return None;
+    }
+    Some(match key.attested_s {
         None => Signatures::None,
         Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
         Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,
@@ -222,7 +274,8 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
         return None;
     }
 
-    // Nodes forget addresses when they restart. Octez stores each level before it asks, which rules out a copied wallet.
+    // Nodes forget addresses when they restart. Octez stores each level before it asks, which rules
+    // out a copied wallet.
     let has_asked = key.is_latest(level) && client.wallet.asked_up_to(key.key) >= Some(level);
     to_this_address
         .into_iter()
@@ -231,7 +284,7 @@ fn signed_s(client: Option<&Client<'_>>, key: &RosterKey, nodes: &HostReports) -
 }
 
 /// Signatures with the current key don't show that a running baker has loaded the next one.
-fn unloaded_pending_key(client: &Client<'_>) -> Option<Problem> {
+fn unloaded_pending_key(client: &Client<'_>) -> Option<Finding> {
     let key = client
         .needed
         .iter()
@@ -243,15 +296,23 @@ fn unloaded_pending_key(client: &Client<'_>) -> Option<Problem> {
     } else {
         Cost::Nothing
     };
-    let what = format!(
+    let diagnosis = format!(
         "Your baker started before its wallet last changed, so it may not have loaded {}",
         key.hash
     );
-    Some(found(cost, what).next("Restart it before that key becomes active."))
+    Some(
+        Finding::new(LocalCode::BakerNeedsRestart, cost, diagnosis)
+            .with_fix("Restart it before that key becomes active."),
+    )
 }
 
-/// Names the keys that a baker's command line lacks, if it names any.
-fn unnamed_keys(baker: &Program, client: &Client<'_>, keys: &[&RosterKey]) -> Option<Problem> {
+/// A baker that lists keys on its command line ignores the rest of its wallet.
+fn check_command_line(
+    report: &mut Report,
+    baker: &Program,
+    client: &Client<'_>,
+    keys: &[&RosterKey],
+) {
     let arguments = || baker.words.iter().skip_while(|word| *word != "run");
     let is_named = |alias: &&Alias| {
         arguments().any(|word| *word == alias.name || *word == alias.key.to_string())
@@ -270,22 +331,31 @@ fn unnamed_keys(baker: &Program, client: &Client<'_>, keys: &[&RosterKey]) -> Op
         .filter(|key| key.role != KeyRole::Baker || keys.len() == 1);
     let missing = Vec::from_iter(baking.map(|key| key.key).filter(|key| !named.contains(key)));
     if named.is_empty() || missing.is_empty() {
-        return None;
+        return;
     }
 
-    let names = and(missing.iter().map(|key| client.alias_for(*key)));
-    let what = format!(
-        "The command line of {} names its keys, but not {names}",
-        baker.name()
-    );
-    let next = "If it must bake with them, add these names there, and restart it. Octez's packages have them in BAKER_KEY of\n/etc/default/octez-baker.";
-    let key = client
+    // Unless the chain confirms that it is needed, a missing key could just as well be a retired
+    // one.
+    let needed = client
         .needed
         .iter()
-        .map(|needed| needed.hash)
+        .map(|key| key.hash)
         .find(|hash| missing.contains(hash));
-    Some(Problem {
-        key,
-        ..found(Cost::Soon, what).next(next)
-    })
+    let cost = if needed.is_some() || report.is_connecting {
+        Cost::Soon
+    } else {
+        Cost::Nothing
+    };
+
+    let aliases = and(missing.iter().map(|key| client.alias_for(*key)));
+    let diagnosis = format!(
+        "The command line of {} names its keys, but not {aliases}",
+        baker.name()
+    );
+    let mut finding = Finding::new(LocalCode::BakerLacksKey, cost, diagnosis).with_fix(
+        "Add each alias that it should bake with, and restart it. With the Octez packages, set \
+         BAKER_KEY in /etc/default/octez-baker.",
+    );
+    finding.problem.key = needed;
+    report.add(finding);
 }

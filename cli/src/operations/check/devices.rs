@@ -1,4 +1,7 @@
-//! Checks that only this node can ask its device. With two devices, any other way to one can sign twice.
+//! Checks that only this node can reach the upstream signer in front of its hardware device.
+//!
+//! A device knows only what it has signed itself. If two devices hold the key, any request that
+//! bypasses the cluster can double sign.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;
@@ -7,96 +10,115 @@ use std::time::Duration;
 use node::config::SignerAddress;
 use node::exit::ExitError;
 use node::keys::device::listeners::open_to_others;
-use status::{Cost, Problem};
+use status::Cost;
 
-use super::findings::{Findings, found};
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::wallets::{Signs, Wallet};
 
-pub(crate) fn check(findings: &mut Findings, machine: &Machine) {
+pub(crate) fn check(report: &mut Report, machine: &Machine) {
     let signers = BTreeSet::from_iter(machine.signers());
     if signers.is_empty() {
         return;
     }
-    let open = signers
-        .iter()
-        .filter_map(open_to_others)
-        .map(|(what, next)| found(Cost::Stake, what).next(next));
-    findings.add("no other machine can ask the signer of this node", open);
-    let direct = signers.iter().filter_map(asked_directly);
-    findings.add("no baker here has its address", direct);
-    // This command is then root, and the node is not.
+
+    report.record(
+        "no other host can reach this node's upstream signer",
+        signers.iter().filter_map(exposed),
+    );
+    report.record(
+        "no baker on this host uses the upstream signer directly",
+        signers.iter().filter_map(used_directly),
+    );
+
+    // The test needs a user other than the node's, and we run as root if the node is a service.
     if machine.is_service() {
-        findings.add(
-            "it is closed to the other users of this machine",
-            signers.iter().filter_map(without_firewall),
+        report.record(
+            "other local users cannot reach the upstream signer",
+            signers.iter().filter_map(unprotected),
         );
     }
 }
 
-/// Checks that the way of the old baker to a signer is closed, before the node begins to use it.
+/// Checks that the old baker has lost access to a signer, before the node starts using it.
 pub(crate) fn check_new(machine: &Machine, signer: &SignerAddress) -> Result<()> {
-    let old_way = match signer.socket() == Some(SignerAddress::CABLE) {
-        true if machine.is_service() => without_firewall(signer),
-        true => asked_directly(signer).map(|it| it.next("Stop and disable that baker.")),
-        false => asked_directly(signer)
-            .map(|it| it.next("Stop that baker, and move the signer to a new address.")),
-    };
-    let open =
-        open_to_others(signer).or_else(|| old_way.map(|problem| (problem.what, problem.next)));
-    open.map_or(Ok(()), |(what, next)| {
-        Err(ExitError::failed(format!("{what}.\n{next}")))
-    })
-}
-
-fn asked_directly(signer: &SignerAddress) -> Option<Problem> {
-    let mut bakers = Program::all()
-        .into_iter()
-        .filter(|it| it.is_baker && !it.has_own_network() && (it.pid.is_some() || it.is_enabled));
-    bakers.find_map(|baker| asks(&baker, signer))
-}
-
-fn asks(baker: &Program, signer: &SignerAddress) -> Option<Problem> {
-    let aliases = baker
-        .wallet
-        .clone()
-        .and_then(|dir| Wallet(dir).aliases())
-        .unwrap_or_default();
-    let urls = aliases.into_iter().filter_map(|it| {
-        if let Signs::At(url) = it.signs {
-            Some(url)
+    let has_fixed_address = signer.socket() == Some(SignerAddress::CABLE);
+    let bypass = if has_fixed_address && machine.is_service() {
+        unprotected(signer)
+    } else {
+        let fix = if has_fixed_address {
+            "Stop and disable that baker."
         } else {
-            None
-        }
-    });
-    // The address in a wallet ends with its key.
-    let is_signer = |url: String| {
-        url.split('?')
-            .chain(url.rsplitn(2, '/'))
-            .any(|it| it.parse().as_ref() == Ok(signer))
+            "Stop that baker, and move the signer to a new address."
+        };
+        used_directly(signer).map(|finding| finding.with_fix(fix))
     };
-    urls.chain(baker.option(["--remote-signer", "-R"])).any(is_signer).then(|| {
-        let next =
-            "You can get slashed. Take that address out of its command line, and run here, with the address of a node";
-        found(Cost::Stake, format!("The baker {} asks the signer at {signer} directly", baker.name()))
-            .run(next, "quorate connect ADDRESS")
-    })
+
+    match exposed(signer).or(bypass) {
+        Some(Finding { problem, .. }) => Err(ExitError::failed(format!(
+            "{}.\n{}",
+            problem.what, problem.next
+        ))),
+        None => Ok(()),
+    }
 }
 
-fn without_firewall(signer: &SignerAddress) -> Option<Problem> {
+fn exposed(signer: &SignerAddress) -> Option<Finding> {
+    let (diagnosis, fix) = open_to_others(signer)?;
+    Some(Finding::new(LocalCode::DeviceExposed, Cost::Stake, diagnosis).with_fix(fix))
+}
+
+fn used_directly(signer: &SignerAddress) -> Option<Finding> {
+    let baker = Program::all()
+        .into_iter()
+        .filter(|program| program.is_baker && !program.has_own_network())
+        .filter(|baker| baker.pid.is_some() || baker.is_enabled)
+        .find(|baker| uses_signer(baker, signer))?;
+
+    let diagnosis = format!(
+        "The baker {} uses the signer at {signer} directly",
+        baker.name()
+    );
+    Some(
+        Finding::new(LocalCode::DeviceBypassed, Cost::Stake, diagnosis).with_command(
+            "You could be slashed for double signing. Remove that address from the baker's \
+             command line, then run this with a node's address",
+            "quorate connect ADDRESS",
+        ),
+    )
+}
+
+fn uses_signer(baker: &Program, signer: &SignerAddress) -> bool {
+    let mut urls = Vec::from_iter(baker.option(["--remote-signer", "-R"]));
+    let aliases = baker.wallet.clone().and_then(|dir| Wallet(dir).aliases());
+    for alias in aliases.unwrap_or_default() {
+        if let Signs::At(url) = alias.signs {
+            urls.push(url);
+        }
+    }
+
+    // In a wallet, the signer's address is followed by the key, as a query or a path segment.
+    urls.iter()
+        .flat_map(|url| url.split('?').chain(url.rsplitn(2, '/')))
+        .any(|address| address.parse().as_ref() == Ok(signer))
+}
+
+fn unprotected(signer: &SignerAddress) -> Option<Finding> {
     let socket = signer.socket()?;
     TcpStream::connect_timeout(&socket, Duration::from_secs(1)).ok()?;
-    // That address cannot move, so an old wallet still leads there.
+
+    // A device on a USB cable has a fixed address, so an old wallet still points at it.
     let cost = if socket == SignerAddress::CABLE {
         Cost::Stake
     } else {
         Cost::Nothing
     };
-    let problem = found(
-        cost,
-        format!("Every user of this machine can ask the signer at {signer}"),
-    );
-    Some(problem.next("Add the firewall rule in /usr/share/doc/quorate/devices.md."))
+    let diagnosis = format!("Every user on this host can reach the signer at {signer}");
+    Some(
+        Finding::new(LocalCode::DeviceUnprotected, cost, diagnosis)
+            .with_fix("Add the firewall rule in /usr/share/doc/quorate/devices.md."),
+    )
 }

@@ -1,22 +1,24 @@
 //! Checks that a load balancer has the cluster's current nodes, and will keep up with them.
 
 use node::facts::Roster;
+use rules::names::NodeName;
+use status::Cost;
 use status::words::and;
-use status::{Cost, Problem};
 use tezos::printed::shell;
 
-use super::findings::{Findings, found};
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
 use crate::baker_host::connection::Connection;
-use crate::baker_host::nodes;
 use crate::baker_host::record::Node;
 use crate::baker_host::services::{self, FOLLOWER_UNIT};
 use crate::baker_host::trust::{self, Refusal};
+use crate::baker_host::{addresses, nodes};
 use crate::local::machine::Machine;
 use crate::local::systemd::Unit;
 
 /// Returns the cluster's nodes that the load balancer knows.
 pub(super) async fn check(
-    findings: &mut Findings,
+    report: &mut Report,
     machine: &Machine,
     connection: &Connection,
     roster: &Roster,
@@ -25,7 +27,7 @@ pub(super) async fn check(
     let mut known = Vec::new();
     let mut unknown = Vec::new();
     for node in roster.nodes.iter().map(Node::from) {
-        let resolved = nodes::server_for(&node, &servers).await;
+        let resolved = addresses::server_for(&node, &servers).await;
         match servers
             .iter()
             .find(|server| server.signer == node.signer || server.signer == resolved.signer)
@@ -37,80 +39,112 @@ pub(super) async fn check(
             None => unknown.push(node.name),
         }
     }
-    let outdated = found(
-        Cost::Soon,
-        format!("The load balancer does not know {}", and(&unknown)),
-    )
-    .run("Run", "quorate connect");
-    findings.add(
-        "the load balancer knows all nodes",
-        (!unknown.is_empty()).then_some(outdated),
-    );
+    report.record("the load balancer knows all nodes", outdated(&unknown));
 
     if let Ok(responses) = nodes::signed_lists(&connection.record).await {
-        let refusal = trust::decide(&connection.record, &responses)
-            .err()
-            .map(|refusal| stalled(findings, &refusal));
-        findings.add(
+        let refusal = trust::decide(&connection.record, &responses).err();
+        let finding = refusal.map(|refusal| stalled(report, &refusal));
+        report.record(
             "a majority of the trusted nodes confirm the node list",
-            refusal,
+            finding,
         );
     }
-    follower(findings, machine, connection);
+
+    let stopped = if services::uses_systemd(machine) {
+        report.record(
+            "the load balancer starts at boot",
+            disabled_haproxy(connection),
+        );
+        stopped_follower_unit(report)
+    } else {
+        stopped_follower_process(machine)
+    };
+    report.record("the load balancer is updated automatically", stopped);
     known
 }
 
-fn stalled(findings: &Findings, refusal: &Refusal) -> Problem {
-    let what = format!("The load balancer can't follow the cluster: {refusal}");
+fn outdated(unknown: &[NodeName]) -> Option<Finding> {
+    if unknown.is_empty() {
+        return None;
+    }
+
+    let diagnosis = format!("The load balancer does not know {}", and(unknown));
+    Some(
+        Finding::new(LocalCode::BalancerOutdated, Cost::Soon, diagnosis)
+            .with_command("To update it, run", "quorate connect"),
+    )
+}
+
+fn stalled(report: &Report, refusal: &Refusal) -> Finding {
+    let diagnosis = format!("The load balancer can't follow the cluster: {refusal}");
     match refusal {
-        Refusal::OldVersion => found(Cost::Nothing, what).next(
-            "Until you upgrade them, run `quorate connect ADDRESS` whenever the nodes change.",
-        ),
+        Refusal::OldVersion => {
+            Finding::new(LocalCode::FollowerUnsupported, Cost::Nothing, diagnosis).with_fix(
+                "Until you upgrade them, run `quorate connect ADDRESS` whenever the nodes change.",
+            )
+        }
         Refusal::NoMajority(_) => {
-            let next = "It keeps its current nodes. If you have recovered the cluster, or replaced or moved most of its nodes\n\
-                        at once, run this with the address of a current node";
-            found(findings.advisory(Cost::Soon), what).run(next, "quorate connect ADDRESS")
+            let cost = report.unless_connecting(Cost::Soon);
+            Finding::new(LocalCode::NodeListUnconfirmed, cost, diagnosis).with_command(
+                "It keeps its current nodes. If you have recovered the cluster, or replaced or \
+                 moved most of its nodes at once, run this with the address of a current node",
+                "quorate connect ADDRESS",
+            )
         }
     }
 }
 
-fn follower(findings: &mut Findings, machine: &Machine, connection: &Connection) {
-    const FINE: &str = "the load balancer is updated automatically";
-    const STOPPED: &str = "Nothing updates the load balancer when the nodes change";
-
-    if !services::uses_systemd(machine) {
-        let option = if machine.is_installed() {
-            String::new()
-        } else {
-            format!(" --config {}", shell(&machine.file))
-        };
-        let next = "Keep this command running, and start it at boot. It also starts HAProxy";
-        let hint =
-            found(Cost::Nothing, STOPPED).run(next, format!("quorate{option} connect --follow"));
-        findings.add(
-            FINE,
-            (!services::is_follower_running(machine)).then_some(hint),
-        );
-        return;
+fn disabled_haproxy(connection: &Connection) -> Option<Finding> {
+    if Unit::system(&connection.slot.unit_name()).is_enabled() {
+        return None;
     }
 
-    let haproxy = Unit::system(&connection.slot.unit_name());
-    let disabled = found(Cost::Later, "The load balancer won't start after a reboot")
-        .run("Run", "quorate connect");
-    findings.add(
-        "the load balancer starts at boot",
-        (!haproxy.is_enabled()).then_some(disabled),
-    );
+    let diagnosis = "The load balancer won't start after a reboot";
+    Some(
+        Finding::new(LocalCode::BalancerDisabled, Cost::Later, diagnosis)
+            .with_command("To enable it, run", "quorate connect"),
+    )
+}
 
+fn stopped_follower_unit(report: &Report) -> Option<Finding> {
     let unit = Unit::system(FOLLOWER_UNIT);
-    let problem = (!unit.is_active() || !unit.is_enabled()).then(|| match unit.exists() {
-        true => found(findings.advisory(Cost::Later), STOPPED)
-            .run("Run", unit.systemctl("enable --now").text()),
-        // The operator has masked the unit, or hasn't run `connect` since version 0.7.0.
-        false => found(Cost::Nothing, STOPPED).run(
+    if unit.is_active() && unit.is_enabled() {
+        return None;
+    }
+
+    // The operator has masked the unit, or hasn't run `connect` since version 0.7.0.
+    if !unit.exists() {
+        return Some(not_following(Cost::Nothing).with_command(
             format!("To install {FOLLOWER_UNIT}, run"),
             "quorate connect",
-        ),
-    });
-    findings.add(FINE, problem);
+        ));
+    }
+    Some(
+        not_following(report.unless_connecting(Cost::Later))
+            .with_command("Run", unit.systemctl("enable --now").text()),
+    )
+}
+
+fn stopped_follower_process(machine: &Machine) -> Option<Finding> {
+    if services::is_follower_running(machine) {
+        return None;
+    }
+
+    let command = if machine.is_installed() {
+        "quorate connect --follow".to_owned()
+    } else {
+        format!("quorate --config {} connect --follow", shell(&machine.file))
+    };
+    Some(not_following(Cost::Nothing).with_command(
+        "Keep this command running, and start it at boot. It also starts HAProxy",
+        command,
+    ))
+}
+
+fn not_following(cost: Cost) -> Finding {
+    Finding::new(
+        LocalCode::FollowerStopped,
+        cost,
+        "Nothing updates the load balancer when the nodes change",
+    )
 }

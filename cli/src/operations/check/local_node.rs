@@ -1,134 +1,202 @@
-//! The checks of this machine. They need no running node.
+//! Checks the local node's configuration, secrets and service, and explains why it is down if it
+//! is.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
-use node::exit::ExitError;
 use node::keys::{Keyring, credential};
-use status::{Cost, Problem, Status};
+use status::{Code, Cost, Status};
 
-use super::findings::{Findings, found};
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
 use crate::Result;
 use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::local::user;
 use crate::local::worker::Task;
+use crate::ui::Progress;
 
-/// Returns the status of the node, if it runs.
-pub(crate) async fn check(findings: &mut Findings, machine: &Machine) -> Option<Status> {
-    let invalid = Task::CheckConfig.run::<()>(&machine.file).err();
-    let is_valid = invalid.is_none();
-    let invalid = invalid
-        .map(|error| found(Cost::Later, "This node cannot start as it is set up").next(error.what));
-    findings.add(
-        "the configuration is valid, and the disk keeps what is written",
-        invalid,
+const FREE_BYTES_MIN: u64 = 256 << 20;
+const FREE_INODES_MIN: u64 = 32;
+
+/// The lowest safe value for each of the service's resource limits.
+const SERVICE_LIMITS: [(&str, u64); 3] = [
+    ("LimitMEMLOCK", 64 << 20),
+    ("LimitNOFILE", 16_384),
+    ("MemoryMax", 256 << 20),
+];
+
+/// Returns the node's status if it is running.
+pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Status> {
+    // The progress thread can stay root, because only a child process and a thread of their own
+    // become the node's user.
+    let _progress = Progress::start("Checking this node");
+
+    let invalid_config = Task::CheckConfig
+        .run::<()>(&machine.file)
+        .err()
+        .map(|error| {
+            let diagnosis = "This node cannot start with its current configuration";
+            Finding::new(LocalCode::ConfigInvalid, Cost::Later, diagnosis)
+                .with_fix(error.to_string())
+        });
+    let is_config_valid = invalid_config.is_none();
+    report.record(
+        "the configuration is valid, and the disk is durable",
+        invalid_config,
     );
+
     let config = machine.config().ok()?;
-    let status = machine.status().await;
-    if let Some(problem) = status.is_err().then(|| retired(machine)).flatten() {
-        // Any other advice would keep this node going.
-        findings.add("", [problem]);
+    let status = machine.status().await.ok();
+    if status.is_none() && machine.was_removed() {
+        // Any other advice would be about keeping this node running.
+        report.add(removed());
         return None;
     }
 
-    // The node decrypts only the files that have changed.
-    let is_proven =
-        status.is_ok() && machine.node().ok()?.files_open(&config.keystores).await == Ok(true);
+    // Decrypting key files is slow, so prefer to ask the node, which only decrypts changed ones.
+    let node_opens_files =
+        status.is_some() && machine.node().ok()?.files_open(&config.keystores).await == Ok(true);
     credential::load(&config.keystores);
-    let unreadable = user::on_own_thread(|| open_secrets(&config, is_proven)).err();
-    let is_set_up = is_valid && unreadable.is_none();
-    findings.add(
-        "this node runs",
-        status
-            .as_ref()
-            .err()
-            .map(|error| off(machine, &config, error, is_set_up)),
-    );
-    let unreadable = unreadable
-        .map(|error| found(Cost::Later, "After a restart, this node cannot sign").next(error.what));
-    findings.add(
+    let secrets = user::on_own_thread(|| open_secrets(&config, node_opens_files));
+
+    if status.is_some() {
+        report.record("this node is running", None);
+    } else {
+        report.add(diagnose_outage(
+            machine,
+            &config,
+            is_config_valid && secrets.is_ok(),
+        ));
+    }
+
+    let unreadable = secrets.err().map(|error| {
+        let diagnosis = "This node won't be able to sign after a restart";
+        Finding::new(LocalCode::SecretsUnreadable, Cost::Later, diagnosis)
+            .with_fix(error.to_string())
+    });
+    report.record(
         "the node can read its passwords, PINs and key files",
         unreadable,
     );
+
     if machine.is_service() {
-        service(findings);
+        check_service(report);
     }
-    status.ok()
+    status
 }
 
-/// Says what to do with a machine whose node was removed from its cluster.
-fn retired(machine: &Machine) -> Option<Problem> {
-    let problem = found(
-        Cost::Now,
-        "This node was removed from its cluster, and can never return",
-    );
-    let next = "To delete it and its secret keys from this machine, run";
-    machine
-        .was_removed()
-        .then(|| problem.run(next, "quorate erase"))
-}
-
-/// Finds out why the node does not answer. Unless it `is_set_up` correctly, that may be why it has ended.
-fn off(machine: &Machine, config: &Config, error: &ExitError, is_set_up: bool) -> Problem {
-    let problem = |what: String| found(Cost::Now, what);
+/// Explains why the node isn't responding.
+///
+/// A wrong setting or password can look like damaged data, so this advises replacing the node only
+/// if the caller has verified its setup.
+pub(crate) fn diagnose_outage(
+    machine: &Machine,
+    config: &Config,
+    is_setup_verified: bool,
+) -> Finding {
+    if machine.was_removed() {
+        return removed();
+    }
     if UnixStream::connect(config.admin_socket()).is_ok() {
-        let restart = if machine.is_service() {
-            "with `systemctl restart quorate`"
-        } else {
-            "its process"
-        };
-        let next = format!(
-            "If this stays, read `dmesg`, and restart {restart}.\nThe request has failed with: {error}"
-        );
-        return problem("This node runs, but does not answer".to_owned()).next(next);
+        return unresponsive(machine);
     }
     if !machine.has_node() {
-        let next = "If you have a cluster, run `quorate invite` on a node that works. If this is your first machine, run";
-        return problem("This machine has no node".to_owned()).run(next, "quorate setup");
+        return Finding::new(
+            LocalCode::NoNode,
+            Cost::Now,
+            "No node is set up on this host",
+        )
+        .with_command(
+            "To join an existing cluster, run `quorate invite` on a working node. To create a \
+             cluster, run",
+            "quorate setup",
+        );
     }
-    let old = config.peers_listen.ip();
-    if UdpSocket::bind((old, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
-        let what = format!("This machine has a new address, and its node still waits for {old}");
-        return problem(what).run("If the network is up, run", "quorate setup");
+
+    let ip = config.peers_listen.ip();
+    if UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+        let diagnosis = format!("This host no longer has the node's address, {ip}");
+        return Finding::cluster(Code::NewAddress, Cost::Now, diagnosis).with_command(
+            "If the network is up and the address has changed, run",
+            "quorate setup",
+        );
     }
-    let (why, exit) = machine.why_off();
-    if is_set_up && NEVER_RETURNS.contains(&exit) {
-        let next = "If no node can start, switch all others off permanently, then run `quorate recover --backup FILE` on one machine only.\n\
-                    Otherwise, replace it with this or another machine. On a node that works, run";
-        return problem(format!("This node cannot start: {why}")).run(next, "quorate invite");
+
+    let (reason, exit) = machine.why_off();
+    if !NEVER_RETURNS.contains(&exit) || !is_setup_verified {
+        return stopped(machine, config, &reason);
     }
-    let (since, start) = match machine.is_service() {
-        true => (
-            systemctl("show --value -p ExecMainExitTimestamp quorate").ok(),
-            "systemctl reset-failed quorate; systemctl start quorate",
-        ),
-        false => (None, "quorate node"),
-    };
-    let since = since
-        .filter(|time| !time.is_empty())
-        .map(|time| format!(" since {time}"))
-        .unwrap_or_default();
-    let next = match rustix::fs::statvfs(&config.data_dir) {
-        Ok(disk) if disk.f_bavail.saturating_mul(disk.f_frsize) < 1 << 28 => {
-            "Its disk is full. Make room, then run"
+    let diagnosis = format!("This node cannot start: {reason}");
+    Finding::new(LocalCode::NodeDamaged, Cost::Now, diagnosis).with_command(
+        "If no node can start, shut down all the others permanently, then run `quorate recover \
+         --backup FILE` on one host only.\n\
+         Otherwise, replace this node, on the same host or a new one. On a working node, run",
+        "quorate invite",
+    )
+}
+
+fn removed() -> Finding {
+    let diagnosis = "This node was removed from its cluster and cannot rejoin it";
+    Finding::cluster(Code::Removed, Cost::Now, diagnosis).with_command(
+        "To delete the node and its secret keys from this host, run",
+        "quorate erase",
+    )
+}
+
+fn unresponsive(machine: &Machine) -> Finding {
+    let fix = "Its disk may have stalled, or it may need a restart after an upgrade. If this \
+               persists, check `dmesg` and restart the node";
+    let finding = Finding::new(
+        LocalCode::NodeUnresponsive,
+        Cost::Now,
+        "This node is running but not responding",
+    );
+    if machine.is_service() {
+        finding.with_command(fix, "systemctl restart quorate")
+    } else {
+        finding.with_fix(format!("{fix}."))
+    }
+}
+
+fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
+    let mut diagnosis = "This node is not running".to_owned();
+    let mut command = "quorate node";
+    if machine.is_service() {
+        command = "systemctl reset-failed quorate; systemctl start quorate";
+        if let Some(time) = service_property("ExecMainExitTimestamp") {
+            diagnosis.push_str(&format!(" (since {time})"));
         }
-        Ok(disk) if disk.f_files > 0 && disk.f_favail < 32 => {
-            "Its disk has no inodes left; see `df -i`. Delete files of other programs, then run"
+    }
+
+    let fix = match rustix::fs::statvfs(&config.data_dir) {
+        Ok(disk) if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN => {
+            "Its disk is full. Free up some space, then run"
+        }
+        Ok(disk) if disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN => {
+            "Its disk has no inodes left; see `df -i`. Delete files that don't belong to \
+             Quorate, then run"
         }
         Ok(_) | Err(_) => "To start it, run",
     };
-    problem(format!("This node is off{since}: {why}")).run(next, start)
+    Finding::new(
+        LocalCode::NodeStopped,
+        Cost::Now,
+        format!("{diagnosis}: {reason}"),
+    )
+    .with_command(fix, command)
 }
 
-fn open_secrets(config: &Config, is_proven: bool) -> Result<()> {
+/// Reads the secrets as the node would at startup. This drops the calling thread's privileges.
+fn open_secrets(config: &Config, node_opens_files: bool) -> Result<()> {
     user::become_owner(config)?;
+
     for keystore in &config.keystores {
         match (keystore, keystore.secret()) {
-            // Only the service has its variables.
+            // We can't see the service's environment.
             (_, None | Some(PasswordSource::Variable(_))) => {}
-            (KeystoreConfig::File { .. }, Some(PasswordSource::File(_))) if is_proven => {}
+            (KeystoreConfig::File { .. }, Some(PasswordSource::File(_))) if node_opens_files => {}
             (KeystoreConfig::File { dir, .. }, Some(secret)) if dir.exists() => {
                 secret.read()?;
                 Keyring::load(std::slice::from_ref(keystore))?;
@@ -139,44 +207,60 @@ fn open_secrets(config: &Config, is_proven: bool) -> Result<()> {
     Ok(())
 }
 
-fn service(findings: &mut Findings) {
-    for (fine, cost, unit, effect) in [
-        (
-            "the node starts with the machine",
-            Cost::Later,
-            "quorate",
-            "This node stays off after a reboot",
-        ),
-        (
-            "a timer makes backups",
-            Cost::Little,
-            "quorate-backup.timer",
-            "This node makes no backups",
-        ),
-    ] {
-        let off = systemctl(&format!("is-enabled {unit}")).err();
-        findings.add(
-            fine,
-            off.map(|_| found(cost, effect).run("Run", format!("systemctl enable --now {unit}"))),
-        );
+fn check_service(report: &mut Report) {
+    let no_restart = Finding::new(
+        LocalCode::NodeDisabled,
+        Cost::Later,
+        "This node won't start after a reboot",
+    );
+    report.record(
+        "the node starts at boot",
+        if_disabled("quorate", no_restart),
+    );
+
+    let no_backups = Finding::new(
+        LocalCode::BackupTimerDisabled,
+        Cost::Little,
+        "Automatic backups are disabled on this node",
+    );
+    report.record(
+        "the backup timer is enabled",
+        if_disabled("quorate-backup.timer", no_backups),
+    );
+
+    let low_limits = SERVICE_LIMITS
+        .into_iter()
+        .filter_map(|(limit, minimum)| low_limit(limit, minimum));
+    report.record(
+        "the service's memory and file limits are sufficient",
+        low_limits,
+    );
+}
+
+fn if_disabled(unit: &str, finding: Finding) -> Option<Finding> {
+    if systemctl(&format!("is-enabled {unit}")).is_ok() {
+        return None;
     }
-    let limits = [
-        ("LimitMEMLOCK", 64 << 20),
-        ("LimitNOFILE", 16_384),
-        ("MemoryMax", 256 << 20),
-    ];
-    let low = limits.into_iter().filter_map(|(limit, least)| {
-        let value: u64 = systemctl(&format!("show --value -p {limit} quorate"))
-            .ok()?
-            .parse()
-            .ok()?;
-        let problem = found(Cost::Later, "This node may stop under load");
-        (value < least).then(|| {
-            problem.run(
-                format!("Set {limit}={least} or more, with"),
-                "systemctl edit quorate; systemctl restart quorate",
-            )
-        })
-    });
-    findings.add("the service has enough memory and files", low);
+    Some(finding.with_command("Run", format!("systemctl enable --now {unit}")))
+}
+
+fn low_limit(limit: &str, minimum: u64) -> Option<Finding> {
+    let value: u64 = service_property(limit)?.parse().ok()?;
+    if value >= minimum {
+        return None;
+    }
+
+    let diagnosis = format!("This node may stop under load, because {limit} is too low");
+    Some(
+        Finding::new(LocalCode::ServiceLimit, Cost::Later, diagnosis).with_command(
+            format!("Set {limit}={minimum} or more with"),
+            "systemctl edit quorate; systemctl restart quorate",
+        ),
+    )
+}
+
+fn service_property(name: &str) -> Option<String> {
+    systemctl(&format!("show --value -p {name} quorate"))
+        .ok()
+        .filter(|value| !value.is_empty())
 }

@@ -1,13 +1,18 @@
-//! The checks that `quorate check` and `quorate connect` run.
+//! The checks behind `quorate check`. `quorate connect` ends with those for the baker host.
+//!
+//! `local_node`, `devices` and `cluster` check a node. `baker` drives the checks for a baker host.
 
+mod authorization;
 pub(crate) mod baker;
-pub(crate) mod baker_process;
+mod baker_process;
 pub(crate) mod cluster;
-pub(crate) mod connected;
+mod connected;
 pub(crate) mod devices;
-pub(crate) mod findings;
-pub(crate) mod following;
+pub(crate) mod finding;
+mod following;
+pub(crate) mod load_balancer;
 pub(crate) mod local_node;
 pub(crate) mod ports;
+pub(crate) mod report;
 pub(crate) mod signers;
-pub(crate) mod wallets;
+mod wallets;

@@ -1,13 +1,14 @@
-//! Compares the wallets, bakers and signers of this machine with the keys of the cluster.
+//! Checks that no wallet or signer on this host can use the cluster's keys without Quorate.
 
 use std::collections::BTreeSet;
 
 use node::facts::RosterKey;
+use status::Cost;
 use status::words::and;
-use status::{Cost, Problem};
 use tezos::PublicKeyHash;
 
-use super::findings::{Findings, found};
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
 use super::signers;
 use crate::baker_host::client::Client;
 use crate::baker_host::frontend::Frontend;
@@ -19,177 +20,215 @@ use crate::local::octez::owner;
 use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
 use crate::local::wallets::{Alias, Signs, Wallet};
 
-/// Checks that nothing here signs with the cluster's keys in another way, and returns the signers that might.
-///
-/// `given` is a key that the baker requests, and `keys` are the cluster's keys if they are known.
-pub(super) async fn check<'a>(
-    findings: &mut Findings,
-    machine: &Machine,
-    survey: &'a Survey,
-    clients: &[Client<'_>],
-    frontend: &Frontend,
-    given: Option<PublicKeyHash>,
-    keys: &[&RosterKey],
-) -> Vec<Sighting<'a>> {
-    let read = Vec::from_iter(
-        clients
-            .iter()
-            .map(|client| &client.wallet.0)
-            .filter(|dir| dir.is_dir()),
-    );
-    findings.notes.push(match read.is_empty() {
-        true => "No wallet of octez was found here.".to_owned(),
-        false => format!(
-            "Wallets that were read: {}.",
-            and(read.iter().map(|dir| dir.display()))
-        ),
-    });
+pub(super) struct WalletCheck<'a, 'survey> {
+    pub(super) machine: &'a Machine,
+    pub(super) survey: &'survey Survey,
+    pub(super) clients: &'a [Client<'survey>],
+    pub(super) frontend: &'a Frontend,
+    /// Empty if we only know the load balancer's URL.
+    pub(super) cluster_keys: &'a [&'a RosterKey],
+    /// A key that the operator included in that URL.
+    pub(super) requested_key: Option<PublicKeyHash>,
+}
 
-    let mut problems = Vec::new();
-    for wallet in survey
-        .wallets()
-        .iter()
-        .filter(|wallet| wallet.aliases().is_none())
-    {
-        let problem = found(
-            Cost::Later,
-            format!("The wallet {} cannot be read", wallet.0.display()),
-        );
-        problems.push(
-            problem.next("It may have your secret key. Run this as root, and check that octez-client can read it."),
-        );
+/// The keys on this host, grouped by what the cluster says about them.
+#[derive(Default)]
+struct KeyLookups {
+    enrolled: BTreeSet<PublicKeyHash>,
+    not_enrolled: BTreeSet<PublicKeyHash>,
+    failed: Vec<PublicKeyHash>,
+}
+
+impl<'survey> WalletCheck<'_, 'survey> {
+    /// Returns the other signers that might have the cluster's keys.
+    pub(super) async fn run(self, report: &mut Report) -> Vec<Sighting<'survey>> {
+        let keys = self.look_up_keys().await;
+        self.check_wallets(report, &keys);
+        self.check_requested_keys(report, &keys);
+
+        let enrolled = Vec::from_iter(keys.enrolled);
+        let local_node = LocalNode::on_baker_host(self.machine, &enrolled);
+        let sightings =
+            old_signer::search(&self.survey.programs, &[], &enrolled, &local_node).await;
+        if !enrolled.is_empty() {
+            report.record(
+                "no other signer with your keys was found on this host",
+                sightings.iter().filter_map(signers::finding),
+            );
+        }
+        sightings
     }
 
-    let aliases = || clients.iter().flat_map(|client| &client.aliases);
-    let in_signers = survey
-        .programs
-        .iter()
-        .filter(|program| !program.is_baker)
-        .filter_map(stored_keys)
-        .flatten();
-    let mut enrolled = BTreeSet::from_iter(keys.iter().map(|key| key.key));
-    let mut unknown = BTreeSet::new();
-    for key in BTreeSet::from_iter(
-        aliases()
+    async fn look_up_keys(&self) -> KeyLookups {
+        let in_signers = self
+            .survey
+            .programs
+            .iter()
+            .filter(|program| !program.is_baker)
+            .filter_map(stored_keys)
+            .flatten();
+        let local_keys: BTreeSet<_> = self
+            .aliases()
             .map(|alias| alias.key)
             .chain(in_signers)
-            .chain(given),
-    ) {
-        match get(&format!("{}/keys/{key}", frontend.url), None)
-            .await
-            .map(|response| response.status)
-        {
-            Ok(200) => drop(enrolled.insert(key)),
-            Ok(404) => drop(unknown.insert(key)),
-            _ => problems.push(
-                found(
-                    Cost::Later,
-                    format!("Quorate does not say whether it has {key}"),
-                )
-                .run("Run again", "quorate check"),
-            ),
+            .chain(self.requested_key)
+            .collect();
+
+        let mut keys = KeyLookups::default();
+        keys.enrolled
+            .extend(self.cluster_keys.iter().map(|key| key.key));
+        for key in local_keys {
+            let response = get(&format!("{}/keys/{key}", self.frontend.url), None).await;
+            match response.map(|response| response.status) {
+                Ok(200) => {
+                    keys.enrolled.insert(key);
+                }
+                Ok(404) => {
+                    keys.not_enrolled.insert(key);
+                }
+                _ => keys.failed.push(key),
+            }
         }
+        keys
     }
 
-    for Client {
-        wallet, aliases, ..
-    } in clients
-    {
-        let signing = aliases
+    fn check_wallets(&self, report: &mut Report, keys: &KeyLookups) {
+        let mut findings: Vec<_> = self
+            .survey
+            .wallets()
             .iter()
-            .filter(|alias| enrolled.contains(&alias.key) && alias.signs != Signs::Never);
-        problems.extend(
-            signing
-                .filter(|alias| !frontend.serves(alias))
-                .map(|alias| bypass(wallet, alias)),
-        );
-        problems.extend(
-            aliases
-                .iter()
-                .filter_map(|alias| swapped(wallet, alias, frontend)),
-        );
-        for copy in wallet
-            .copies()
-            .filter(|copy| enrolled.iter().any(|key| copy.secret_of(*key).is_some()))
-        {
-            findings.report(kept_secret(&copy));
+            .filter(|wallet| wallet.aliases().is_none())
+            .map(unreadable)
+            .collect();
+        findings.extend(keys.failed.iter().map(lookup_failed));
+
+        for client in self.clients {
+            for alias in &client.aliases {
+                if keys.enrolled.contains(&alias.key)
+                    && alias.signs != Signs::Never
+                    && !self.frontend.serves(alias)
+                {
+                    findings.push(bypass(&client.wallet, alias));
+                }
+                findings.extend(key_mismatch(&client.wallet, alias, self.frontend));
+            }
+            for backup in client.wallet.copies() {
+                if keys
+                    .enrolled
+                    .iter()
+                    .any(|key| backup.secret_of(*key).is_some())
+                {
+                    report.extend(secret_in_backup(&backup));
+                }
+            }
+        }
+
+        let dirs: Vec<_> = self
+            .clients
+            .iter()
+            .filter(|client| client.wallet.0.is_dir())
+            .map(|client| client.wallet.0.display())
+            .collect();
+        if dirs.is_empty() {
+            report.note("No Octez wallet was found on this host.");
+            report.extend(findings);
+        } else {
+            report.note(format!("Wallets checked: {}.", and(dirs)));
+            report.record("none of the checked wallets bypasses Quorate", findings);
         }
     }
-    if !read.is_empty() || !problems.is_empty() {
-        findings.add("no wallet that was read bypasses Quorate", problems);
-    }
 
-    let asked = BTreeSet::from_iter(
-        aliases()
-            .filter(|alias| frontend.serves(alias))
+    fn check_requested_keys(&self, report: &mut Report, keys: &KeyLookups) {
+        let requested: BTreeSet<_> = self
+            .aliases()
+            .filter(|alias| self.frontend.serves(alias))
             .map(|alias| alias.key)
-            .chain(given),
-    );
-    if !asked.is_empty() {
-        let problem = |key| {
-            found(
-                Cost::Now,
-                format!("Your baker asks for {key}, which is not enrolled"),
-            )
-        };
-        let problems = asked
-            .intersection(&unknown)
-            .map(|key| problem(key).run("On a node, run", "quorate check"));
-        findings.add("the keys that your baker asks for are enrolled", problems);
+            .chain(self.requested_key)
+            .collect();
+        if requested.is_empty() {
+            return;
+        }
+
+        let findings = requested.intersection(&keys.not_enrolled).map(|key| {
+            let diagnosis = format!("Your baker requests {key}, which is not enrolled");
+            Finding::new(LocalCode::KeyNotEnrolled, Cost::Now, diagnosis)
+                .with_command("On a node, run", "quorate status")
+        });
+        report.record("the keys that your baker requests are enrolled", findings);
     }
 
-    let enrolled = Vec::from_iter(enrolled);
-    let sightings = old_signer::search(
-        &survey.programs,
-        &[],
-        &enrolled,
-        &LocalNode::on_baker_host(machine, &enrolled),
+    fn aliases(&self) -> impl Iterator<Item = &Alias> {
+        self.clients.iter().flat_map(|client| &client.aliases)
+    }
+}
+
+fn unreadable(wallet: &Wallet) -> Finding {
+    let diagnosis = format!("The wallet {} cannot be read", wallet.0.display());
+    Finding::new(LocalCode::WalletUnreadable, Cost::Later, diagnosis).with_fix(
+        "It may contain your secret key. Run this command as root, and check that the wallet \
+         works with octez-client.",
     )
-    .await;
-    if !enrolled.is_empty() {
-        findings.add(
-            "no signer with these keys was found here",
-            sightings.iter().filter_map(signers::problem),
-        );
+}
+
+fn lookup_failed(key: &PublicKeyHash) -> Finding {
+    let diagnosis = format!("Could not determine whether {key} is enrolled");
+    Finding::new(LocalCode::KeyLookupFailed, Cost::Later, diagnosis)
+        .with_command("Try again", "quorate check")
+}
+
+fn bypass(wallet: &Wallet, alias: &Alias) -> Finding {
+    let diagnosis = format!(
+        "The wallet {} can sign with {} without Quorate, under the alias {:?}",
+        wallet.0.display(),
+        alias.key,
+        alias.name
+    );
+    Finding::new(LocalCode::WalletBypasses, Cost::Stake, diagnosis).with_command(
+        "If a baker uses that alias, you could be slashed. Unless you have migrated back to that \
+         signer, run this with a node's address",
+        "quorate connect ADDRESS",
+    )
+}
+
+/// Octez stores whichever public key a signer returns, so a compromised node can swap one.
+fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<Finding> {
+    let requested = frontend.key_requested_by(alias)?;
+    if requested == alias.key {
+        return None;
     }
-    sightings
-}
 
-fn bypass(wallet: &Wallet, Alias { name, key, .. }: &Alias) -> Problem {
-    let what = format!(
-        "{} signs with {key} in another way, under the name {name:?}",
-        wallet.0.display()
+    let diagnosis = format!(
+        "{:?} in {} has the address {}, but requests a different key, {requested}",
+        alias.name,
+        wallet.0.display(),
+        alias.key
     );
-    let next = "If a baker uses that, you can get slashed. Unless you have moved back to that signer, run here,\nwith the address of a node";
-    found(Cost::Stake, what).run(next, "quorate connect ADDRESS")
+    Some(
+        Finding::new(LocalCode::WalletKeyMismatch, Cost::Stake, diagnosis).with_command(
+            "A node returned the wrong key, and may be compromised. Send no funds to that alias, \
+             and keep the baker stopped. Replace the compromised node, run this as the wallet's \
+             owner, and check again",
+            "octez-client --base-dir WALLET import secret key NAME URL/KEY --force",
+        ),
+    )
 }
 
-/// Names an entry that asks the cluster for another key than its own.
-fn swapped(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<Problem> {
-    let Alias { name, key, .. } = alias;
-    let asked = frontend
-        .key_requested_by(alias)
-        .filter(|asked| asked != key)?;
-    let what = format!(
-        "{name:?} in {} has the address {key}, but asks for another key, {asked}",
-        wallet.0.display()
-    );
-    let next = "A node has sent a wrong key. Send nothing to that name, and keep the baker off. Replace a hacked node, then run\n\
-                `octez-client --base-dir WALLET import secret key NAME URL/KEY --force` as its user, and check again.";
-    Some(found(Cost::Stake, what).next(next))
-}
-
-fn kept_secret(copy: &Wallet) -> Option<Problem> {
+fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
+    let file = backup.0.join("secret_keys");
     let shred = Line::of(
-        owner(copy.0.parent()?)?,
-        ["shred", "-u", &copy.0.join("secret_keys").to_string_lossy()],
+        owner(backup.0.parent()?)?,
+        ["shred", "-u", &file.to_string_lossy()],
     );
-    let hint = found(
-        Cost::Nothing,
-        format!("{} has a secret key of your baker", copy.0.display()),
+
+    let diagnosis = format!(
+        "The backup {} contains your baker's secret key",
+        backup.0.display()
     );
-    Some(hint.run(
-        "Copy it to an offline medium: the nodes may have the only other copy. Only then, run",
-        shred.text(),
-    ))
+    Some(
+        Finding::new(LocalCode::SecretInBackup, Cost::Nothing, diagnosis).with_command(
+            "Copy it to offline storage first, because the nodes may have the only other copy. \
+             Then delete it",
+            shred.text(),
+        ),
+    )
 }

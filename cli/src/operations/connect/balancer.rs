@@ -14,11 +14,10 @@ use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::record::{Node, Record};
 use crate::baker_host::slot::Slot;
 use crate::baker_host::survey::Survey;
-use crate::baker_host::{nodes, services};
+use crate::baker_host::{addresses, nodes, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::active_signers;
-use crate::ui::Prompt;
-use crate::ui::output::{self, note};
+use crate::ui::{Progress, Prompt, output};
 
 /// Returns the connection as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
@@ -29,36 +28,7 @@ pub(super) async fn select(
     prompt: Prompt,
 ) -> Result<Connection> {
     let new = Profile::of(roster);
-    let candidates = join_all(
-        survey
-            .connections
-            .iter()
-            .map(|old| candidate(survey, old, &new)),
-    )
-    .await;
-    let existing = match choose(&candidates, &new, listen) {
-        Choice::Update(index) => {
-            let existing = survey.connections.get(index);
-            // One node's claim to be a successor is suspect while a majority still vouches for the old cluster.
-            if let Some(old) = existing
-                && old.record.cluster_id.is_some()
-                && old.record.cluster_id != new.id
-                && nodes::majority_list(&old.record).await.is_some()
-            {
-                confirm_replacement(&old.profile(), &new, prompt)?;
-            }
-            existing
-        }
-        Choice::Replace(index) => {
-            candidates
-                .get(index)
-                .map(|old| confirm_replacement(&old.cluster, &new, prompt))
-                .transpose()?;
-            survey.connections.get(index)
-        }
-        Choice::Create => None,
-    };
-
+    let existing = find_existing(survey, &new, listen, prompt).await?;
     let mut connection = match existing {
         Some(existing) => with_listen(survey, existing, listen)?,
         None => {
@@ -81,31 +51,72 @@ pub(super) async fn select(
     Ok(connection)
 }
 
+/// Returns the load balancer that the cluster takes over, if any. The operator must confirm if it
+/// served a different cluster.
+async fn find_existing<'a>(
+    survey: &'a Survey,
+    new: &Profile,
+    listen: Option<SocketAddr>,
+    prompt: Prompt,
+) -> Result<Option<&'a Connection>> {
+    let progress = Progress::start("Checking the existing load balancers");
+    let lookups = survey
+        .connections
+        .iter()
+        .map(|old| candidate(survey, old, new));
+    let candidates = join_all(lookups).await;
+
+    let (index, replaced) = match choose(&candidates, new, listen) {
+        Choice::Create => return Ok(None),
+        Choice::Replace(index) => (index, candidates.get(index).map(|old| old.cluster.clone())),
+        Choice::Update(index) => match survey.connections.get(index) {
+            Some(old) if is_contested(old, new).await => (index, Some(old.profile())),
+            Some(_) | None => (index, None),
+        },
+    };
+    drop(progress);
+
+    if let Some(old) = replaced {
+        confirm_replacement(&old, new, prompt)?;
+    }
+    Ok(survey.connections.get(index))
+}
+
+/// One node's claim to be a successor is suspect while a majority still vouches for the old
+/// cluster.
+async fn is_contested(old: &Connection, new: &Profile) -> bool {
+    old.record.cluster_id.is_some()
+        && old.record.cluster_id != new.id
+        && nodes::majority_list(&old.record).await.is_some()
+}
+
 /// Saves the connection, and starts its load balancer and the follower.
 pub(super) async fn start(
     machine: &Machine,
     connection: &mut Connection,
     roster: &Roster,
 ) -> Result<()> {
+    let _progress = Progress::start("Starting the load balancer");
     let config = connection.config_or_new(machine, roster);
 
     let mut servers = Vec::new();
-    for node in nodes::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
-        servers.push(nodes::server_for(&node, &config.servers()).await);
+    for node in addresses::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
+        servers.push(addresses::server_for(&node, &config.servers()).await);
     }
     connection.config = Some(config.with_servers(&servers));
 
     let lock = WriteLock::acquire(machine)?;
     connection.save(&lock)?;
     services::start_haproxy(machine, &connection.slot)?;
-    note(&format!(
-        "HAProxy at {} asks {}. Its file is {}.",
+    output::paragraph(&format!(
+        "HAProxy at {} forwards to {}. Its configuration is in {}.",
         connection.frontend().url,
         and(servers.iter().map(|server| &server.name)),
         connection.slot.haproxy_file("cfg").display()
     ));
 
-    // The baker can work without the follower, so carry on. The final check reports that it isn't running.
+    // The baker can work without the follower, so carry on. The final check reports that it isn't
+    // running.
     if services::uses_systemd(machine)
         && let Err(error) = services::start_follower()
     {
@@ -114,6 +125,7 @@ pub(super) async fn start(
     Ok(())
 }
 
+/// Finds out whether an existing load balancer's cluster is still running, or still needed.
 async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidate {
     let listen = old.record.listen;
     let mut remaining = old.record.clone();
@@ -165,15 +177,15 @@ async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidat
 }
 
 fn confirm_replacement(old: &Profile, new: &Profile, prompt: Prompt) -> Result<()> {
-    note(&format!(
-        "The load balancer asks {}.\nIt will ask {} instead.",
+    output::paragraph(&format!(
+        "The load balancer currently forwards to {}. It will forward to {} instead.",
         and(&old.addresses),
         and(&new.addresses)
     ));
     if old.has_other_keys(new) {
-        output::danger("that cluster has none of the keys that your baker asks for.");
+        output::danger("the new cluster has none of the keys that your baker uses.");
     }
-    prompt.confirm("Is that your cluster now?")
+    prompt.confirm("Switch to these nodes?")
 }
 
 /// Applies `--listen` to an existing load balancer, unless that would disconnect a wallet.
@@ -204,7 +216,8 @@ fn with_listen(
         {
             return Err(ExitError::failed(format!(
                 "{} uses the load balancer at {}, so nothing was changed.\n\
-                 To listen on both addresses, add `bind {listen}` to the frontend in {}, and run this again.",
+                 To listen on both addresses, add `bind {listen}` to the frontend in {}, and run \
+                 this again.",
                 client.wallet.0.display(),
                 old.record.listen,
                 old.slot.haproxy_file("cfg").display()
@@ -214,7 +227,8 @@ fn with_listen(
     Ok(moved)
 }
 
-/// Returns the requested address if it is free, or else the first free port from the usual one on.
+/// Returns the requested address if it is free, or else the first free port starting at the
+/// default.
 fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<SocketAddr> {
     let claim = |address: SocketAddr| {
         // Another cluster's load balancer may be stopped at the moment.
@@ -230,14 +244,15 @@ fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<Socket
             .map_err(|error| error.to_string())
     };
     if let Some(address) = requested {
-        return claim(address).map_err(|why| {
+        return claim(address).map_err(|reason| {
             ExitError::failed(format!(
-                "this address is not free: {why}. Choose another with `--listen`"
+                "cannot listen on that address: {reason}. Choose another with `--listen`"
             ))
         });
     }
 
-    // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but defaults to ours.
+    // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but
+    // defaults to ours.
     let stopped = active_signers(&survey.programs, &[]).filter(|signer| signer.pid.is_none());
     let reserved = Vec::from_iter(stopped.map(|signer| {
         signer
@@ -253,6 +268,8 @@ fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<Socket
         })
         .find_map(|port| claim(SocketAddr::new(DEFAULT_ADDRESS.ip(), port)).ok())
         .ok_or_else(|| {
-            ExitError::failed("none of the usual ports is free; choose an address with `--listen`")
+            ExitError::failed(
+                "none of the default ports is free; choose an address with `--listen`",
+            )
         })
 }

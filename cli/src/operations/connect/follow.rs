@@ -1,4 +1,5 @@
-//! `quorate connect --follow`: keeps the load balancers of this host up to date with their clusters.
+//! `quorate connect --follow`: keeps the load balancers of this host up to date with their
+//! clusters.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,12 +16,12 @@ use crate::Result;
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::record::{Node, Record};
 use crate::baker_host::slot::Slot;
-use crate::baker_host::{nodes, services, trust};
+use crate::baker_host::{addresses, nodes, services, trust};
 use crate::local::machine::Machine;
 use crate::ui::output::note;
 
-/// The longest pause between rounds. Each list vouches for the next one, so we must see every membership change, and the
-/// nodes end the pause early for those.
+/// The longest pause between rounds. Each list vouches for the next one, so we must see every
+/// membership change, and the nodes end the pause early for those.
 const INTERVAL: Duration = Duration::from_secs(9);
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
@@ -43,11 +44,9 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
                 followers.push(Follower { machine, slot }.run());
             }
         }
+
         // The loops never finish, so this drives them until it's time to look for new slots.
-        join(timeout(INTERVAL, followers.next()), sleep(INTERVAL))
-            .await
-            .0
-            .ok();
+        let (_timed_out, ()) = join(timeout(INTERVAL, followers.next()), sleep(INTERVAL)).await;
     }
 }
 
@@ -68,6 +67,7 @@ impl Follower<'_> {
                 ));
                 last_outcome = outcome;
             }
+
             sleep(INTERVAL_MIN).await;
             match Connection::load(&self.slot) {
                 Ok(Some(connection)) => nodes::wait_for_change(&connection.record, INTERVAL).await,
@@ -93,8 +93,8 @@ impl Follower<'_> {
             services::start_haproxy(self.machine, &slot)?;
         }
 
-        let (servers, outcome) = match trust::decide(&record, &nodes::signed_lists(&record).await?)
-        {
+        let responses = nodes::signed_lists(&record).await?;
+        let (servers, outcome) = match trust::decide(&record, &responses) {
             Ok(list) => {
                 record.cluster_id = Some(list.cluster_id);
                 record.nodes = list.nodes;
@@ -122,10 +122,12 @@ impl Follower<'_> {
             return Ok(outcome);
         }
 
+        // We didn't hold the lock while waiting for the nodes, so `connect` may have run since.
         let lock = WriteLock::acquire(self.machine)?;
         if Connection::load(&self.slot)? != before {
             return Ok("changed by someone else; reading it again".to_owned());
         }
+
         if needs_reload {
             disk::write_atomically(&reload_marker, &[]).map_err(ExitError::io)?;
         }
@@ -144,7 +146,7 @@ async fn servers_for(record: &Record, current: Vec<Node>) -> Vec<Node> {
         record
             .nodes
             .iter()
-            .map(|node| nodes::server_for(node, &current)),
+            .map(|node| addresses::server_for(node, &current)),
     )
     .await;
     if BTreeSet::from_iter(&servers) == BTreeSet::from_iter(&current) {
@@ -157,17 +159,18 @@ async fn servers_for(record: &Record, current: Vec<Node>) -> Vec<Node> {
             .position(|old| old.name == server.name)
             .unwrap_or(usize::MAX)
     });
-    nodes::nearest_first(servers).await
+    addresses::nearest_first(servers).await
 }
 
-/// Follows DNS changes, but otherwise leaves the entries alone, because the operator may have repaired them manually.
+/// Follows DNS changes, but otherwise leaves the entries alone, because the operator may have
+/// repaired them manually.
 async fn resolve_again(record: &Record, current: Vec<Node>) -> Vec<Node> {
     let resolve = async |server: &Node| match record
         .nodes
         .iter()
         .find(|node| node.name == server.name && node.signer.ip().is_none())
     {
-        Some(node) => nodes::server_for(node, &current).await,
+        Some(node) => addresses::server_for(node, &current).await,
         None => server.clone(),
     };
     join_all(current.iter().map(resolve)).await

@@ -1,12 +1,17 @@
 //! Sets up the baker host's load balancer, and points its wallets at it.
 //!
-//! **Invariant:** it changes no file of a person without a yes and a copy, and guesses no name.
+//! **Invariant:** a wallet changes only after the operator's confirmation, and is backed up before
+//! any entry is replaced. Entries are found by their key, never by guessing an alias.
 
+pub(crate) mod authorized_key;
 mod balancer;
+mod change;
 pub(crate) mod follow;
 mod plan;
+mod script;
 mod second_baker;
 pub(crate) mod show;
+mod target;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,33 +20,28 @@ use futures_util::future::join_all;
 use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
-use node::request::reply::UNKNOWN_KEY_MARK;
 use rules::names::Address;
-use status::{Cost, Problem};
-use tezos::{PublicKey, PublicKeyHash};
+use status::Cost;
+use tezos::PublicKeyHash;
 
-use self::plan::{Plan, Target};
-use super::check::baker;
-use super::check::findings::{Findings, found};
-use super::check::ports::{closed, firewall, through, try_all};
+use self::plan::Plan;
+use self::target::Target;
+use super::check::finding::{Finding, LocalCode};
+use super::check::ports::{Reachability, firewall_rule};
+use super::check::report::Report;
+use super::check::{baker, load_balancer};
 use crate::Result;
 use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
+use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes::{self, RosterError};
 use crate::baker_host::services;
-use crate::baker_host::survey::{Survey, find_needed_keys};
-use crate::local::http::get;
+use crate::baker_host::survey::Survey;
 use crate::local::line::Line;
 use crate::local::machine::Machine;
-use crate::local::old_signer::{self, LocalNode, NO_KEY};
-use crate::local::wallets::REQUESTS;
-use crate::ui::Prompt;
-use crate::ui::output::{self, note};
-
-const GUESSED_WALLET: &str = "\nWARNING: no baker was found, so this wallet is only a guess, and no signer will be disabled.\n\
-    A baker that uses another wallet bypasses Quorate and can double sign. In that case, keep it off\n\
-    until you have run `quorate connect ADDRESS --base-dir DIR` with its wallet.";
+use crate::local::old_signer::{self, LocalNode};
+use crate::ui::{Progress, Prompt, Style, Text, output};
 
 /// What to connect. Anything that is left out is discovered on this host.
 pub(crate) struct Connect {
@@ -50,6 +50,15 @@ pub(crate) struct Connect {
     pub(crate) base_dir: Option<PathBuf>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) prompt: Prompt,
+}
+
+/// The wallets that are candidates for the cluster's keys.
+struct Wallets<'a> {
+    clients: Vec<Client<'a>>,
+    /// Whether nothing shows that a baker uses any of them.
+    is_guess: bool,
+    /// Whether this host has bakers that we won't connect.
+    has_other_bakers: bool,
 }
 
 impl Connect {
@@ -62,7 +71,8 @@ impl Connect {
             && machine.has_node()
         {
             return Err(ExitError::failed(
-                "this machine has a node, and no baker was found here. Run this on the machine of your baker.",
+                "this host runs a node, but no baker was found. Run this command on the baker \
+                 host.",
             ));
         }
 
@@ -71,6 +81,7 @@ impl Connect {
             return self.reconnect(machine, &survey, unreadable).await;
         };
 
+        let progress = Progress::start("Contacting the cluster");
         let mut roster = roster_from(node).await?;
         let mut records = survey
             .connections
@@ -84,11 +95,15 @@ impl Connect {
             Some(error) => output::warning(&error.to_string()),
             None => {}
         }
+
+        // One node's unsigned list must not override what a majority of the trusted nodes sign.
         if let Some(record) = known
             && let Some(list) = nodes::majority_list(record).await
         {
             nodes::set_nodes(&mut roster, &list.nodes);
         }
+        drop(progress);
+
         self.connect(machine, &survey, &roster).await
     }
 
@@ -99,10 +114,10 @@ impl Connect {
         survey: &Survey,
         unreadable: Option<ExitError>,
     ) -> Result<()> {
-        let needs_address = |why: &str| {
+        let needs_address = |context: &str| {
             ExitError::new(
                 Exit::Config,
-                format!("{why}name a node that runs: quorate connect ADDRESS"),
+                format!("{context}specify a running node: quorate connect ADDRESS"),
             )
         };
         if survey.connections.is_empty() {
@@ -116,7 +131,11 @@ impl Connect {
 
         let mut errors = Vec::from_iter(unreadable);
         for connection in &survey.connections {
-            errors.extend(match nodes::trusted_roster(&connection.record).await {
+            let progress = Progress::start("Contacting the cluster");
+            let roster = nodes::trusted_roster(&connection.record).await;
+            drop(progress);
+
+            errors.extend(match roster {
                 Some(roster) => self.connect(machine, survey, &roster).await.err(),
                 None => Some(needs_address(&format!(
                     "no node of the cluster behind {} responds.\n{}\nOtherwise, ",
@@ -125,100 +144,126 @@ impl Connect {
                 ))),
             });
         }
+
         let merge =
             |first: ExitError, next| ExitError::new(first.exit, format!("{first}\n{next}").trim());
         errors.into_iter().reduce(merge).map_or(Ok(()), Err)
     }
 
     async fn connect(&self, machine: &Machine, survey: &Survey, roster: &Roster) -> Result<()> {
-        let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
+        let keys: Vec<_> = roster.keys.iter().map(|key| key.key).collect();
         if let Some(key) = self.key.iter().find(|key| !keys.contains(key)) {
             return Err(ExitError::failed(format!(
-                "this cluster does not sign with {key}. On a node, run: quorate key list"
+                "{key} is not enabled in this cluster. On a node, run: quorate key list"
             )));
         }
-        let tried = try_all(roster).await;
-        if tried.iter().all(|(_, round_trip)| round_trip.is_err()) {
-            let problems = status::numbered(&closed(&tried).await);
-            return Err(ExitError::failed(format!(
-                "nothing was changed.\n\n{}",
-                problems.trim_end()
-            )));
-        }
-
+        require_reachable_node(roster).await?;
         let mut connection =
             balancer::select(machine, survey, roster, self.listen, self.prompt).await?;
-        let mut clients = self
-            .named_wallet(survey)?
-            .map_or_else(|| survey.clients_for(&connection), |client| vec![client]);
-        // A baker that we don't connect may still need the old signer.
-        let has_other_bakers = remove_other_networks(&mut clients, roster).await
-            || survey.bakers_without_wallet().next().is_some();
-        let is_known = |client: &Client<'_>| {
-            client.has_baker()
-                || connection
-                    .record
-                    .wallets
-                    .contains_key(&real_path(&client.wallet.0))
-        };
-        let is_guess = self.base_dir.is_none() && !clients.iter().any(is_known);
-        let retirable = if has_other_bakers || is_guess {
-            &[]
-        } else {
-            keys.as_slice()
-        };
-        find_needed_keys(&mut clients, roster).await;
-        second_baker::check(&clients, (roster, &connection.record), &self.key).await?;
 
-        // Even if we can't tell which wallet to change, the operator gets a load balancer.
-        let targets = plan::targets(&clients, roster, &self.key);
-        let certain = targets.as_deref().ok().filter(|_| !is_guess);
-        remember(&mut connection, certain.unwrap_or_default());
-        let mut findings = Findings::for_connect();
-        findings.report(earlier_balancer(survey, &connection).await);
+        let wallets = self.find_wallets(survey, &connection, roster).await?;
+        second_baker::check(&wallets.clients, roster, &connection.record, &self.key).await?;
+
+        // Even if we can't tell which wallet to change, the operator gets a load balancer, so this
+        // error is raised later.
+        let targets = target::assign_keys(&wallets.clients, roster, &self.key);
+        connection.record.wallets.retain(|dir, _| dir.exists());
+        if let Ok(targets) = &targets
+            && !wallets.is_guess
+        {
+            remember(&mut connection, targets);
+        }
+
+        let mut report = Report::for_connect();
+        report.extend(earlier_balancer(survey, &connection).await);
         self.install_haproxy()?;
         balancer::start(machine, &mut connection, roster).await?;
 
         let frontend = connection.frontend().preferring(self.listen);
-        let unready = join_all(
-            roster
-                .nodes
-                .iter()
-                .map(|node| through(&frontend.url, &node.name)),
-        )
-        .await;
-        if unready.iter().any(Option::is_none) {
-            let signers = old_signer::search(
-                &survey.programs,
-                &[],
-                &keys,
-                &LocalNode::on_baker_host(machine, &keys),
-            )
-            .await;
+        if has_ready_node(&frontend.url, roster).await {
+            let progress = Progress::start("Searching for other signers");
+            let local_node = LocalNode::on_baker_host(machine, &keys);
+            let signers = old_signer::search(&survey.programs, &[], &keys, &local_node).await;
+
+            // A baker that we don't connect may still need the old signer.
+            let retirable = if wallets.has_other_bakers || wallets.is_guess {
+                &[]
+            } else {
+                keys.as_slice()
+            };
             let plan = Plan::new(&targets?, &frontend, &signers, retirable).await;
-            if is_guess && !plan.lines.is_empty() {
-                note(GUESSED_WALLET);
+            drop(progress);
+
+            if wallets.is_guess && !plan.changes.is_empty() {
+                output::danger(
+                    "no baker was found, so this wallet is only a guess, and no signer will be \
+                     disabled. A baker that uses another wallet bypasses Quorate and can double \
+                     sign. In that case, keep it stopped until you have run `quorate connect \
+                     ADDRESS --base-dir DIR` with its wallet.",
+                );
             }
-            self.agree(&[&*plan.lines, &plan.starts].concat())?;
-            execute(&plan.lines, &plan.starts)?;
-            plan.check_imports()?;
-            execute(&plan.starts, &[])?;
-            plan.finish(&mut findings);
+            plan.apply(self.prompt, &mut report)?;
         }
 
-        note("");
+        self.finish(machine, &connection, roster, report).await
+    }
+
+    async fn find_wallets<'a>(
+        &self,
+        survey: &'a Survey,
+        connection: &Connection,
+        roster: &Roster,
+    ) -> Result<Wallets<'a>> {
+        let _progress = Progress::start("Looking up your baker's keys on the chain");
+        let mut clients = match self.named_wallet(survey)? {
+            Some(client) => vec![client],
+            None => survey.clients_for(connection),
+        };
+        let has_other_networks = remove_other_networks(&mut clients, roster).await;
+        find_needed_keys(&mut clients, roster).await;
+
+        let recorded = &connection.record.wallets;
+        let has_known_wallet = clients.iter().any(|client| {
+            client.has_baker() || recorded.contains_key(&real_path(&client.wallet.0))
+        });
+        Ok(Wallets {
+            clients,
+            is_guess: self.base_dir.is_none() && !has_known_wallet,
+            has_other_bakers: has_other_networks || survey.bakers_without_wallet().next().is_some(),
+        })
+    }
+
+    /// Checks the result, and says what to do next.
+    async fn finish(
+        &self,
+        machine: &Machine,
+        connection: &Connection,
+        roster: &Roster,
+        mut report: Report,
+    ) -> Result<()> {
+        // Bakers and signers may have been started or stopped since the first survey.
+        let survey = take_survey(machine);
         baker::check(
-            &mut findings,
+            &mut report,
             machine,
-            &take_survey(machine),
-            &connection,
+            &survey,
+            connection,
             self.base_dir.as_deref(),
         )
         .await;
-        findings.title = None;
-        findings.print(true)?;
+
+        output::note("");
+        report.title = None;
+        report.print(true);
+        report.outcome()?;
+
         if roster.nodes.len() > 1 {
-            note("\nWhen your baker gets signatures, run on each node in turn: quorate drill");
+            output::eprint(
+                &Text::plain(
+                    "\nOnce your baker is attesting, test failover on each node in turn: ",
+                )
+                .then(Style::Command, "quorate drill"),
+            );
         }
         Ok(())
     }
@@ -234,75 +279,13 @@ impl Connect {
         if Path::new(services::HAPROXY).exists() {
             return Ok(());
         }
-        note("HAProxy is not installed.");
-        let lines = ["apt-get update", "apt-get install -y haproxy"]
+
+        output::paragraph("HAProxy is not installed.");
+        let commands = ["apt-get update", "apt-get install -y haproxy"]
             .map(|words| Line::of(Uid::effective(), words.split(' ')));
-        self.agree(&lines)?;
-        execute(&lines, &[])
-    }
-
-    /// Shows commands, and asks for a yes.
-    fn agree(&self, lines: &[Line]) -> Result<()> {
-        if lines.is_empty() {
-            return Ok(());
-        }
-        note(&format!("{}\n", list(lines)));
-        self.prompt.confirm("Run these commands?").map_err(|error| {
-            if error.exit == Exit::Failed {
-                ExitError::failed("none of these commands was run.")
-            } else {
-                error
-            }
-        })
-    }
-
-    pub(crate) async fn request_key(&self, survey: &Survey) -> Result<()> {
-        let clients = self
-            .named_wallet(survey)?
-            .map_or_else(|| survey.clients(), |client| vec![client]);
-        let client = Client::only_baker(&clients)?;
-        // A new key can't disturb a running baker, so the host's tools may add one to a container's wallet.
-        let from_host = client
-            .container()
-            .and_then(|_| Client::open(&[], client.wallet.clone()));
-        let client = from_host
-            .as_ref()
-            .filter(|client| client.obstacle.is_none())
-            .unwrap_or(client);
-
-        if let Some(create) = client.create_authorized_key().await {
-            let directory = (!client.wallet.0.exists()).then(|| client.prepare());
-            let lines = Vec::from_iter(directory.into_iter().chain([create]));
-            if let Some(obstacle) = client.obstacle {
-                return Err(ExitError::failed(format!(
-                    "cannot change {}, because {obstacle}.\nRun this {}, and then repeat this command:\n{}",
-                    client.wallet.0.display(),
-                    client.where_to_run(),
-                    list(&lines)
-                )));
-            }
-            self.agree(&lines).and_then(|()| execute(&lines, &[]))?;
-        }
-
-        let key = if client.obstacle.is_some() {
-            client.wallet.public_key(REQUESTS)
-        } else {
-            let shown = client
-                .command(["show", "address", REQUESTS])
-                .run_for("60")?;
-            shown
-                .split_whitespace()
-                .find_map(|word| word.parse::<PublicKey>().ok())
-        };
-        let key = key.ok_or_else(|| {
-            ExitError::failed(format!("the wallet has no public key for {REQUESTS}"))
-        })?;
-        note(&format!(
-            "The public key of {REQUESTS} in {} is:",
-            client.wallet.0.display()
-        ));
-        output::line(&key.to_string());
-        Ok(())
+        script::confirm(&commands, self.prompt)?;
+        let _progress = Progress::start("Installing HAProxy");
+        script::run(&commands, &[])
     }
 }
 
@@ -311,41 +294,70 @@ pub(crate) fn take_survey(machine: &Machine) -> Survey {
 }
 
 async fn roster_from(node: &Address) -> Result<Roster> {
-    let what = match nodes::roster(node).await {
-        Ok(roster) => return Ok(roster),
-        Err(RosterError::Unusable(why)) => format!("{node} {why}."),
-        Err(RosterError::Unreachable) => format!(
-            "{} does not answer on port {}. Is Quorate running there? If your nodes have a firewall,\n\
-             run on each of them:\n\n    {}",
-            node.bare_host(),
-            node.port(),
-            firewall(
-                &Address::typed(node.host(), DEFAULT_ADDRESS.port()).unwrap_or_default(),
+    match nodes::roster(node).await {
+        Ok(roster) => Ok(roster),
+        Err(RosterError::Unusable(reason)) => Err(ExitError::failed(format!("{node} {reason}."))),
+        Err(RosterError::Unreachable) => {
+            let signer = Address::typed(node.host(), DEFAULT_ADDRESS.port()).unwrap_or_default();
+            let rule = firewall_rule(&signer, node.port()).await;
+            Err(ExitError::failed(format!(
+                "cannot reach {} on port {}. Check that Quorate is running there. If your nodes \
+                 have a firewall, run this on each of them:\n\n    {rule}",
+                node.bare_host(),
                 node.port()
-            )
-            .await
-        ),
-    };
-    Err(ExitError::failed(what))
+            )))
+        }
+    }
+}
+
+async fn require_reachable_node(roster: &Roster) -> Result<()> {
+    let _progress = Progress::start("Testing the connection to each node");
+    let reachability = Reachability::probe(roster).await;
+    if reachability.reaches_any() {
+        return Ok(());
+    }
+
+    let problems: Vec<_> = reachability
+        .findings()
+        .await
+        .into_iter()
+        .map(|finding| finding.problem)
+        .collect();
+    Err(ExitError::failed(format!(
+        "no node is reachable, so nothing was changed.\n\n{}",
+        status::numbered(&problems).trim_end()
+    )))
+}
+
+async fn has_ready_node(url: &str, roster: &Roster) -> bool {
+    let _progress = Progress::start("Waiting for the load balancer to reach the nodes");
+    let probes = roster
+        .nodes
+        .iter()
+        .map(|node| load_balancer::probe_node(url, &node.name));
+    join_all(probes).await.iter().any(Result::is_ok)
 }
 
 /// Removes the wallets whose octez-node is on another chain, and returns whether there were any.
 async fn remove_other_networks(clients: &mut Vec<Client<'_>>, roster: &Roster) -> bool {
     let verdicts = join_all(clients.iter().map(|client| client.has_other_chain(roster))).await;
-    let mut remaining = verdicts.iter();
-    for client in clients.extract_if(.., |_| remaining.next() == Some(&true)) {
-        note(&format!(
-            "The wallet {} is left as it is: its octez-node is on another network. Give that baker another key.",
-            client.wallet.0.display()
-        ));
+    for (client, has_other_chain) in std::mem::take(clients).into_iter().zip(&verdicts) {
+        if *has_other_chain {
+            output::paragraph(&format!(
+                "Skipping the wallet {}: its octez-node is on another network. Use a separate \
+                 key for that baker.",
+                client.wallet.0.display()
+            ));
+        } else {
+            clients.push(client);
+        }
     }
     verdicts.contains(&true)
 }
 
-/// Adds the bakers' wallets to the record, and forgets those that no longer exist.
+/// Adds the bakers' wallets to the record.
 fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
     let wallets = &mut connection.record.wallets;
-    wallets.retain(|dir, _| dir.exists());
     for Target { client, .. } in targets.iter().filter(|target| target.bakes) {
         let unit = client
             .bakers
@@ -356,8 +368,8 @@ fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
     }
 }
 
-/// Points out a load balancer that the operator has set up manually at the usual address.
-async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Problem> {
+/// Points out a load balancer that the operator has set up manually at the default address.
+async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Finding> {
     if survey
         .connections
         .iter()
@@ -366,36 +378,15 @@ async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Pr
     {
         return None;
     }
-    get(&format!("http://{DEFAULT_ADDRESS}/keys/{NO_KEY}"), None)
-        .await
-        .ok()
-        .filter(|response| response.body.contains(UNKNOWN_KEY_MARK))?;
 
-    let hint = found(
-        Cost::Nothing,
-        format!("Quorate also answers at http://{DEFAULT_ADDRESS}, which was left as it is"),
-    );
-    Some(hint.next(
-        "If that is your earlier load balancer, take Quorate out of it once no wallet uses it.",
-    ))
-}
+    let url = format!("http://{DEFAULT_ADDRESS}");
+    load_balancer::probe(&url, false).await.ok()?;
 
-fn list(lines: &[Line]) -> String {
-    lines
-        .iter()
-        .map(|line| format!("\n    {}", line.text()))
-        .collect::<Vec<_>>()
-        .concat()
-}
-
-/// Runs commands. After an error, the person must also run the `later` ones.
-fn execute(lines: &[Line], later: &[Line]) -> Result<()> {
-    lines.iter().enumerate().try_for_each(|(done, line)| {
-        line.run().map(drop).map_err(|error| {
-            let rest = list(&[lines.get(done..).unwrap_or_default(), later].concat());
-            ExitError::failed(format!(
-                "a command has failed: {error}\nWhen that is repaired, run it and the rest:\n{rest}"
-            ))
-        })
-    })
+    let diagnosis = format!("Quorate also responds at {url}, which was left unchanged");
+    Some(
+        Finding::new(LocalCode::OtherBalancer, Cost::Nothing, diagnosis).with_fix(
+            "If that is your previous load balancer, remove Quorate from it once no wallet uses \
+             it.",
+        ),
+    )
 }

@@ -1,4 +1,7 @@
-//! Refuses a second baker that the cluster could not tell from the first, or must not have.
+//! Refuses to connect a second baker to a key unless that is safe.
+//!
+//! The cluster tells redundant bakers apart by their authorized keys, so each needs its own. The
+//! usual mistake is to copy the first baker's wallet.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,146 +20,163 @@ use crate::baker_host::client::Client;
 use crate::baker_host::nodes;
 use crate::baker_host::record::Record;
 use crate::local::http::get;
+use crate::local::line::Line;
 use crate::local::stopping::stop_command;
 use crate::local::wallets::{REQUESTS, Signs};
+use crate::ui::Progress;
 
-/// Checks the wallets before the load balancer starts, because a baker that runs already would use it. `named` are the keys
-/// of `--key`.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// This must run before the load balancer starts, because a running baker would use it right away.
+/// `named` are the values of `--key`.
 pub(super) async fn check(
     clients: &[Client<'_>],
-    (roster, record): (&Roster, &Record),
+    roster: &Roster,
+    record: &Record,
     named: &[PublicKeyHash],
 ) -> Result<()> {
     for key in roster.keys.iter().filter(|key| key.is_baking()) {
-        let mut users = Vec::from_iter(
-            clients
-                .iter()
-                .filter(|it| it.may_bake(clients) && it.wants(key.key)),
-        );
+        let mut users: Vec<_> = clients
+            .iter()
+            .filter(|client| client.may_bake(clients) && client.wants(key.key))
+            .collect();
         if users.is_empty() && (named.contains(&key.key) || roster.only_key().is_some()) {
             users.extend(Client::only_baker(clients).ok());
         }
+
         let mut refusals = Vec::new();
         for client in &users {
-            refusals.extend(
-                refusal(client, key, (roster, record))
-                    .await
-                    .map(|what| (client.is_in_use(), what)),
-            );
+            if let Some(reason) = refusal(client, key, roster, record).await {
+                refusals.push((client, reason));
+            }
         }
-        // Beside the wallet that bakes, there may be one for votes, or that of an earlier baker.
-        if let Some((_, what)) = refusals
-            .iter()
-            .find(|(is_in_use, _)| *is_in_use || refusals.len() == users.len())
-        {
-            let moved = "If you have just stopped the other baker for good, wait a minute instead, and run this again.";
-            return Err(ExitError::new(
-                Exit::Config,
-                format!("{what}\n\nNothing was changed. {moved}"),
-            ));
+
+        // An unused wallet is harmless next to the one that bakes. It may be for voting, or left
+        // over from an earlier baker.
+        let refuses_all = refusals.len() == users.len();
+        for (client, reason) in refusals {
+            if client.is_in_use() || refuses_all {
+                let message = format!(
+                    "another baker uses {}, so {} cannot be connected yet.\n\
+                     {reason}\n\n\
+                     Nothing was changed. If you have just retired the other baker, wait a minute \
+                     instead, and try again.",
+                    key.key,
+                    client.wallet.0.display()
+                );
+                return Err(ExitError::new(Exit::Config, message));
+            }
         }
     }
     Ok(())
 }
 
+/// Explains why this wallet must not bake with a key that is already in use.
 async fn refusal(
     client: &Client<'_>,
     key: &RosterKey,
-    (roster, record): (&Roster, &Record),
+    roster: &Roster,
+    record: &Record,
 ) -> Option<String> {
-    let (hash, dir) = (key.key, client.wallet.0.to_string_lossy());
-    let is_second = level_of(client, key).is_none();
-    // Without signed requests, a wallet that no baker uses may only vote.
-    let is_same = (client.has_baker() || !key.authorized_keys.is_empty())
+    let is_newcomer = last_level(client, key).is_none();
+    // Without request authentication, a wallet that no baker uses might just be for voting.
+    let is_copy = (client.has_baker() || !key.authorized_keys.is_empty())
         && bakes_elsewhere(client, key, record).await;
-    if !is_second && !is_same {
+    if !is_newcomer && !is_copy {
         return None;
     }
-    let why = if key.shared {
-        "It is shared, so it must have only one: with two, one hacked node can get two blocks signed.".to_owned()
-    } else if roster.log_format < BAKERS_FORMAT {
-        "Two can harm consensus until all nodes run this version. On a node, run: quorate check"
-            .to_owned()
-    } else if key.authorized_keys.is_empty() {
-        format!(
-            "Each of two bakers needs a separate request key. First run `quorate connect --request-key` on the other machine,\n\
-             and on a node for each key: quorate key edit {hash} --authorized-key PUBLIC_KEY"
-        )
-    } else if is_same {
-        let names = client.aliases.iter().filter(|it| {
-            (key.authorizes(it.key) || it.name == REQUESTS) && it.signs != Signs::Never
-        });
-        let forget = names.map(|it| client.command(["forget", "address", &it.name, "--force"]));
-        let stops = BTreeSet::from_iter(client.running_bakers().flat_map(stop_command));
-        let lines = Vec::from_iter(
-            stops
-                .into_iter()
-                .chain(client.backup().map(|(line, _)| line))
-                .chain(forget),
+
+    if key.shared {
+        return Some(
+            "A threshold key must have only one baker: with two, a single compromised node can \
+             double sign."
+                .to_owned(),
         );
-        format!(
-            "Its wallet and {dir} have the same request key, so one is a copy. The two could harm consensus.\n\
-             These commands move that key into a directory; keep that if the key has tez.\n\
-             Then repeat the command that you have just typed, which creates a new one:\n\n    {}",
-            Vec::from_iter(lines.iter().map(|it| it.text())).join(" &&\n    ")
-        )
-    } else {
-        return None;
-    };
-    Some(format!(
-        "another baker uses {hash}, so no baker may use {dir} yet.\n{why}"
-    ))
-}
-
-/// Returns the last level that the cluster has signed for requests like those of this wallet.
-fn level_of(client: &Client<'_>, key: &RosterKey) -> Option<Level> {
-    match key.bakers.is_empty() {
-        true => key
-            .attested
-            .first()
-            .copied()
-            .or(Some(Level::ZERO))
-            .filter(|_| client.is_authorized_for(key)),
-        false => key
-            .bakers
-            .iter()
-            .filter(|(baker, _)| client.can_sign_with(**baker))
-            .map(|(_, level)| *level)
-            .max(),
     }
+    if roster.log_format < BAKERS_FORMAT {
+        return Some(
+            "Redundant bakers can harm consensus until all nodes are upgraded. To see their \
+             versions, run `quorate status --verbose` on a node."
+                .to_owned(),
+        );
+    }
+    if key.authorized_keys.is_empty() {
+        return Some(format!(
+            "Each baker needs its own authorized key. First run `quorate connect --request-key` \
+             on the other baker host. Then, for each key, run this on a node: quorate key edit {} \
+             --authorized-key PUBLIC_KEY",
+            key.key
+        ));
+    }
+    if is_copy {
+        return Some(how_to_replace_copied_key(client, key));
+    }
+    None
 }
 
-/// Returns whether such requests come from another wallet.
+fn how_to_replace_copied_key(client: &Client<'_>, key: &RosterKey) -> String {
+    let stops: BTreeSet<_> = client.running_bakers().flat_map(stop_command).collect();
+    let mut commands = Vec::from_iter(stops);
+    commands.extend(client.backup().map(|(command, _)| command));
+    for alias in &client.aliases {
+        if (key.authorizes(alias.key) || alias.name == REQUESTS) && alias.signs != Signs::Never {
+            commands.push(client.command(["forget", "address", &alias.name, "--force"]));
+        }
+    }
+
+    let script: Vec<_> = commands.iter().map(Line::text).collect();
+    format!(
+        "Both wallets have the same authorized key, so the cluster can't tell the bakers apart, \
+         and they could harm consensus. These commands back up this wallet and remove that key; \
+         keep the backup if the key holds tez. Then repeat your `quorate connect` command to \
+         create a new key:\n\n    {}",
+        script.join(" &&\n    ")
+    )
+}
+
+/// Returns the last level that the cluster signed for a client with this wallet's credentials.
+fn last_level(client: &Client<'_>, key: &RosterKey) -> Option<Level> {
+    if key.bakers.is_empty() && client.is_authorized_for(key) {
+        return Some(key.attested.first().copied().unwrap_or(Level::ZERO));
+    }
+
+    key.bakers
+        .iter()
+        .filter(|(baker, _)| client.can_sign_with(**baker))
+        .map(|(_, level)| *level)
+        .max()
+}
+
+/// Returns whether another wallet is baking with this wallet's credentials.
 async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) -> bool {
-    let Some(level) = level_of(client, key).filter(|level| key.is_current(*level)) else {
+    let Some(level) = last_level(client, key).filter(|level| key.is_current(*level)) else {
         return false;
     };
-    // Octez stores each level before it asks.
-    let asked = client.wallet.asked_up_to(key.key);
-    if asked.is_some_and(|own| own < level) {
+
+    // Octez records each level in the wallet before it requests the signature.
+    let requested = client.wallet.asked_up_to(key.key);
+    if requested.is_some_and(|own| own < level) {
         return true;
     }
-    let has_never_run = asked.is_none()
+
+    let has_never_run = requested.is_none()
         && key.role != KeyRole::Companion
         && client.is_in_use()
         && client.running_bakers().next().is_none();
     if !has_never_run && may_reach_signer(client, key.key).await {
         return false;
     }
-    // Its load balancer may have stopped a moment ago. Then no further level comes.
-    let (start, left_s) = (
-        Instant::now(),
-        (2 * LEVEL_S).saturating_sub(key.attested_s.unwrap_or(0)),
-    );
-    while start.elapsed().as_secs() < left_s {
-        sleep(Duration::from_millis(500)).await;
-        let keys = nodes::best_roster(record)
-            .await
-            .map(|it| it.keys)
-            .unwrap_or_default();
-        if keys
-            .iter()
-            .any(|now| now.key == key.key && level_of(client, now) > Some(level))
+
+    // This wallet can't be baking now, but it may have been until a moment ago. Only another baker
+    // can make the level rise further.
+    let wait = Duration::from_secs((2 * LEVEL_S).saturating_sub(key.attested_s.unwrap_or(0)));
+    let _progress = Progress::countdown("Checking whether another baker is using the key", wait);
+    let started = Instant::now();
+    while started.elapsed() < wait {
+        sleep(POLL_INTERVAL).await;
+        if let Some(roster) = nodes::best_roster(record).await
+            && let Some(current) = roster.keys.iter().find(|current| current.key == key.key)
+            && last_level(client, current) > Some(level)
         {
             return true;
         }
@@ -164,21 +184,22 @@ async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) 
     false
 }
 
-/// Only a plain address is tried, because a name may mean something else in a container.
 async fn may_reach_signer(client: &Client<'_>, key: PublicKeyHash) -> bool {
-    for alias in client.aliases.iter().filter(|it| it.key == key) {
+    for alias in client.aliases.iter().filter(|alias| alias.key == key) {
         let Signs::At(url) = &alias.signs else {
             continue;
         };
-        match url
+
+        // We can only test an IP address, because a name may mean something else in a container.
+        let address = url
             .strip_prefix("http://")
-            .and_then(|rest| rest.split('/').next()?.parse::<SocketAddr>().ok())
+            .and_then(|rest| rest.split('/').next()?.parse::<SocketAddr>().ok());
+        let Some(address) = address else { return true };
+        if get(&format!("http://{address}/authorized_keys"), None)
+            .await
+            .is_ok()
         {
-            Some(address)
-                if get(&format!("http://{address}/authorized_keys"), None)
-                    .await
-                    .is_err() => {}
-            Some(_) | None => return true,
+            return true;
         }
     }
     false

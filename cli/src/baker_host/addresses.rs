@@ -1,0 +1,128 @@
+//! Resolves and probes the nodes' addresses, to decide how HAProxy should reach them.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use node::peers::resolver::Resolver;
+use rules::names::Address;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use super::record::Node;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Smaller differences in the round-trip time are noise.
+const ROUND_TRIP_STEP_MS: u128 = 20;
+
+/// Returns the round-trip time to a node, or its unreachable ports.
+pub(crate) async fn try_ports(node: &Node) -> Result<Duration, Vec<u16>> {
+    // Resolve the name first, so that slow DNS isn't mistaken for a firewall or for network
+    // latency.
+    let addresses = resolve(&node.signer).await;
+
+    let started = Instant::now();
+    let attempts = [node.signer.port(), node.ops_port].map(async |port| {
+        let targets: Vec<_> = addresses
+            .iter()
+            .map(|address| SocketAddr::new(address.ip(), port))
+            .collect();
+        if accepts(&targets).await {
+            Ok(())
+        } else {
+            Err(port)
+        }
+    });
+    let closed: Vec<_> = join_all(attempts)
+        .await
+        .into_iter()
+        .filter_map(Result::err)
+        .collect();
+
+    if closed.is_empty() {
+        Ok(started.elapsed())
+    } else {
+        Err(closed)
+    }
+}
+
+/// Sorts the nodes for HAProxy, which sends all requests to the first one that is ready.
+pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
+    let round_trips = join_all(nodes.iter().map(try_ports)).await;
+
+    let mut measured: Vec<_> = nodes.into_iter().zip(round_trips).collect();
+    measured.sort_by_key(|(_, round_trip)| match round_trip {
+        Ok(time) => time.as_millis() / ROUND_TRIP_STEP_MS,
+        Err(_) => u128::MAX,
+    });
+    measured.into_iter().map(|(node, _)| node).collect()
+}
+
+/// Returns the `server` entry for a node, given the `current` entries.
+///
+/// A name stays if HAProxy can resolve it, so that it follows DNS even without us. We resolve the
+/// others, because HAProxy ignores `/etc/hosts` and search domains.
+pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
+    let last_known = current
+        .iter()
+        .find(|server| server.name == node.name)
+        .map(|server| &server.signer);
+    let resolved = best_address(&node.signer, last_known).await;
+
+    let mut server = Node {
+        fingerprint: None,
+        ..node.clone()
+    };
+    if !is_in_dns(&node.signer, &resolved).await {
+        server.signer = resolved;
+    }
+    server
+}
+
+/// Picks one of a name's addresses. Preferring the last known one avoids needless reloads.
+async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
+    let last_ip = last_known.and_then(Address::ip);
+    let mut addresses = resolve(name).await;
+    addresses.sort_by_key(|address| (Some(address.ip()) != last_ip, address.is_ipv6(), *address));
+
+    if addresses.len() > 1 {
+        for address in &addresses {
+            if accepts(&[*address]).await {
+                return (*address).into();
+            }
+        }
+    }
+    match addresses.first() {
+        Some(address) => (*address).into(),
+        None => last_known.unwrap_or(name).clone(),
+    }
+}
+
+/// Returns whether a plain DNS query, such as HAProxy's, resolves `name` to `expected`.
+async fn is_in_dns(name: &Address, expected: &Address) -> bool {
+    if name.ip().is_some() {
+        return false;
+    }
+
+    // The trailing dot turns off search domains, and keeps entries in `/etc/hosts` from matching.
+    let absolute = format!("{}.:{}", name.host().trim_end_matches('.'), name.port());
+    resolve(&absolute)
+        .await
+        .iter()
+        .any(|address| Some(address.ip()) == expected.ip())
+}
+
+async fn resolve(address: &str) -> Vec<SocketAddr> {
+    let Ok(resolver) = Resolver::shared(address) else {
+        return Vec::new();
+    };
+    resolver.resolve().await.unwrap_or_default()
+}
+
+async fn accepts(addresses: &[SocketAddr]) -> bool {
+    matches!(
+        timeout(CONNECT_TIMEOUT, TcpStream::connect(addresses)).await,
+        Ok(Ok(_))
+    )
+}

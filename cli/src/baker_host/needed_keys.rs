@@ -1,0 +1,126 @@
+//! Works out which delegates a wallet bakes for, and so which keys it needs now or soon.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use node::facts::Roster;
+use node::octez_node::OctezNode;
+use status::{Baker, BakerKey};
+use tezos::PublicKeyHash;
+
+use super::client::{Client, is_other_chain};
+
+/// Limits the requests to octez-node for a wallet with a large address book.
+const DELEGATE_LOOKUPS_MAX: usize = 16;
+
+/// Fills in [`Client::needed`] for the wallets that a baker may use.
+pub(crate) async fn find_needed_keys(clients: &mut [Client<'_>], roster: &Roster) {
+    let mut in_use: BTreeSet<_> = roster.keys.iter().map(|key| key.key).collect();
+    in_use.retain(|key| {
+        clients
+            .iter()
+            .any(|client| client.has_baker() && client.can_sign_with(*key))
+    });
+
+    let has_baker = clients.iter().any(Client::has_baker);
+    let lookups = clients
+        .iter_mut()
+        .filter(|client| client.has_baker() || !has_baker)
+        .map(async |client| client.needed = needed_by(client, roster, &in_use).await);
+    join_all(lookups).await;
+}
+
+/// `in_use` are the keys in the wallets of this host's bakers.
+async fn needed_by(
+    client: &Client<'_>,
+    roster: &Roster,
+    in_use: &BTreeSet<PublicKeyHash>,
+) -> Vec<BakerKey> {
+    let chain = client.chain().await;
+    let own_keys: Vec<_> = roster
+        .keys
+        .iter()
+        .filter(|key| client.can_sign_with(key.key))
+        .collect();
+    let mut delegates = merge(roster.keys.iter().filter_map(|key| key.delegate.as_ref()));
+
+    // The cluster can take minutes to notice a registration, so prefer the baker's own octez-node.
+    if chain.is_some()
+        && let Ok(octez_node) = client.endpoint.parse::<OctezNode>()
+    {
+        let addresses: BTreeSet<_> = own_keys
+            .iter()
+            .filter_map(|key| Some(key.delegate.as_ref()?.address))
+            .chain(client.aliases.iter().map(|alias| alias.key))
+            .take(DELEGATE_LOOKUPS_MAX)
+            .collect();
+        for address in addresses {
+            if let Ok(keys) = octez_node.keys_of(address).await {
+                delegates.insert(address, keys);
+            }
+        }
+    }
+
+    let bakes_on_chain =
+        client.is_in_use() && chain.is_some_and(|chain| !is_other_chain(chain, roster));
+    delegates.retain(|address, keys| {
+        let has_current_key = keys.iter().any(|key| client.can_sign_with(key.hash));
+        let has_former_key = own_keys
+            .iter()
+            .filter(|key| key.key != *address)
+            .filter_map(|key| key.delegate.as_ref())
+            .any(|delegate| delegate.address == *address);
+        if has_current_key || has_former_key {
+            return true;
+        }
+
+        // The manager key alone says little, because it may be there for voting or for another
+        // network.
+        let has_other_baker = keys.iter().any(|key| in_use.contains(&key.hash));
+        client.can_sign_with(*address) && bakes_on_chain && !has_other_baker
+    });
+
+    delegates
+        .into_values()
+        .flatten()
+        .filter(|needed| roster.keys.iter().any(|key| key.key == needed.hash))
+        .collect()
+}
+
+/// Returns the keys of each delegate. The cluster refreshes each key's report separately, so some
+/// can be outdated.
+fn merge<'a>(reports: impl Iterator<Item = &'a Baker>) -> BTreeMap<PublicKeyHash, Vec<BakerKey>> {
+    let mut delegates: BTreeMap<_, Vec<BakerKey>> = BTreeMap::new();
+    for report in reports {
+        let keys = delegates.entry(report.address).or_default();
+        keys.extend(&report.keys);
+        keys.sort_by_key(|key| (key.hash, key.pending));
+        keys.dedup_by_key(|key| key.hash);
+    }
+    delegates
+}
+
+#[cfg(test)]
+mod tests {
+    use rules::state::KeyRole;
+
+    use super::*;
+
+    #[test]
+    fn an_outdated_report_does_not_hide_a_pending_key() {
+        let key = |hash: &str, pending| BakerKey {
+            hash: hash.parse().unwrap(),
+            role: KeyRole::Consensus,
+            pending,
+        };
+        let old = key("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", None);
+        let new = key("tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN", Some(9));
+
+        let reports = [vec![old, new], vec![old]].map(|keys| Baker {
+            address: old.hash,
+            keys,
+            is_deactivated: false,
+        });
+        assert_eq!(merge(reports.iter())[&old.hash], [old, new]);
+    }
+}

@@ -1,0 +1,106 @@
+//! Checks that a wallet can authenticate its requests, if the cluster requires that.
+
+use node::facts::RosterKey;
+use status::Cost;
+use status::words::{and, authorizing};
+use tezos::PublicKey;
+use tezos::printed::shell;
+
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
+use crate::baker_host::client::Client;
+use crate::local::http::get;
+use crate::local::wallets::{REQUESTS, Wallet};
+
+/// `keys` are the cluster's keys that the wallet requests at `url`, as far as they are known.
+pub(super) async fn check(
+    report: &mut Report,
+    url: &str,
+    client: &Client<'_>,
+    keys: &[&RosterKey],
+) {
+    let Ok(listed) = get(&format!("{url}/authorized_keys"), None).await else {
+        return;
+    };
+    if listed.status != 200 || !listed.body.contains("tz") {
+        return;
+    }
+
+    // Octez authenticates every request with the first of its keys that the signer lists.
+    let wallet = &client.wallet;
+    let used = client
+        .signing_keys()
+        .find(|key| listed.body.contains(&key.to_string()));
+    if let Some(key) = used {
+        report.note(format!(
+            "The authorized key of {} is {key}.",
+            wallet.0.display()
+        ));
+    }
+
+    let mut refusing = keys.to_vec();
+    refusing.retain(|key| {
+        !key.authorized_keys.is_empty() && !used.is_some_and(|used| key.authorizes(used))
+    });
+    if used.is_some() && refusing.is_empty() {
+        report.record("the wallet can authenticate its requests", None);
+        return;
+    }
+
+    // Adding an authorized key isn't enough for a threshold key, which also needs `key trust` and
+    // must lose the previous one.
+    let can_add = !refusing.is_empty() && !keys.iter().any(|key| key.shared);
+    let alias = client
+        .aliases
+        .iter()
+        .find(|alias| Some(alias.key) == used)
+        .map_or(REQUESTS, |alias| &alias.name);
+    report.add(match wallet.public_key(alias) {
+        Some(public_key) if can_add => not_authorized(wallet, &public_key, &refusing),
+        Some(_) | None => no_authorized_key(wallet),
+    });
+}
+
+fn no_authorized_key(wallet: &Wallet) -> Finding {
+    let diagnosis = format!(
+        "The wallet {} has no authorized key, so its requests will be refused",
+        wallet.0.display()
+    );
+    let fix = format!(
+        "To create one, run `quorate connect --request-key --base-dir {}`.\n\
+         Then run this on a node for each key, repeating the option for every authorized key that \
+         you want to keep",
+        shell(&wallet.0)
+    );
+    Finding::new(LocalCode::NoAuthorizedKey, Cost::Now, diagnosis)
+        .with_command(fix, "quorate key edit KEY --authorized-key PUBLIC_KEY")
+}
+
+fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) -> Finding {
+    let diagnosis = format!(
+        "The wallet {} is not authorized for {} yet",
+        wallet.0.display(),
+        and(keys.iter().map(|key| key.key))
+    );
+
+    let mut steps = vec![
+        "If this host replaces another baker, stop that baker first, and leave out its \
+         `--authorized-key`.",
+    ];
+    if keys.len() > 1 {
+        steps.push(
+            "Expect a warning about different authorized keys until the last command has run.",
+        );
+    }
+    steps.push("On a node, run");
+
+    let edits: Vec<_> = keys
+        .iter()
+        .map(|key| {
+            let options = authorizing(key.authorized_keys.iter().chain([public_key]));
+            format!("quorate key edit {} {options}", key.key)
+        })
+        .collect();
+    Finding::new(LocalCode::NotAuthorized, Cost::Now, diagnosis)
+        .with_command(steps.join("\n"), edits.join(" && "))
+}

@@ -1,0 +1,132 @@
+//! One result of `quorate check`: a problem and the code that identifies it.
+
+use std::fmt;
+
+use serde::Serialize;
+use status::{Code, Cost, Problem};
+
+/// Identifies a problem that only the CLI can detect. The nodes' own problems have a [`Code`].
+///
+/// **Invariant:** the serialized names are stable, and none of them is also the name of a [`Code`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum LocalCode {
+    // The local node
+    BackupTimerDisabled,
+    ConfigInvalid,
+    NoNode,
+    NodeDamaged,
+    NodeDisabled,
+    NodeStopped,
+    NodeUnresponsive,
+    SecretsUnreadable,
+    ServiceLimit,
+
+    // Its cluster
+    CanRegisterKeys,
+    ChainUnavailable,
+    DrillFailed,
+
+    // Other signers
+    DeviceBypassed,
+    DeviceExposed,
+    DeviceUnprotected,
+    OldSigner,
+    UnknownSigner,
+
+    // The load balancer
+    BalancerDisabled,
+    BalancerDown,
+    BalancerOutdated,
+    ClusterUnreachable,
+    ConnectionUnreadable,
+    FollowerStopped,
+    FollowerUnsupported,
+    NoReadyNode,
+    NodeListUnconfirmed,
+    NodeNotReady,
+    NodeUnreachable,
+    NotQuorate,
+    OtherBalancer,
+    PortBlocked,
+
+    // Wallets
+    KeyLookupFailed,
+    KeyNotEnrolled,
+    NoAuthorizedKey,
+    NoWallet,
+    NotAuthorized,
+    SecretInBackup,
+    TestSignatureFailed,
+    WalletBypasses,
+    WalletKeyMismatch,
+    WalletLacksKey,
+    WalletMissing,
+    WalletNotConnected,
+    WalletUnreadable,
+
+    // Bakers
+    AwaitingActivation,
+    AwaitingRequest,
+    BakerCutOff,
+    BakerDisabled,
+    BakerElsewhere,
+    BakerHidden,
+    BakerLacksKey,
+    BakerNeedsRestart,
+    BakerNotFound,
+    BakerOverdue,
+    BakerStopped,
+    BakerUnconfirmed,
+    NoRecordState,
+}
+
+#[derive(Clone)]
+pub(crate) struct Finding {
+    /// If this is set, the problem's own code is [`Code::Other`].
+    pub(super) local_code: Option<LocalCode>,
+    pub(crate) problem: Problem,
+}
+
+impl Finding {
+    /// `diagnosis` is a sentence without its final period.
+    pub(crate) fn new(code: LocalCode, cost: Cost, diagnosis: impl Into<String>) -> Self {
+        Self {
+            local_code: Some(code),
+            ..Problem::new(Code::Other, cost, diagnosis).into()
+        }
+    }
+
+    /// Creates a finding for a condition that the nodes can report too, under the same code.
+    pub(super) fn cluster(code: Code, cost: Cost, diagnosis: impl Into<String>) -> Self {
+        Problem::new(code, cost, diagnosis).into()
+    }
+
+    pub(crate) fn with_fix(mut self, fix: impl Into<String>) -> Self {
+        self.problem.next = fix.into();
+        self
+    }
+
+    /// Adds a fix that leads up to a command. A colon is appended to `fix`.
+    pub(crate) fn with_command(self, fix: impl fmt::Display, command: impl Into<String>) -> Self {
+        self.with_commands(fix, vec![command.into()])
+    }
+
+    pub(super) fn with_commands(mut self, fix: impl fmt::Display, commands: Vec<String>) -> Self {
+        self.problem.commands = commands;
+        self.with_fix(format!("{fix}:"))
+    }
+
+    pub(super) fn fails_check(&self) -> bool {
+        self.problem.cost != Cost::Nothing
+    }
+}
+
+impl From<Problem> for Finding {
+    fn from(problem: Problem) -> Self {
+        Self {
+            local_code: None,
+            problem,
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Checks that a load balancer is running and can reach every node.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use node::facts::Roster;
+use node::request::reply::UNKNOWN_KEY_MARK;
+use reqwest::Url;
+use status::words::and;
+use status::{Code, Cost};
+use tokio::time::{Instant, sleep};
+
+use super::finding::{Finding, LocalCode};
+use super::following;
+use super::ports::Reachability;
+use super::report::Report;
+use crate::baker_host::connection::Connection;
+use crate::baker_host::{nodes, services};
+use crate::local::http::get;
+use crate::local::machine::{Machine, PAUSE};
+use crate::local::old_signer::NO_KEY;
+
+/// How long HAProxy may take to notice that a node is ready.
+const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(3);
+
+/// Returns whether Quorate responds at the load balancer. `roster` is `None` if no node responded.
+pub(super) async fn check(
+    report: &mut Report,
+    machine: &Machine,
+    connection: &Connection,
+    roster: Option<&Roster>,
+) -> bool {
+    let url = connection.frontend().url;
+    if roster.is_some_and(|roster| roster.keys.is_empty()) {
+        report.add(
+            Finding::cluster(Code::NoKey, Cost::Now, "The cluster has no enabled key").with_fix(
+                "This is expected if you have migrated to another signer. Otherwise, run \
+                 `quorate status` on a node to see the next step.",
+            ),
+        );
+        // We have only one node's word for that, so the wallets are still worth checking.
+        return probe(&url, true).await.is_ok();
+    }
+
+    let is_up = check_frontend(report, &url, true).await;
+    let Some(roster) = roster else {
+        report.add(cluster_unreachable(machine, connection));
+        return is_up;
+    };
+
+    let reachability = Reachability::probe(roster).await;
+    report.record(
+        "this host can reach both ports on every node",
+        reachability.findings().await,
+    );
+
+    let mut servers = following::check(report, machine, connection, roster).await;
+    servers.retain(|server| reachability.reaches(&server.signer));
+    if is_up && !servers.is_empty() {
+        let probes = join_all(servers.iter().map(|server| probe_node(&url, &server.name))).await;
+        report.record(
+            "every reachable node responds through the load balancer",
+            probes.into_iter().filter_map(Result::err),
+        );
+    }
+    cluster_problems(report, roster).await;
+    is_up
+}
+
+/// Lists the cluster's problems without their commands, which a compromised node could choose.
+async fn cluster_problems(report: &mut Report, roster: &Roster) {
+    let source = Vec::from_iter(roster.nodes.first().map(Into::into));
+    let Some(reported) = nodes::host_reports(&source).await.reports.pop() else {
+        report.note("Not checked: the cluster's own problems.");
+        return;
+    };
+    if reported.problems.is_empty() {
+        report.record("the cluster reports no problems", None);
+    }
+
+    for problem in reported.problems {
+        let prevents_signing =
+            problem.stops_baking() && matches!(problem.code, Code::KeyMissing | Code::KeyDisabled);
+        if report.is_connecting && !prevents_signing {
+            continue;
+        }
+        let cost = if problem.cost <= Cost::Soon {
+            problem.cost
+        } else {
+            Cost::Nothing
+        };
+        report.add(
+            Finding::cluster(problem.code, cost, problem.what)
+                .with_fix("Run `quorate status` on a node to see the fix."),
+        );
+    }
+}
+
+/// Records the result of [`probe`], and returns whether it succeeded.
+pub(super) async fn check_frontend(report: &mut Report, url: &str, is_managed: bool) -> bool {
+    let result = probe(url, is_managed).await;
+    let is_up = result.is_ok();
+    if is_up {
+        report
+            .title
+            .get_or_insert_with(|| format!("Quorate responds at {}.", origin(url)));
+    }
+    report.record("Quorate responds at the signer URL", result.err());
+    is_up
+}
+
+/// Tests whether Quorate is behind `url` by requesting a key that doesn't exist, because its reply
+/// to that is distinctive. A managed load balancer is one that `quorate connect` set up.
+pub(crate) async fn probe(url: &str, is_managed: bool) -> Result<(), Finding> {
+    let origin = origin(url);
+    let (fix, command) = if is_managed {
+        ("To start the load balancer, run", "quorate connect")
+    } else {
+        (
+            "If you don't have a cluster yet, run `quorate setup` on its first node. Otherwise, \
+             start your load balancer, or create one by running this with a node's address",
+            "quorate connect ADDRESS",
+        )
+    };
+
+    let response = get(&format!("{url}/keys/{NO_KEY}"), None)
+        .await
+        .map_err(|error| {
+            let diagnosis = format!("No signer is responding at {origin} ({error})");
+            Finding::new(LocalCode::BalancerDown, Cost::Now, diagnosis).with_command(fix, command)
+        })?;
+
+    if (502..=504).contains(&response.status) {
+        let diagnosis =
+            format!("The load balancer at {origin} cannot reach any node that is ready");
+        return Err(
+            Finding::new(LocalCode::NoReadyNode, Cost::Now, diagnosis).with_command(
+                "Your baker cannot get signatures. On a node, run",
+                "quorate status",
+            ),
+        );
+    }
+    if !response.body.contains(UNKNOWN_KEY_MARK) {
+        let diagnosis = format!(
+            "The server at {origin} does not look like Quorate: {}",
+            excerpt(&response.body)
+        );
+        return Err(
+            Finding::new(LocalCode::NotQuorate, Cost::Now, diagnosis).with_command(
+                format!("If it is your old signer, stop and disable it. {fix}"),
+                command,
+            ),
+        );
+    }
+    Ok(())
+}
+
+/// Sends a request to one node through the load balancer, which complies only if that node is
+/// ready.
+pub(crate) async fn probe_node(url: &str, name: &str) -> Result<(), Finding> {
+    let started = Instant::now();
+    loop {
+        let diagnosis = match get(&format!("{url}/keys/{NO_KEY}"), Some(name)).await {
+            Ok(response) if response.node.as_deref() != Some(name) => {
+                format!("{name} is not ready, so the load balancer is not using it")
+            }
+            Ok(response) if response.body.contains(UNKNOWN_KEY_MARK) => return Ok(()),
+            Ok(response) => format!(
+                "{name} returned HTTP {} through the load balancer: {}",
+                response.status,
+                excerpt(&response.body)
+            ),
+            Err(error) => format!("{name} is not responding through the load balancer ({error})"),
+        };
+
+        if started.elapsed() > HEALTH_CHECK_DELAY {
+            return Err(Finding::new(LocalCode::NodeNotReady, Cost::Soon, diagnosis)
+                .with_command(format!("On {name}, run"), "quorate status"));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+pub(crate) fn cluster_unreachable(machine: &Machine, connection: &Connection) -> Finding {
+    let names = connection
+        .record
+        .nodes
+        .iter()
+        .map(|node| format!("{} ({})", node.name, node.signer.bare_host()));
+    let diagnosis = format!("The cluster is not responding at {}", and(names));
+    let fix = format!(
+        "{}\n\
+         Otherwise, run `quorate status` on a node. If that node is healthy, run this here with \
+         its address",
+        services::how_to_disconnect(&connection.slot, machine)
+    );
+    Finding::new(LocalCode::ClusterUnreachable, Cost::Now, diagnosis)
+        .with_command(fix, "quorate connect ADDRESS")
+}
+
+/// Strips the path and any credentials from a URL.
+fn origin(url: &str) -> String {
+    Url::parse(url)
+        .map(|url| url.origin().ascii_serialization())
+        .unwrap_or_default()
+}
+
+fn excerpt(body: &str) -> String {
+    format!("{body:?}").chars().take(200).collect()
+}

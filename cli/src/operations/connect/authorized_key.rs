@@ -1,0 +1,79 @@
+//! `quorate connect --request-key`: creates the key with which a baker authenticates its requests.
+
+use std::path::Path;
+
+use node::exit::ExitError;
+use tezos::PublicKey;
+
+use super::script;
+use crate::Result;
+use crate::baker_host::client::Client;
+use crate::baker_host::survey::Survey;
+use crate::local::wallets::REQUESTS;
+use crate::ui::{Progress, Prompt, output};
+
+/// Creates the key unless the wallet already has it, and prints its public key.
+pub(crate) async fn run(survey: &Survey, base_dir: Option<&Path>, prompt: Prompt) -> Result<()> {
+    let clients = match base_dir {
+        Some(dir) => vec![Client::named(&survey.programs, dir)?],
+        None => survey.clients(),
+    };
+    let client = Client::only_baker(&clients)?;
+
+    // A new key can't disturb a running baker, so the host's tools may add one to a container's
+    // wallet.
+    let from_host = client
+        .container()
+        .and_then(|_| Client::open(&[], client.wallet.clone()))
+        .filter(|client| client.obstacle.is_none());
+    let client = from_host.as_ref().unwrap_or(client);
+
+    create(client, prompt).await?;
+    let key = public_key(client)?;
+    output::paragraph(&format!(
+        "The public key of {REQUESTS} in {} is:",
+        client.wallet.0.display()
+    ));
+    output::line(&key.to_string());
+    Ok(())
+}
+
+async fn create(client: &Client<'_>, prompt: Prompt) -> Result<()> {
+    let progress = Progress::start("Contacting octez-node");
+    let Some(generate) = client.create_authorized_key().await else {
+        return Ok(());
+    };
+    drop(progress);
+
+    let mut commands = Vec::new();
+    if !client.wallet.0.exists() {
+        commands.push(client.prepare());
+    }
+    commands.push(generate);
+
+    if let Some(obstacle) = client.obstacle {
+        return Err(ExitError::failed(format!(
+            "cannot change {}, because {obstacle}.\n\
+             Run this {}, and then repeat this command:\n\n\
+             {}",
+            client.wallet.0.display(),
+            client.where_to_run(),
+            script::listing(&commands)
+        )));
+    }
+    script::confirm(&commands, prompt)?;
+    script::run(&commands, &[])
+}
+
+fn public_key(client: &Client<'_>) -> Result<PublicKey> {
+    let key = if client.obstacle.is_some() {
+        client.wallet.public_key(REQUESTS)
+    } else {
+        let _progress = Progress::start("Reading the public key");
+        let shown = client
+            .command(["show", "address", REQUESTS])
+            .run_for("60")?;
+        shown.split_whitespace().find_map(|word| word.parse().ok())
+    };
+    key.ok_or_else(|| ExitError::failed(format!("the wallet has no public key for {REQUESTS}")))
+}

@@ -1,0 +1,189 @@
+//! Works out the commands that connect one wallet, and whether we can safely run them ourselves.
+
+use status::Cost;
+use status::words::capital;
+use tezos::PublicKeyHash;
+
+use super::target::Target;
+use crate::baker_host::frontend::Frontend;
+use crate::local::line::Line;
+use crate::local::old_signer::Sighting;
+use crate::local::stopping::{can_restart, stop_command};
+use crate::local::wallets::{Alias, Signs};
+use crate::operations::check::finding::{Finding, LocalCode};
+use crate::operations::check::signers::revived_by;
+
+/// What has to change in one wallet.
+pub(super) struct Change<'a> {
+    pub(super) target: &'a Target<'a>,
+    /// The load balancer's URL for this wallet, or `None` if its baker can't reach the load
+    /// balancer.
+    url: Option<String>,
+    /// The entries that still bypass the load balancer.
+    pub(super) replaced: Vec<&'a Alias>,
+    pub(super) imports: Vec<(String, PublicKeyHash)>,
+    create_authorized_key: Option<Line>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) async fn new(target: &'a Target<'a>, frontend: &Frontend) -> Self {
+        let client = target.client;
+        let url = match client.bakers.first() {
+            Some(baker) if baker.has_own_network() => frontend.external_url(),
+            Some(_) => Some(frontend.url.clone()),
+            // The wallet could belong to a stopped container.
+            None => frontend
+                .external_url()
+                .or_else(|| Some(frontend.url.clone())),
+        };
+
+        let signing = client
+            .aliases
+            .iter()
+            .filter(|alias| target.has_key(alias.key) && alias.signs != Signs::Never);
+        let needs_external_url =
+            url.is_some() && client.bakers.iter().any(|baker| baker.has_own_network());
+        let replaced = Vec::from_iter(signing.filter(|alias| {
+            !frontend.serves(alias) || needs_external_url && frontend.is_host_only(alias)
+        }));
+
+        let mut imports =
+            Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
+        for key in target
+            .keys
+            .iter()
+            .filter(|key| !client.can_sign_with(key.key))
+        {
+            imports.push((client.alias_for(key.key), key.key));
+        }
+
+        let mut create_authorized_key = None;
+        if target.is_only_baker
+            && !target
+                .keys
+                .iter()
+                .any(|key| key.shared || client.is_authorized_for(key))
+        {
+            create_authorized_key = client.create_authorized_key().await;
+        }
+
+        Self {
+            target,
+            url,
+            replaced,
+            imports,
+            create_authorized_key,
+        }
+    }
+
+    pub(super) fn commands(&self) -> Vec<Line> {
+        let client = self.target.client;
+        let mut lines = Vec::new();
+        if let Some(url) = &self.url
+            && !self.imports.is_empty()
+        {
+            lines.extend(client.backup().map(|(line, _)| line));
+            for (name, key) in &self.imports {
+                lines.push(client.command([
+                    "import",
+                    "secret",
+                    "key",
+                    name,
+                    &format!("{url}/{key}"),
+                    "--force",
+                ]));
+            }
+        }
+        lines.extend(self.create_authorized_key.clone());
+        lines
+    }
+
+    /// Returns instructions for the operator if we can't safely make this change ourselves.
+    pub(super) fn manual_steps(&self, signers: &[Sighting<'_>]) -> Option<Finding> {
+        let client = self.target.client;
+        if self.imports.is_empty()
+            && (self.create_authorized_key.is_none() || client.obstacle.is_none())
+        {
+            return None;
+        }
+
+        let cost = if self.replaced.is_empty() {
+            Cost::Now
+        } else {
+            Cost::Stake
+        };
+        let finding = Finding::new(
+            LocalCode::WalletNotConnected,
+            cost,
+            format!(
+                "The wallet {} is not connected yet",
+                client.wallet.0.display()
+            ),
+        );
+
+        if let Some(advice) = client
+            .bakers
+            .first()
+            .and_then(|baker| revived_by(baker, signers))
+        {
+            return Some(finding.with_command(format!("{advice}\nThen run"), "quorate connect"));
+        }
+        if self.url.is_none() {
+            let fix = "Its baker's container has its own network, and can't reach the load \
+                       balancer's loopback address. Choose a private address of this host that \
+                       the container can reach, and run";
+            return Some(finding.with_command(fix, "quorate connect ADDRESS --listen IP:PORT"));
+        }
+
+        let reason = self.obstacle()?;
+        let fix = format!(
+            "{reason}\n\
+             Run the following {}. Then restart the baker, and run `quorate check` on this host",
+            client.where_to_run()
+        );
+
+        // The import overwrites a secret key, so it must not run if the backup fails.
+        let script = Vec::from_iter(self.commands().iter().map(Line::text)).join(" &&\n  ");
+        Some(finding.with_command(fix, script))
+    }
+
+    /// Explains why we can't edit the wallet, or can't stop and restart its bakers.
+    fn obstacle(&self) -> Option<String> {
+        let client = self.target.client;
+        if let Some(obstacle) = client.obstacle {
+            return Some(format!("{}.", capital(obstacle)));
+        }
+
+        client
+            .running_bakers()
+            .find_map(|baker| match baker.service {
+                Some(_) if self.replaced.is_empty() && can_restart(baker) => None,
+                Some(_) => stop_command(baker).err(),
+                None => Some(format!(
+                    "The baker in {} has no unit, so Quorate can't restart it.",
+                    baker.name()
+                )),
+            })
+    }
+
+    pub(super) fn describe_backup(&self) -> Option<String> {
+        let client = self.target.client;
+        let (_, copy) = client.backup()?;
+        let content = if self
+            .replaced
+            .iter()
+            .any(|alias| alias.signs == Signs::Itself)
+        {
+            "It contains your baker's secret key."
+        } else if client
+            .aliases
+            .iter()
+            .any(|alias| alias.signs == Signs::Itself)
+        {
+            "It contains the same secret keys as the wallet."
+        } else {
+            "It contains no secret keys."
+        };
+        Some(format!("The wallet was backed up to {copy}. {content}"))
+    }
+}

@@ -1,0 +1,53 @@
+//! Shows shell commands to the operator, and runs them once they are confirmed.
+
+use node::exit::{Exit, ExitError};
+
+use crate::Result;
+use crate::local::line::Line;
+use crate::ui::{Progress, Prompt, Style, Text, output};
+
+pub(super) fn confirm(commands: &[Line], prompt: Prompt) -> Result<()> {
+    if commands.is_empty() {
+        return Ok(());
+    }
+
+    output::eprint(&Text::new(
+        Style::Command,
+        format!("\n{}\n", listing(commands)),
+    ));
+    match prompt.confirm("Run these commands?") {
+        // The usual "nothing was changed" would be wrong once the load balancer has started.
+        Err(error) if error.exit == Exit::Failed => Err(ExitError::failed(
+            "canceled; none of these commands was run.",
+        )),
+        result => result,
+    }
+}
+
+/// Stops at the first failure. The error lists the remaining commands, followed by `later`.
+pub(super) fn run(commands: &[Line], later: &[Line]) -> Result<()> {
+    for (index, command) in commands.iter().enumerate() {
+        let _progress = Progress::start(&format!(
+            "Running command {} of {}",
+            index.saturating_add(1),
+            commands.len()
+        ));
+        if let Err(error) = command.run() {
+            let remaining = listing(commands.iter().skip(index).chain(later));
+            return Err(ExitError::failed(format!(
+                "a command failed: {error}\n\
+                 Fix the cause, then run the remaining commands:\n\n\
+                 {remaining}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn listing<'a>(commands: impl IntoIterator<Item = &'a Line>) -> String {
+    let lines: Vec<_> = commands
+        .into_iter()
+        .map(|command| format!("    {}", command.text()))
+        .collect();
+    lines.join("\n")
+}

@@ -1,0 +1,157 @@
+//! Decides which wallets should request which of the cluster's keys.
+
+use node::exit::{Exit, ExitError};
+use node::facts::{Roster, RosterKey};
+use status::words::and;
+use tezos::PublicKeyHash;
+
+use crate::Result;
+use crate::baker_host::client::Client;
+use crate::local::line::Line;
+use crate::local::old_signer::Sighting;
+use crate::local::stopping::stop_command;
+use crate::local::wallets::{Alias, REQUESTS, Signs};
+use crate::operations::check::signers::revived_by;
+
+/// A wallet, and the keys that it should request from the cluster.
+pub(super) struct Target<'a> {
+    pub(super) client: &'a Client<'a>,
+    /// Whether a baker may use this wallet.
+    pub(super) bakes: bool,
+    pub(super) keys: Vec<&'a RosterKey>,
+    pub(super) is_only_baker: bool,
+    /// Whether another baker on this host has one of the keys.
+    has_twin: bool,
+}
+
+/// Assigns the cluster's keys to the wallets. `named` are the keys that the baker must get in any
+/// case.
+pub(super) fn assign_keys<'a>(
+    clients: &'a [Client<'a>],
+    roster: &'a Roster,
+    named: &[PublicKeyHash],
+) -> Result<Vec<Target<'a>>> {
+    let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
+    if clients.is_empty() || keys.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let user_count = |key| {
+        clients
+            .iter()
+            .filter(|client| client.may_bake(clients) && client.wants(key))
+            .count()
+    };
+    let is_new = keys.iter().all(|key| user_count(*key) == 0);
+
+    // With a single consensus key, it is obvious what the baker needs. The exception is a key that
+    // bakes elsewhere without request authentication, because nothing would keep a second baker
+    // out.
+    let can_add_unasked = roster.only_key().is_some_and(|key| {
+        user_count(key.key) > 0 || !key.is_baking() || !key.authorized_keys.is_empty()
+    });
+    let missing = Vec::from_iter(
+        keys.iter()
+            .copied()
+            .filter(|key| user_count(*key) == 0 && (can_add_unasked || named.contains(key))),
+    );
+
+    let only_baker = match Client::only_baker(clients) {
+        Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
+        found => found.ok(),
+    };
+    if is_new && missing.is_empty() {
+        let message = format!(
+            "no baker on this host uses {}.\n\
+             Add `--key KEY` for each key that this baker should use. If another baker already \
+             uses that key, read two-bakers.md first.",
+            and(&keys)
+        );
+        return Err(ExitError::new(Exit::Config, message));
+    }
+
+    let target = |client: &'a Client<'a>| {
+        let is_only_baker = only_baker.is_some_and(|baker| baker.wallet == client.wallet);
+        let is_wanted =
+            |key: &&RosterKey| client.wants(key.key) || is_only_baker && missing.contains(&key.key);
+        let keys = Vec::from_iter(roster.keys.iter().filter(is_wanted));
+        let has_twin = keys.iter().any(|key| user_count(key.key) > 1);
+        Target {
+            client,
+            bakes: client.may_bake(clients),
+            keys,
+            is_only_baker,
+            has_twin,
+        }
+    };
+    Ok(clients
+        .iter()
+        .map(target)
+        .filter(|target| !target.keys.is_empty())
+        .collect())
+}
+
+impl Target<'_> {
+    pub(super) fn has_key(&self, hash: PublicKeyHash) -> bool {
+        self.keys.iter().any(|key| key.key == hash)
+    }
+
+    /// Returns whether a baker on another host uses one of the keys.
+    pub(super) fn has_remote_twin(&self) -> bool {
+        let has_other = |key: &&RosterKey| {
+            !key.shared
+                && key
+                    .bakers
+                    .keys()
+                    .any(|baker| !self.client.can_sign_with(*baker))
+        };
+        self.is_only_baker && self.keys.iter().any(has_other)
+    }
+
+    pub(super) fn test_command(&self) -> Option<Line> {
+        let client = self.client;
+        if !client.has_baker() || client.obstacle.is_some() {
+            return None;
+        }
+
+        let key = self
+            .keys
+            .iter()
+            .find(|key| key.signs_text && client.is_authorized_for(key))?
+            .key;
+        let alias = client
+            .aliases
+            .iter()
+            .find(|alias| alias.key == key && alias.signs != Signs::Never);
+        let name = alias.map_or_else(|| client.alias_for(key), |alias| alias.name.clone());
+        Some(client.command(["sign", "message", "quorate", "for", &name]))
+    }
+
+    /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in
+    /// the clearest case.
+    pub(super) fn start_stopped_baker(&self, signers: &[Sighting<'_>]) -> Option<Line> {
+        let baker = self
+            .client
+            .bakers
+            .first()
+            .filter(|baker| baker.pid.is_none() && baker.is_enabled)?;
+
+        let is_authorized_key = |alias: &Alias| {
+            alias.name == REQUESTS || self.keys.iter().any(|key| key.authorizes(alias.key))
+        };
+        let is_other_key = |alias: &Alias| {
+            alias.signs != Signs::Never && !is_authorized_key(alias) && !self.has_key(alias.key)
+        };
+        if self.has_twin
+            || self.client.aliases.iter().any(is_other_key)
+            || self.keys.iter().any(|key| key.is_baking())
+        {
+            return None;
+        }
+
+        let is_understood = !baker.words.is_empty()
+            && stop_command(baker).is_ok()
+            && revived_by(baker, signers).is_none();
+        if is_understood { baker.restart() } else { None }
+    }
+}
