@@ -8,12 +8,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnose::activation_notice;
-use crate::diagnose::attestations::{Activity, describe_pause, is_checked};
-use crate::words::duration;
+use crate::diagnose::attestations::{Activity, THREE_LEVELS_S, describe_pause, is_checked};
+use crate::words::{capital, duration};
 use crate::{Code, Cost, Facts, KeyFacts, Problem};
 
 const SIGNING: &str = "Quorate is signing";
 const NOT_YET: &str = "Quorate is not signing yet";
+const AT_RISK: &str = "your stake is at risk";
 const MISSING: &str = "your baker is missing attestations";
 
 /// The first line of every status screen.
@@ -27,7 +28,8 @@ pub struct Headline {
     pub last_signature_s: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+/// Ordered from best to worst.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outlook {
     /// The baker is getting its signatures, and nothing threatens that.
@@ -40,7 +42,7 @@ pub enum Outlook {
 }
 
 impl Outlook {
-    pub(crate) const fn symbol(self) -> &'static str {
+    pub const fn symbol(self) -> &'static str {
         match self {
             Self::Good => "✓",
             Self::Warning => "!",
@@ -50,8 +52,17 @@ impl Outlook {
 }
 
 impl Headline {
+    pub fn new(outlook: Outlook, title: &str, reason: &str) -> Self {
+        Self {
+            outlook,
+            title: title.to_owned(),
+            reason: reason.to_owned(),
+            last_signature_s: None,
+        }
+    }
+
     /// `problems` must be sorted, most serious first.
-    pub(crate) fn new(facts: &Facts, problems: &[Problem]) -> Self {
+    pub(crate) fn diagnose(facts: &Facts, problems: &[Problem]) -> Self {
         let evidence = Evidence {
             facts,
             keys: facts
@@ -77,6 +88,66 @@ impl Headline {
                 ..evidence.judge_activity(first)
             },
         }
+    }
+
+    /// Corrects a headline from version 0.7.0 or older, which claims to be signing for the first
+    /// five minutes of an outage.
+    pub fn from_older_node(reported: &Self, problems: &[Problem]) -> Self {
+        if reported.title.is_empty() {
+            return warning(
+                "this node is running",
+                "its version does not report whether it is signing",
+            );
+        }
+        if reported.outlook == Outlook::Bad {
+            return reported.clone();
+        }
+
+        let reason = "this node runs an older version, which cannot tell more precisely";
+        if problems.iter().any(Problem::is_missing_attestations) {
+            return warning("your baker may be missing attestations", reason);
+        }
+        match reported.last_signature_s {
+            Some(age_s) if age_s >= THREE_LEVELS_S => {
+                warning(&format!("no signature for {}", duration(age_s)), reason)
+            }
+            Some(_) | None => reported.clone(),
+        }
+    }
+
+    /// Accounts for a problem that the node didn't know about, such as one on the baker host.
+    /// The outlook can only get worse.
+    pub fn include(&mut self, problem: &Problem) {
+        if self.reason == problem.what {
+            return;
+        }
+
+        if problem.cost == Cost::Stake {
+            *self = Self::new(Outlook::Bad, AT_RISK, &problem.what);
+        } else if problem.stops_baking() && self.outlook != Outlook::Bad {
+            *self = Self::new(
+                Outlook::Bad,
+                "an urgent problem needs your attention",
+                &problem.what,
+            );
+        } else if problem.cost <= Cost::Later && self.outlook == Outlook::Good {
+            self.outlook = Outlook::Warning;
+            self.title = format!("{SIGNING}, but needs your attention");
+        }
+    }
+
+    /// Returns the reason as a sentence, unless it would just repeat the first problem.
+    pub fn explanation(&self, first_problem: Option<&Problem>) -> Option<String> {
+        let reason = &self.reason;
+        if reason.is_empty() || first_problem.is_some_and(|first| first.what == *reason) {
+            return None;
+        }
+
+        // Keys are case sensitive.
+        if reason.starts_with("tz") {
+            return Some(format!("{reason}."));
+        }
+        Some(format!("{}.", capital(reason)))
     }
 }
 
@@ -107,7 +178,7 @@ impl Evidence<'_> {
             Code::Stopping => return warning("this node is shutting down", &problem.what),
             Code::OtherSigner => "another signer is using your key",
             Code::Rival => "another cluster has your key",
-            Code::Denounced | Code::OldNode => "your stake is at risk",
+            Code::Denounced | Code::OldNode => AT_RISK,
             Code::Certificate | Code::Conflict => "your baker needs your attention",
             // The other nodes might have a quorum without this one.
             _ if !self.facts.has_leader() => "this node cannot sign",
@@ -115,12 +186,12 @@ impl Evidence<'_> {
             _ if is_partly_working => "your baker is losing rewards",
             _ => "Quorate is not signing",
         };
-        headline(Outlook::Bad, title, &problem.what)
+        Headline::new(Outlook::Bad, title, &problem.what)
     }
 
     fn judge_activity(&self, first_problem: Option<&Problem>) -> Headline {
         if let Some(key) = self.find(Activity::Stopped) {
-            return headline(Outlook::Bad, MISSING, &describe_pause(key));
+            return Headline::new(Outlook::Bad, MISSING, &describe_pause(key));
         }
         if let Some(key) = self.find(Activity::Degraded) {
             let reason = format!(
@@ -162,7 +233,7 @@ impl Evidence<'_> {
         {
             reason.push_str(" (missed attestations cannot be checked on the chain)");
         }
-        headline(Outlook::Good, SIGNING, &reason)
+        Headline::new(Outlook::Good, SIGNING, &reason)
     }
 
     /// Describes a key that probably has rights but isn't signing. Pending keys have none.
@@ -246,15 +317,6 @@ impl Evidence<'_> {
     }
 }
 
-fn headline(outlook: Outlook, title: &str, reason: &str) -> Headline {
-    Headline {
-        outlook,
-        title: title.to_owned(),
-        reason: reason.to_owned(),
-        last_signature_s: None,
-    }
-}
-
 fn warning(title: &str, reason: &str) -> Headline {
-    headline(Outlook::Warning, title, reason)
+    Headline::new(Outlook::Warning, title, reason)
 }

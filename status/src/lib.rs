@@ -31,7 +31,7 @@ pub use facts::{
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};
 pub use note::{DrillHistory, Fault, Note, Speed, Unsigned, UnsignedRequest};
-pub use overview::Overview;
+pub use overview::{Overview, severity};
 pub use page::page;
 pub use problem::{Problem, numbered};
 pub use report::{KeyToday, Status};

@@ -60,6 +60,10 @@ impl Problem {
         }
     }
 
+    pub const fn is_missing_attestations(&self) -> bool {
+        matches!(self.code, Code::BakerSilent | Code::Missed)
+    }
+
     /// Returns whether `/baking` fails and the monitoring pings stop.
     pub fn stops_baking(&self) -> bool {
         self.cost <= Cost::Now

@@ -68,7 +68,7 @@ impl Status {
                 .filter(|problem| problem.cost <= Cost::Later)
                 .map(Problem::to_string)
                 .collect(),
-            signing: Headline::new(&facts, &problems),
+            signing: Headline::diagnose(&facts, &problems),
             not_baking: problems
                 .first()
                 .filter(|problem| problem.stops_baking())

@@ -53,7 +53,7 @@ impl Status {
     }
 
     /// Describes only this node, followed by any warnings.
-    pub fn node_screen(&self) -> String {
+    fn node_screen(&self) -> String {
         let mut lines = self.own_lines();
         for problem in self.problems() {
             if problem.cost <= Cost::Later && problem.code != Code::NoCluster {

@@ -10,6 +10,7 @@ pub(crate) mod connection;
 pub(crate) mod evidence;
 pub(crate) mod frontend;
 pub(crate) mod haproxy_config;
+pub(crate) mod health;
 pub(crate) mod needed_keys;
 pub(crate) mod nodes;
 pub(crate) mod record;

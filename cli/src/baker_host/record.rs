@@ -23,9 +23,11 @@ pub(crate) struct Record {
     pub(crate) cluster_id: Option<String>,
     /// The nodes that this host trusts.
     pub(crate) nodes: BTreeSet<Node>,
-    /// Where the load balancer listens. The operator can edit its configuration, which therefore takes precedence.
+    /// Where the load balancer listens. The operator can edit its configuration, which therefore
+    /// takes precedence.
     pub(crate) listen: SocketAddr,
-    /// The cluster's keys at the last `connect`. With `chains`, they identify its successor after a disaster recovery.
+    /// The cluster's keys at the last `connect`. With `chains`, they identify its successor after a
+    /// disaster recovery.
     pub(crate) keys: BTreeSet<PublicKeyHash>,
     /// Empty if the chains are unknown or unrestricted.
     pub(crate) chains: BTreeSet<ChainId>,
@@ -79,6 +81,10 @@ impl Record {
 }
 
 impl Node {
+    pub(crate) fn page_url(&self) -> String {
+        format!("http://{}/", self.ops())
+    }
+
     /// Returns the address of its monitoring API.
     pub(crate) fn ops(&self) -> String {
         format!("{}:{}", self.signer.host(), self.ops_port)

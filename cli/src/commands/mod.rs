@@ -95,8 +95,12 @@ enum Command {
     Init(init::InitArgs),
     /// Run this node
     Node,
-    /// Show the status of this node
-    Status(shared::args::Json),
+    /// Show whether the cluster is signing, and any problems
+    ///
+    /// This is the status page as text. It works on any node, and on a baker host after `quorate
+    /// connect`. The exit code is 0 whenever the status is available, even if it shows problems, so
+    /// use `quorate check` to test for problems in a script.
+    Status(status::StatusArgs),
     /// Create a cluster, show its nodes, and replace them
     #[command(subcommand)]
     Cluster(cluster::Command),
@@ -171,7 +175,7 @@ pub fn main() -> ExitCode {
         Command::Watermarks(command) => command.run(file),
         Command::Config(command) => command.run(file),
         Command::Dev(args) => args.run(),
-        Command::Status(args) => status::run(file, args.json),
+        Command::Status(args) => args.run(file),
         Command::Node => run_node::run(file),
         Command::PackageFiles { dir } => package_files::write(&dir),
         Command::Worker => worker::run(file),

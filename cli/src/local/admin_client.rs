@@ -22,7 +22,7 @@ use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use status::Status;
+use status::{Overview, Status};
 use tezos::{PublicKeyHash, Signature};
 
 use crate::Result;
@@ -75,6 +75,11 @@ impl AdminClient {
     /// Returns the status of the node, and of all nodes as seen from it.
     pub async fn status(&self) -> Result<Status> {
         self.send(self.http.get(url("/status"))).await
+    }
+
+    /// Returns the content of the status page. Versions up to 0.7.0 don't support this request.
+    pub async fn overview(&self) -> Result<Overview> {
+        self.send(self.http.get(url("/overview"))).await
     }
 
     /// Returns the nodes and the enabled keys.

@@ -1,21 +1,116 @@
-//! Reads the node's status.
+//! Gathers the status of the local node, and of every cluster that this host bakes with.
 
+use std::io::ErrorKind;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use status::Status;
-use tokio::time::{Instant, sleep};
+use futures_util::future::{join, join_all};
+use node::config::Config;
+use status::{Headline, Overview, Problem, Status};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::check::host::Host;
+use super::check::{load_balancer, local_node};
 use crate::Result;
+use crate::baker_host::connection::Connection;
+use crate::baker_host::health::Health;
 use crate::local::AdminClient;
+use crate::local::machine::Machine;
 
-/// How long to wait for nodes that still connect, or check a new key.
+/// How long to wait for nodes that are still connecting, or testing a new key.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(6);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval at which to ask the node again.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// How long a hung node can keep an outdated screen in front of someone who is watching.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Returns the status as soon as the nodes have reported what they can do. Right after a start or a
-/// new key, it would look worse than it is.
+#[derive(Clone, Copy)]
+pub(crate) enum Mode {
+    /// Wait for the status to settle.
+    Once,
+    /// Return promptly, because another update will follow.
+    Watch,
+}
+
+pub(crate) struct HostStatus {
+    /// `None` on a host that only bakes.
+    pub(crate) node: Option<NodeStatus>,
+    pub(crate) clusters: Vec<ClusterStatus>,
+    /// Connections whose files can't be read.
+    pub(crate) unreadable: Vec<Problem>,
+}
+
+pub(crate) enum NodeStatus {
+    Running(Box<Overview>),
+    Down(Problem),
+}
+
+/// A cluster as its baker host sees it.
+pub(crate) struct ClusterStatus {
+    pub(crate) signer_url: String,
+    /// `None` if no node responds.
+    pub(crate) health: Option<Health>,
+    /// What keeps this host from using the cluster.
+    pub(crate) problems: Vec<Problem>,
+}
+
+impl HostStatus {
+    pub(crate) async fn gather(machine: &Machine, mode: Mode) -> Result<Self> {
+        let mut host = Host::inspect(machine);
+
+        // On a host that is neither a node nor a baker host, the missing configuration is the
+        // error.
+        let mut node = None;
+        if host.expects_node || !host.is_baker_host() {
+            let config = machine.config()?;
+            let mut status = node_status(machine, &config, mode).await?;
+
+            // A running node shows its own cluster, so only the load balancer is left to test.
+            if let NodeStatus::Running(overview) = &mut status {
+                for connection in host
+                    .connections
+                    .extract_if(.., |connection| includes_node(connection, &config))
+                {
+                    if let Err(finding) =
+                        load_balancer::probe(&connection.frontend().url, true).await
+                    {
+                        overview.add_problem(finding.problem);
+                    }
+                }
+            }
+            node = Some(status);
+        }
+
+        let clusters = host
+            .connections
+            .iter()
+            .map(|connection| cluster_status(machine, connection));
+        Ok(Self {
+            node,
+            clusters: join_all(clusters).await,
+            unreadable: host
+                .unreadable
+                .into_iter()
+                .map(|finding| finding.problem)
+                .collect(),
+        })
+    }
+
+    /// Returns whether we got a status, good or bad. Scripts rely on this to wait for a node, so
+    /// nothing else counts if the host has one.
+    pub(crate) fn is_available(&self) -> bool {
+        match &self.node {
+            Some(node) => matches!(node, NodeStatus::Running(_)),
+            None => {
+                self.unreadable.is_empty()
+                    && self.clusters.iter().all(|cluster| cluster.health.is_some())
+            }
+        }
+    }
+}
+
+/// Returns the status once the nodes have reported what they can do. Right after a start or a new
+/// key, it would look worse than it is.
 pub(crate) async fn settled(node: &AdminClient) -> Result<Status> {
     let started = Instant::now();
     loop {
@@ -23,6 +118,74 @@ pub(crate) async fn settled(node: &AdminClient) -> Result<Status> {
         if !status.settling || started.elapsed() > SETTLE_TIMEOUT {
             return Ok(status);
         }
-        sleep(INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn node_status(machine: &Machine, config: &Config, mode: Mode) -> Result<NodeStatus> {
+    let node = machine.node()?;
+    let response = match mode {
+        Mode::Once => Some(overview(&node, mode).await),
+        Mode::Watch => timeout(WATCH_TIMEOUT, overview(&node, mode)).await.ok(),
+    };
+
+    match response {
+        Some(Ok(overview)) => Ok(NodeStatus::Running(Box::new(overview))),
+        // Without access to the socket, we can't tell whether the node is down.
+        Some(Err(error)) if is_access_denied(config) => Err(error),
+        Some(Err(_)) | None => Ok(NodeStatus::Down(
+            local_node::diagnose_outage(machine, config, false).problem,
+        )),
+    }
+}
+
+async fn overview(node: &AdminClient, mode: Mode) -> Result<Overview> {
+    let status = match mode {
+        Mode::Once => settled(node).await?,
+        Mode::Watch => node.status().await?,
+    };
+    if let Ok(overview) = node.overview().await {
+        return Ok(overview);
+    }
+
+    // The package has been upgraded, but the node hasn't restarted yet.
+    let mut overview = Overview::for_admin(&status);
+    overview.headline = Headline::from_older_node(&overview.headline, &overview.problems);
+    Ok(overview)
+}
+
+fn is_access_denied(config: &Config) -> bool {
+    UnixStream::connect(config.admin_socket())
+        .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+}
+
+fn includes_node(connection: &Connection, config: &Config) -> bool {
+    connection
+        .record
+        .nodes
+        .iter()
+        .any(|node| node.signer == config.signer_address())
+}
+
+async fn cluster_status(machine: &Machine, connection: &Connection) -> ClusterStatus {
+    // A healthy cluster is of no use to this host's baker if the load balancer is down.
+    let signer_url = connection.frontend().url;
+    let (health, probe) = join(
+        Health::fetch(&connection.record),
+        load_balancer::probe(&signer_url, true),
+    )
+    .await;
+
+    let mut problems = Vec::new();
+    if health.is_none() {
+        problems.push(load_balancer::cluster_unreachable(machine, connection).problem);
+    }
+    if let Err(finding) = probe {
+        problems.push(finding.problem);
+    }
+    ClusterStatus {
+        signer_url,
+        health,
+        problems,
     }
 }

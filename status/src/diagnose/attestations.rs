@@ -20,7 +20,7 @@ const ALERT_MISSES: u32 = 15;
 /// How long a signature counts as recent.
 const RECENT_S: u64 = 60;
 /// The stricter limit for a key that attests most levels, and for the last poll of the chain.
-const THREE_LEVELS_S: u64 = 3 * LEVEL_S;
+pub(crate) const THREE_LEVELS_S: u64 = 3 * LEVEL_S;
 
 /// What the evidence says about a key. The headline and the problem list both build on this.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::keys::{KeyRow, Mark, Strip};
 pub(crate) use self::nodes::{BakerRow, Link, NodeRow};
-use crate::words::{capital, duration};
+use crate::words::duration;
 use crate::{Code, Cost, Headline, NodeReport, Outlook, Problem, Speed, Status};
 
 /// Everything that the status page shows.
@@ -22,6 +22,9 @@ pub struct Overview {
     pub problems: Vec<Problem>,
     /// Whether nodes are still reporting in, so that the status may soon improve.
     pub settling: bool,
+    /// Whether the node is cut off, behind, starting or stopping, so that its peers know better.
+    #[serde(default)]
+    pub is_partial: bool,
     pub(crate) keys: Vec<KeyRow>,
     pub(crate) omitted_keys: usize,
     pub(crate) nodes: Vec<NodeRow>,
@@ -59,6 +62,7 @@ impl Overview {
             fault_tolerance: fault_tolerance(status),
             problems: status.problems(),
             settling: status.settling,
+            is_partial: is_partial(status),
             omitted_keys: status.keys.len().saturating_sub(keys.len()),
             keys,
             nodes: status.nodes.iter().map(NodeRow::new).collect(),
@@ -114,34 +118,35 @@ impl Overview {
             problem.commands.clear();
         }
 
+        // The node's headline would be about "this node", which means nothing on a baker host.
+        let is_stake_at_risk = self
+            .problems
+            .iter()
+            .any(|problem| problem.cost == Cost::Stake);
+        if self.is_partial && !is_stake_at_risk {
+            self.headline.title = "no reachable node is ready to sign".to_owned();
+        }
+
         self.unsigned.clear();
         self.internals = None;
         self.page_url = Some(page_url);
         self
     }
 
-    /// Returns the headline's reason as a sentence, unless it would just repeat the first problem.
-    pub(crate) fn reason(&self) -> Option<String> {
-        let reason = &self.headline.reason;
-        if reason.is_empty()
-            || self
-                .problems
-                .first()
-                .is_some_and(|first| first.what == *reason)
-        {
-            return None;
-        }
+    /// Adds a problem that the node can't see, and adjusts the headline.
+    pub fn add_problem(&mut self, problem: Problem) {
+        self.headline.include(&problem);
+        self.problems.push(problem);
+        self.problems.sort_by_key(|problem| problem.cost);
+    }
 
-        // Keys are case sensitive.
-        if reason.starts_with("tz") {
-            return Some(format!("{reason}."));
-        }
-        Some(format!("{}.", capital(reason)))
+    pub(crate) fn reason(&self) -> Option<String> {
+        self.headline.explanation(self.problems.first())
     }
 }
 
 /// Returns how a problem should look, and a label that says the same without color.
-pub(crate) fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
+pub fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
     match problem.cost {
         Cost::Stake => (Some(Outlook::Bad), "slashing risk"),
         Cost::Now
@@ -159,6 +164,16 @@ pub(crate) fn severity(problem: &Problem) -> (Option<Outlook>, &'static str) {
         Cost::Later => (Some(Outlook::Warning), "warning"),
         Cost::Little | Cost::Nothing => (None, "note"),
     }
+}
+
+fn is_partial(status: &Status) -> bool {
+    let is_out_of_service = status.problems().iter().any(|problem| {
+        matches!(
+            problem.code,
+            Code::Removed | Code::Starting | Code::Stopping
+        )
+    });
+    is_out_of_service || !status.has_leader() || status.is_stale()
 }
 
 fn fault_tolerance(status: &Status) -> Option<FaultTolerance> {

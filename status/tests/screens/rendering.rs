@@ -1,6 +1,6 @@
 //! Tests the layout of the text and HTML overviews, and what each audience gets to see.
 
-use status::{Overview, Reason, Status, TextOptions, page};
+use status::{Code, Cost, Headline, Outlook, Overview, Problem, Reason, Status, TextOptions, page};
 
 use crate::cluster::{dead, key, refuse, silent, the_key};
 use crate::facts;
@@ -150,4 +150,58 @@ fn the_page_shows_dead_nodes_before_keys() {
     ]
     .map(|text| html.find(text).unwrap());
     assert!(positions.is_sorted(), "{positions:?}");
+}
+
+#[test]
+fn only_a_node_with_a_quorum_speaks_for_its_cluster() {
+    let overview = |name| Overview::new(&Status::new(facts(name))).for_baker_host(String::new());
+    assert!(!overview("dead node").is_partial);
+
+    let isolated = overview("two dead nodes");
+    assert!(isolated.is_partial);
+    assert_eq!(isolated.headline.outlook, Outlook::Bad);
+    assert!(!isolated.headline.title.contains("this node"));
+}
+
+#[test]
+fn a_local_problem_can_only_make_the_headline_worse() {
+    for (name, _) in SITUATIONS {
+        let status = Status::new(facts(name));
+        for (cost, at_best) in [
+            (Cost::Stake, Outlook::Bad),
+            (Cost::Now, Outlook::Bad),
+            (Cost::Later, Outlook::Warning),
+            (Cost::Nothing, Outlook::Good),
+        ] {
+            let mut headline = status.signing.clone();
+            headline.include(&Problem::new(Code::Other, cost, "A local problem"));
+            assert_eq!(
+                headline.outlook,
+                status.signing.outlook.max(at_best),
+                "{name}"
+            );
+        }
+
+        let mut headline = status.signing.clone();
+        if let Some(known) = status.problems().first() {
+            headline.include(known);
+        }
+        assert_eq!(headline, status.signing, "{name}");
+    }
+}
+
+#[test]
+fn an_older_node_is_believed_only_with_a_recent_signature_and_no_misses() {
+    let outlook = |age_s, problems: &[Problem]| {
+        let mut reported = Headline::new(Outlook::Good, "your baker gets signatures", "");
+        reported.last_signature_s = Some(age_s);
+        Headline::from_older_node(&reported, problems).outlook
+    };
+
+    assert_eq!(outlook(2, &[]), Outlook::Good);
+    assert_eq!(outlook(120, &[]), Outlook::Warning);
+    assert_eq!(
+        outlook(2, &[Problem::new(Code::Missed, Cost::Later, "")]),
+        Outlook::Warning
+    );
 }

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::keys::{Keyring, credential};
-use status::{Code, Cost, Status};
+use status::{Code, Cost, Headline, Outlook, Status};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -134,6 +134,15 @@ pub(crate) fn diagnose_outage(
          --backup FILE` on one host only.\n\
          Otherwise, replace this node, on the same host or a new one. On a working node, run",
         "quorate invite",
+    )
+}
+
+pub(crate) fn outage_headline() -> Headline {
+    Headline::new(
+        Outlook::Bad,
+        "this node is down",
+        "the other nodes may still be signing. Run `quorate status` on one of them, or on the \
+         baker host",
     )
 }
 

@@ -10,6 +10,7 @@ mod connected;
 pub(crate) mod devices;
 pub(crate) mod finding;
 mod following;
+pub(crate) mod host;
 pub(crate) mod load_balancer;
 pub(crate) mod local_node;
 pub(crate) mod ports;

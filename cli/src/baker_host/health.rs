@@ -1,0 +1,144 @@
+//! Fetches a cluster's health for display on the baker host, from the node that knows it best.
+//!
+//! **Invariant:** the result contains no command that a node has sent.
+
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use node::facts::Roster;
+use node::input::foreign;
+use status::words::duration;
+use status::{Headline, LEVEL_S, Outlook, Overview};
+use tokio::time::timeout;
+
+use super::nodes;
+use super::record::{Node, Record};
+use crate::local::http::get;
+
+/// How long the other nodes get once one has given a full view. Without this wait, `--watch` would
+/// keep switching to whichever node was fastest.
+const GRACE: Duration = Duration::from_millis(500);
+
+pub(crate) struct Health {
+    pub(crate) source: Node,
+    pub(crate) view: View,
+}
+
+pub(crate) enum View {
+    Overview(Box<Overview>),
+    Legacy(LegacyView),
+}
+
+/// The little that version 0.7.0 reveals outside its status page.
+pub(crate) struct LegacyView {
+    pub(crate) roster: Roster,
+    /// Whether `GET /baking` fails. We don't show its reason, which contains commands.
+    pub(crate) is_alerting: bool,
+}
+
+impl Health {
+    /// Returns `None` if no node of the cluster responds.
+    pub(crate) async fn fetch(record: &Record) -> Option<Self> {
+        let mut pending: FuturesUnordered<_> = record
+            .nodes
+            .iter()
+            .map(|node| Self::fetch_from(node, record))
+            .collect();
+
+        let mut responses = Vec::new();
+        let mut wait = Duration::MAX;
+        while let Ok(Some(response)) = timeout(wait, pending.next()).await {
+            let Some(health) = response else { continue };
+            if !health.is_partial() {
+                wait = GRACE;
+            }
+            responses.push(health);
+        }
+
+        responses.into_iter().min_by_key(|health| {
+            let is_legacy = matches!(health.view, View::Legacy(_));
+            (health.is_partial(), is_legacy, health.source.name.clone())
+        })
+    }
+
+    async fn fetch_from(node: &Node, record: &Record) -> Option<Self> {
+        // The address may belong to another cluster by now, whose health says nothing about ours.
+        let ops = node.ops();
+        let roster = nodes::roster(&ops).await.ok()?;
+        if let (Some(ours), Some(theirs)) = (&record.cluster_id, &roster.cluster_id)
+            && ours != theirs
+        {
+            return None;
+        }
+
+        let response = get(&format!("http://{ops}/overview"), None).await.ok()?;
+        let view = match foreign::<Overview>(response.body.as_bytes()) {
+            Ok(overview) => View::Overview(Box::new(overview.for_baker_host(node.page_url()))),
+            // This also covers a future version whose overview we can't decode.
+            Err(_) => {
+                let baking = get(&format!("http://{ops}/baking"), None).await.ok()?;
+                View::Legacy(LegacyView {
+                    roster,
+                    is_alerting: baking.status != 200,
+                })
+            }
+        };
+        Some(Self {
+            source: node.clone(),
+            view,
+        })
+    }
+
+    fn is_partial(&self) -> bool {
+        match &self.view {
+            View::Overview(overview) => overview.is_partial,
+            View::Legacy(legacy) => !nodes::has_quorum(&legacy.roster),
+        }
+    }
+}
+
+impl LegacyView {
+    /// The outlook is never good, because we can't see missed attestations or lesser problems.
+    pub(crate) fn headline(&self) -> Headline {
+        let attested_s = self
+            .roster
+            .keys
+            .iter()
+            .filter_map(|key| key.attested_s)
+            .min();
+        let (outlook, title) = match attested_s {
+            _ if !nodes::has_quorum(&self.roster) => {
+                (Outlook::Bad, "no reachable node has a quorum".to_owned())
+            }
+            _ if self.is_alerting => (
+                Outlook::Bad,
+                "the cluster reports an urgent problem".to_owned(),
+            ),
+            Some(age_s) if age_s < 3 * LEVEL_S => (
+                Outlook::Warning,
+                format!("last attestation signed {} ago", duration(age_s)),
+            ),
+            Some(age_s) => (
+                Outlook::Warning,
+                format!("no attestation for {}", duration(age_s)),
+            ),
+            None => (
+                Outlook::Warning,
+                "no attestation has been signed yet".to_owned(),
+            ),
+        };
+
+        Headline::new(
+            outlook,
+            &title,
+            "the nodes run a different version of Quorate, so see their status page for problems \
+             and missed attestations",
+        )
+    }
+}
+
+/// The headline for when [`Health::fetch`] finds no node.
+pub(crate) fn unreachable_headline() -> Headline {
+    Headline::new(Outlook::Bad, "this host cannot reach the cluster", "")
+}
