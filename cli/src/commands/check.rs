@@ -1,113 +1,61 @@
-//! `quorate check`: looks at everything that a baker depends on, and prints the problems, the most
-//! expensive first.
+//! `quorate check`: tests everything that a baker depends on, and lists the problems with their
+//! fixes.
 
 use std::path::Path;
 
-use node::config::CONFIG;
-use status::Cost;
+use serde_json::json;
 
 use crate::Result;
-use crate::baker_host::connection::Connection;
-use crate::baker_host::frontend::DEFAULT_ADDRESS;
-use crate::baker_host::slot::Slot;
-use crate::baker_host::survey::Survey;
-use crate::local::machine::Machine;
-use crate::local::runtime;
-use crate::operations::check::finding::{Finding, LocalCode};
+use crate::operations::check;
 use crate::operations::check::report::Report;
-use crate::operations::check::{baker, cluster, devices, local_node};
-use crate::ui::output;
+use crate::ui::{Screen, Style, Text, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate check                        Check this node or baker host
+  quorate check --all                  Also list the checks that passed
+  quorate check --json                 Print the findings for a script
+  quorate check http://127.0.0.1:6732  Check your own load balancer";
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct CheckArgs {
-    /// On the machine of your baker: the address of its signer. Default: that of `quorate connect`
+    /// Signer URL to check from a baker host [default: those that `quorate connect` set up]
     #[arg(value_name = "URL")]
     url: Option<String>,
-    /// Also list what is fine
+    /// Also list the checks that passed
     #[arg(long)]
     all: bool,
+    /// Print JSON, with a stable code for each finding
+    #[arg(long)]
+    json: bool,
 }
 
 impl CheckArgs {
     pub(super) fn run(&self, file: &Path) -> Result<()> {
-        let mut report = Report::default();
-        let machine = &Machine {
-            file: file.to_owned(),
-        };
-        let mut connections = Vec::new();
-        let mut is_baker_host = false;
-        for slot in Slot::used(machine) {
-            match Connection::load(&slot) {
-                Ok(Some(connection)) => connections.push(connection),
-                Err(error) if slot.record_file().exists() => report.add(Finding::new(
-                    LocalCode::ConnectionUnreadable,
-                    Cost::Soon,
-                    error.what,
-                )),
-                Err(error) if slot.has_our_config() => {
-                    report.note(format!("Not checked: the load balancer, because {error}."));
-                    continue;
-                }
-                // The operator's own configuration can have the same name as ours.
-                Ok(None) | Err(_) => continue,
-            }
-            is_baker_host = true;
-        }
+        let reports = check::run(file, self.url.as_deref())?;
+        let outcome = reports.iter().try_for_each(Report::outcome);
 
-        let has_no_node = (file == Path::new(CONFIG) || is_baker_host)
-            && file.try_exists().is_ok_and(|exists| !exists);
-        if self.url.is_none() && !has_no_node {
-            Machine::with(file, async |machine| {
-                devices::check(&mut report, machine);
-                if let Some(status) = local_node::check(&mut report, machine).await {
-                    cluster::check(&mut report, machine, &status).await?;
-                }
-                Ok(())
-            })?;
+        if self.json {
+            let reports: Vec<_> = reports.iter().map(Report::to_json).collect();
+            output::json(&json!({ "ok": outcome.is_ok(), "reports": reports }))?;
+        } else {
+            self.print(&reports);
         }
-
-        let url = self
-            .url
-            .clone()
-            .or_else(|| (has_no_node && !is_baker_host).then(|| DEFAULT_ADDRESS.to_string()));
-        if let Some(url) = url {
-            runtime()?.block_on(baker::check_url(
-                &mut report,
-                machine,
-                &Survey::take(connections),
-                &url,
-            ))?;
-        } else if !connections.is_empty() {
-            return runtime()?.block_on(self.check_connections(
-                report,
-                machine,
-                &Survey::take(connections),
-            ));
-        }
-        report.print(self.all);
-        report.outcome()
+        outcome
     }
 
-    /// Prints one report for each cluster. The first also contains the `report` so far.
-    async fn check_connections(
-        &self,
-        mut report: Report,
-        machine: &Machine,
-        survey: &Survey,
-    ) -> Result<()> {
-        let mut result = Ok(());
-        for connection in &survey.connections {
-            if survey.connections.len() > 1 {
-                output::line(&format!(
-                    "\n== The cluster behind {} ==\n",
-                    connection.frontend().url
-                ));
+    fn print(&self, reports: &[Report]) {
+        let mut screen = Screen::new();
+        for report in reports {
+            if reports.len() > 1
+                && let Some(url) = &report.signer_url
+            {
+                screen.blank_line();
+                screen.text(&Text::new(Style::Heading, format!("Cluster behind {url}")));
             }
-            baker::check(&mut report, machine, survey, connection, None).await;
-            report.print(self.all);
-            let printed = std::mem::take(&mut report).outcome();
-            result = result.and(printed);
+            report.render(&mut screen, self.all);
         }
-        result
+        screen.print();
     }
 }

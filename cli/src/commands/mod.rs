@@ -78,7 +78,12 @@ enum Command {
     Drill(drill::DrillArgs),
     /// Print the line for a machine that replaces a node, and add that machine
     Invite(invite::InviteArgs),
-    /// Look for problems, and say what to type
+    /// Diagnose this host and the cluster, and suggest fixes
+    ///
+    /// This goes further than `quorate status`. On a node, it also tests the configuration, secrets
+    /// and service. On a baker host, it tests the load balancer, wallets and baker. On both, it
+    /// searches for other signers that have your keys. It signs nothing, and exits with 1 if
+    /// something needs fixing.
     #[command(alias = "doctor")]
     Check(check::CheckArgs),
     /// Start a new cluster after most or all nodes are lost for good

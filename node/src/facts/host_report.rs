@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use status::Problem;
 use tezos::PublicKeyHash;
 
 use super::Observer;
@@ -12,8 +11,6 @@ use super::Observer;
 /// One node's report to the host that requested it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct HostReport {
-    /// The cluster's problems, most serious first.
-    pub problems: Vec<Problem>,
     /// For each key, the seconds since this node last returned a consensus signature to the
     /// caller's IP address.
     pub signed_s: BTreeMap<PublicKeyHash, u64>,
@@ -24,9 +21,6 @@ impl Observer {
         let signed_s = caller
             .map(|host| self.metrics.recent.lock().deliveries_to(host))
             .unwrap_or_default();
-        HostReport {
-            problems: self.status().problems(),
-            signed_s,
-        }
+        HostReport { signed_s }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use futures_util::future::join;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
 use reqwest::Url;
@@ -13,7 +14,7 @@ use tezos::PublicKeyHash;
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use super::wallets::WalletCheck;
-use super::{authorization, baker_process, connected, load_balancer};
+use super::{authorization, baker_process, connected, load_balancer, remote_cluster};
 use crate::Result;
 use crate::baker_host::client::{Client, real_path};
 use crate::baker_host::connection::Connection;
@@ -39,6 +40,11 @@ pub(crate) async fn check_url(
         .iter()
         .find(|connection| connection.frontend().url == url);
 
+    report.signer_url = Some(load_balancer::origin(&url));
+    if let Some(connection) = connection {
+        // Scripts use this form to test whether the signer works, so a degraded cluster passes.
+        remote_cluster::check(report, &connection.record, Cost::Now).await;
+    }
     if !load_balancer::check_frontend(report, &url, connection.is_some()).await {
         return Ok(());
     }
@@ -100,14 +106,20 @@ pub(crate) async fn check(
     named_wallet: Option<&Path>,
 ) {
     let progress = Progress::start("Checking the load balancer and the nodes");
-    let roster = nodes::best_roster(&connection.record).await;
+    let frontend = connection.frontend();
+    report.signer_url = Some(frontend.url.clone());
+
+    let (roster, ()) = join(
+        nodes::best_roster(&connection.record),
+        remote_cluster::check(report, &connection.record, Cost::Soon),
+    )
+    .await;
     let is_up = load_balancer::check(report, machine, connection, roster.as_ref()).await;
     if !is_up {
         return;
     }
 
     progress.update("Checking wallets and bakers", None);
-    let frontend = connection.frontend();
     let mut clients = survey.clients_for(connection);
     let keys: Vec<_> = roster.iter().flat_map(|roster| &roster.keys).collect();
     let wallets = WalletCheck {

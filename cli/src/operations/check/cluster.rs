@@ -7,8 +7,8 @@ use node::admin::KeyReports;
 use node::config::Config;
 use node::keys::device::listeners::open_to_others;
 use node::octez_node::OctezNode;
-use status::words::{and, capital, duration};
-use status::{Code, Cost, Problem, Status, needed_keys};
+use status::words::{and, duration};
+use status::{Code, Cost, Headline, Problem, Status, needed_keys};
 use tezos::{ChainId, Level, OperationName, PublicKeyHash};
 
 use super::finding::{Finding, LocalCode};
@@ -25,7 +25,12 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Statu
     let _progress = Progress::start("Checking the chain and searching for other signers");
     let config = machine.config()?;
     let node = machine.node()?;
-    report.title = Some(format!("{}.", capital(&status.signing.to_string())));
+    let is_older_node = node.overview().await.is_err();
+    report.set_headline(if is_older_node {
+        Headline::from_older_node(&status.signing, &status.problems())
+    } else {
+        status.signing.clone()
+    });
 
     // Without current state, further checks would only report side effects. And if the cluster has
     // deferred to another signer, their advice would bring it back into conflict.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use status::{Code, Cost, Problem};
 
 /// Identifies a problem that only the CLI can detect. The nodes' own problems have a [`Code`].
@@ -22,9 +23,10 @@ pub(crate) enum LocalCode {
     SecretsUnreadable,
     ServiceLimit,
 
-    // Its cluster
+    // The cluster
     CanRegisterKeys,
     ChainUnavailable,
+    ClusterAlert,
     DrillFailed,
 
     // Other signers
@@ -84,8 +86,10 @@ pub(crate) enum LocalCode {
 #[derive(Clone)]
 pub(crate) struct Finding {
     /// If this is set, the problem's own code is [`Code::Other`].
-    pub(super) local_code: Option<LocalCode>,
+    local_code: Option<LocalCode>,
     pub(crate) problem: Problem,
+    /// Whether the check passes despite the problem's cost.
+    pub(super) is_advisory: bool,
 }
 
 impl Finding {
@@ -118,7 +122,25 @@ impl Finding {
     }
 
     pub(super) fn fails_check(&self) -> bool {
-        self.problem.cost != Cost::Nothing
+        self.problem.cost != Cost::Nothing && !self.is_advisory
+    }
+
+    /// Has the fields of a problem in `status --json`, and `fails`.
+    pub(super) fn to_json(&self) -> Value {
+        let problem = &self.problem;
+        let code = match self.local_code {
+            Some(code) => json!(code),
+            None => json!(problem.code),
+        };
+        json!({
+            "code": code,
+            "cost": problem.cost,
+            "fails": self.fails_check(),
+            "what": problem.what,
+            "next": problem.next,
+            "commands": problem.commands,
+            "key": problem.key,
+        })
     }
 }
 
@@ -127,6 +149,7 @@ impl From<Problem> for Finding {
         Self {
             local_code: None,
             problem,
+            is_advisory: false,
         }
     }
 }

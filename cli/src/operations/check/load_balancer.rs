@@ -15,7 +15,7 @@ use super::following;
 use super::ports::Reachability;
 use super::report::Report;
 use crate::baker_host::connection::Connection;
-use crate::baker_host::{nodes, services};
+use crate::baker_host::services;
 use crate::local::http::get;
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::old_signer::NO_KEY;
@@ -63,48 +63,13 @@ pub(super) async fn check(
             probes.into_iter().filter_map(Result::err),
         );
     }
-    cluster_problems(report, roster).await;
     is_up
-}
-
-/// Lists the cluster's problems without their commands, which a compromised node could choose.
-async fn cluster_problems(report: &mut Report, roster: &Roster) {
-    let source = Vec::from_iter(roster.nodes.first().map(Into::into));
-    let Some(reported) = nodes::host_reports(&source).await.reports.pop() else {
-        report.note("Not checked: the cluster's own problems.");
-        return;
-    };
-    if reported.problems.is_empty() {
-        report.record("the cluster reports no problems", None);
-    }
-
-    for problem in reported.problems {
-        let prevents_signing =
-            problem.stops_baking() && matches!(problem.code, Code::KeyMissing | Code::KeyDisabled);
-        if report.is_connecting && !prevents_signing {
-            continue;
-        }
-        let cost = if problem.cost <= Cost::Soon {
-            problem.cost
-        } else {
-            Cost::Nothing
-        };
-        report.add(
-            Finding::cluster(problem.code, cost, problem.what)
-                .with_fix("Run `quorate status` on a node to see the fix."),
-        );
-    }
 }
 
 /// Records the result of [`probe`], and returns whether it succeeded.
 pub(super) async fn check_frontend(report: &mut Report, url: &str, is_managed: bool) -> bool {
     let result = probe(url, is_managed).await;
     let is_up = result.is_ok();
-    if is_up {
-        report
-            .title
-            .get_or_insert_with(|| format!("Quorate responds at {}.", origin(url)));
-    }
     report.record("Quorate responds at the signer URL", result.err());
     is_up
 }
@@ -199,7 +164,7 @@ pub(crate) fn cluster_unreachable(machine: &Machine, connection: &Connection) ->
 }
 
 /// Strips the path and any credentials from a URL.
-fn origin(url: &str) -> String {
+pub(super) fn origin(url: &str) -> String {
     Url::parse(url)
         .map(|url| url.origin().ascii_serialization())
         .unwrap_or_default()

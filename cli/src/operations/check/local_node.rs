@@ -49,6 +49,9 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 
     let config = machine.config().ok()?;
     let status = machine.status().await.ok();
+    if status.is_none() {
+        report.set_headline(outage_headline());
+    }
     if status.is_none() && machine.was_removed() {
         // Any other advice would be about keeping this node running.
         report.add(removed());

@@ -5,7 +5,7 @@
 mod authorization;
 pub(crate) mod baker;
 mod baker_process;
-pub(crate) mod cluster;
+mod cluster;
 mod connected;
 pub(crate) mod devices;
 pub(crate) mod finding;
@@ -14,6 +14,72 @@ pub(crate) mod host;
 pub(crate) mod load_balancer;
 pub(crate) mod local_node;
 pub(crate) mod ports;
+mod remote_cluster;
 pub(crate) mod report;
 pub(crate) mod signers;
 mod wallets;
+
+use std::path::Path;
+
+use self::host::Host;
+use self::report::Report;
+use crate::Result;
+use crate::baker_host::frontend::DEFAULT_ADDRESS;
+use crate::baker_host::survey::Survey;
+use crate::local::machine::Machine;
+use crate::local::runtime;
+
+/// Checks everything on this host, or only the signer at `url`.
+///
+/// Returns one report for each load balancer, and at least one. The first also covers the local
+/// node.
+pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
+    let machine = Machine {
+        file: file.to_owned(),
+    };
+    let host = Host::inspect(&machine);
+
+    let mut report = Report::default();
+    report.extend(host.unreadable.iter().cloned());
+    for error in &host.unrecognized {
+        report.note(format!("Not checked: the load balancer, because {error}."));
+    }
+
+    // A host without any of our files may still have a load balancer that was set up manually.
+    if url.is_some() || !(host.expects_node || host.is_baker_host()) {
+        let url = url.map_or_else(|| DEFAULT_ADDRESS.to_string(), str::to_owned);
+        let survey = Survey::take(host.connections);
+        runtime()?.block_on(baker::check_url(&mut report, &machine, &survey, &url))?;
+        return Ok(vec![report]);
+    }
+
+    if host.expects_node {
+        Machine::with(file, async |machine| check_node(&mut report, machine).await)?;
+    }
+    if host.connections.is_empty() {
+        return Ok(vec![report]);
+    }
+
+    let survey = Survey::take(host.connections);
+    let runtime = runtime()?;
+    let mut reports = Vec::new();
+    for connection in &survey.connections {
+        runtime.block_on(baker::check(
+            &mut report,
+            &machine,
+            &survey,
+            connection,
+            None,
+        ));
+        reports.push(std::mem::take(&mut report));
+    }
+    Ok(reports)
+}
+
+async fn check_node(report: &mut Report, machine: &Machine) -> Result<()> {
+    devices::check(report, machine);
+    match local_node::check(report, machine).await {
+        Some(status) => cluster::check(report, machine, &status).await,
+        None => Ok(()),
+    }
+}

@@ -2,16 +2,20 @@
 
 use node::exit::ExitError;
 use node::input::without_secrets;
-use status::Cost;
+use serde_json::{Value, json};
+use status::{Cost, Headline, Outlook};
 
 use super::finding::Finding;
 use crate::Result;
-use crate::ui::output;
+use crate::ui::{Screen, Style, Text};
 
 /// The results for one cluster.
 #[derive(Default)]
 pub(crate) struct Report {
-    pub(crate) title: Option<String>,
+    /// The load balancer that was checked, if any.
+    pub(crate) signer_url: Option<String>,
+    /// The cluster's headline, which doesn't account for our own findings.
+    headline: Option<Headline>,
     /// Whether this is the report with which `quorate connect` ends.
     pub(super) is_connecting: bool,
     /// Most serious first.
@@ -45,7 +49,7 @@ impl Report {
         findings: impl IntoIterator<Item = Finding>,
     ) {
         let mut findings = findings.into_iter().peekable();
-        if findings.peek().is_none() {
+        if findings.peek().is_none() && !self.passed.contains(&claim) {
             self.passed.push(claim);
         }
         for finding in findings {
@@ -75,6 +79,32 @@ impl Report {
         self.notes.push(without_secrets(text.as_ref()));
     }
 
+    /// A host that is both a node and a baker host gets two headlines. The worse one wins.
+    pub(super) fn set_headline(&mut self, mut headline: Headline) {
+        headline.reason = without_secrets(&headline.reason);
+        if self
+            .headline
+            .as_ref()
+            .is_none_or(|current| headline.outlook > current.outlook)
+        {
+            self.headline = Some(headline);
+        }
+    }
+
+    fn headline(&self) -> Headline {
+        let mut headline = self.headline.clone().unwrap_or_else(|| {
+            Headline::new(
+                Outlook::Warning,
+                "the cluster's health was not checked",
+                "run `quorate status` on a node to see whether it is signing",
+            )
+        });
+        if let Some(worst) = self.findings.first() {
+            headline.include(&worst.problem);
+        }
+        headline
+    }
+
     fn insert(&mut self, mut finding: Finding) {
         // Findings quote errors and logs, and standard output isn't redacted for us.
         let problem = &mut finding.problem;
@@ -98,26 +128,80 @@ impl Report {
         Ok(())
     }
 
-    pub(crate) fn print(&self, list_passed: bool) {
-        if let Some(title) = &self.title {
-            output::line(&format!("{title}\n"));
-        }
+    pub(crate) fn to_json(&self) -> Value {
+        let findings: Vec<_> = self.findings.iter().map(Finding::to_json).collect();
+        json!({
+            "signer_url": self.signer_url,
+            "headline": self.headline(),
+            "findings": findings,
+            "notes": self.notes,
+            "passed": self.passed,
+        })
+    }
+
+    pub(crate) fn render(&self, screen: &mut Screen, list_passed: bool) {
         let problems: Vec<_> = self
             .findings
             .iter()
-            .map(|finding| finding.problem.clone())
+            .map(|finding| &finding.problem)
             .collect();
-        output::line(&(status::numbered(&problems) + &self.notes.join("\n")));
+        // Right after `connect`, the headline would still describe the time before it.
+        if !self.is_connecting {
+            screen.headline(&self.headline(), problems.first().copied());
+        }
+        screen.problems(problems);
 
-        if list_passed || self.passed.len() < 2 {
+        screen.blank_line();
+        for note in &self.notes {
+            screen.text(&Text::plain(note));
+        }
+
+        let count = self.passed.len();
+        if list_passed || count < 2 {
             for claim in &self.passed {
-                output::line(&format!("ok: {claim}"));
+                screen.item(&Text::new(Style::Success, "ok: "), &Text::plain(*claim));
             }
         } else {
-            output::line(&format!(
-                "{} checks passed. `quorate check --all` lists them.",
-                self.passed.len()
-            ));
+            let other = if self.findings.is_empty() {
+                ""
+            } else {
+                " other"
+            };
+            let summary =
+                format!("{count}{other} checks passed. `quorate check --all` lists them.");
+            screen.text(&Text::new(Style::Dim, summary));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::LocalCode;
+    use super::*;
+
+    #[test]
+    fn a_local_slashing_risk_overrides_a_healthy_cluster() {
+        let mut report = Report::default();
+        report.set_headline(Headline::new(Outlook::Good, "Quorate is signing", ""));
+        report.add(Finding::new(
+            LocalCode::SecretInBackup,
+            Cost::Nothing,
+            "A hint",
+        ));
+        report.outcome().unwrap();
+        assert_eq!(report.to_json()["headline"]["outlook"], "good");
+
+        report.add(Finding::new(
+            LocalCode::OldSigner,
+            Cost::Stake,
+            "A signer at http://user:hunter2@localhost",
+        ));
+        report.outcome().unwrap_err();
+
+        let json = report.to_json();
+        assert_eq!(json["headline"]["outlook"], "bad");
+        assert_eq!(json["findings"][0]["code"], "old_signer");
+        assert_eq!(json["findings"][1]["fails"], false);
+        assert!(!json.to_string().contains("hunter2"), "{json}");
     }
 }

@@ -41,7 +41,7 @@ use crate::baker_host::survey::Survey;
 use crate::local::line::Line;
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
-use crate::ui::{Progress, Prompt, Style, Text, output};
+use crate::ui::{Progress, Prompt, Screen, Style, Text, output};
 
 /// What to connect. Anything that is left out is discovered on this host.
 pub(crate) struct Connect {
@@ -253,8 +253,9 @@ impl Connect {
         .await;
 
         output::note("");
-        report.title = None;
-        report.print(true);
+        let mut screen = Screen::new();
+        report.render(&mut screen, true);
+        screen.print();
         report.outcome()?;
 
         if roster.nodes.len() > 1 {
