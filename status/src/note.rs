@@ -21,6 +21,10 @@ pub struct Note {
     pub name: Option<NodeName>,
     /// The number of readiness checks from each recently active client.
     pub checks: BTreeMap<IpAddr, u32>,
+    /// The host names that those clients have given. They aren't authenticated, so they are only
+    /// ever displayed, and always together with the address.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_names: BTreeMap<IpAddr, NodeName>,
     /// A fingerprint of each setting that must match on all nodes, or "" if it is unset.
     pub settings: BTreeMap<String, String>,
     /// Whether Prometheus has scraped the node recently.

@@ -146,10 +146,14 @@ impl Status {
 
     /// Returns the unsigned requests, apart from those that an observation period is meant to
     /// refuse. The key's own summary explains that period for as long as it lasts.
-    pub(crate) fn unexpected_unsigned(&self) -> impl Iterator<Item = &UnsignedRequest> {
+    pub(crate) fn unexpected_unsigned(&self) -> impl Iterator<Item = UnsignedRequest> {
         self.unsigned
             .iter()
             .filter(|request| request.reason != Reason::BelowFirstLevel)
+            .map(|request| UnsignedRequest {
+                sender: self.describe_host(&request.sender),
+                ..request.clone()
+            })
     }
 
     fn has_no_enabled_key(&self) -> bool {

@@ -9,6 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use node::exit::ExitError;
 use node::facts::{HostReport, Roster, Server, SignedMembership};
 use node::input::foreign;
+use rules::names::NodeName;
 use tokio::time::{sleep, timeout};
 
 use super::record::{Node, Record};
@@ -204,7 +205,11 @@ pub(crate) async fn wait_for_change(record: &Record, limit: Duration) {
 }
 
 async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
-    let url = format!("http://{ops}/membership?nonce={}", hex::encode(nonce));
+    let mut url = format!("http://{ops}/membership?nonce={}", hex::encode(nonce));
+    if let Some(name) = host_name() {
+        url.push_str(&format!("&host={name}"));
+    }
+
     let Ok(response) = get(&url, None).await else {
         return Response::Unreachable;
     };
@@ -224,4 +229,17 @@ async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
             nodes,
         },
     )
+}
+
+/// Returns the name under which this host appears on the cluster's status screens.
+fn host_name() -> Option<NodeName> {
+    let system = rustix::system::uname();
+    system
+        .nodename()
+        .to_str()
+        .ok()?
+        .split('.')
+        .next()?
+        .parse()
+        .ok()
 }

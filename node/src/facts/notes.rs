@@ -48,6 +48,7 @@ pub(crate) struct Notes {
 struct HealthChecks {
     count: u32,
     last_at: Instant,
+    host_name: Option<NodeName>,
 }
 
 impl Notes {
@@ -67,13 +68,23 @@ impl Notes {
     }
 
     pub(crate) fn record_health_check(&mut self, client: IpAddr) {
-        let previous = self.checks.remove(&client).map_or(0, |checks| checks.count);
-        if self.checks.len() < CLIENTS_MAX {
+        if let Some(checks) = self.checks.get_mut(&client) {
+            checks.count = checks.count.saturating_add(1);
+            checks.last_at = Instant::now();
+        } else if self.checks.len() < CLIENTS_MAX {
             let checks = HealthChecks {
-                count: previous.saturating_add(1),
+                count: 1,
                 last_at: Instant::now(),
+                host_name: None,
             };
             self.checks.insert(client, checks);
+        }
+    }
+
+    /// Names a client for as long as it sends health checks, which also bounds the number of names.
+    pub(crate) fn record_host_name(&mut self, client: IpAddr, name: NodeName) {
+        if let Some(checks) = self.checks.get_mut(&client) {
+            checks.host_name = Some(name);
         }
     }
 }
@@ -177,6 +188,11 @@ impl Observer {
                 .checks
                 .iter()
                 .map(|(client, checks)| (*client, checks.count))
+                .collect(),
+            host_names: notes
+                .checks
+                .iter()
+                .filter_map(|(client, checks)| Some((*client, checks.host_name.clone()?)))
                 .collect(),
             settings: self.config.common_settings(),
             is_scraped: notes

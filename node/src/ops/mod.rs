@@ -5,7 +5,7 @@ pub mod heartbeat_url;
 pub mod load_balancers;
 mod problems;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -66,7 +66,7 @@ impl Ops {
             "/overview" => reply::json(StatusCode::OK, &json!(Overview::new(&observer?.status()))),
             "/haproxy.cfg" => haproxy(observer?),
             "/nodes" => reply::json(StatusCode::OK, &json!(observer?.roster())),
-            "/membership" => membership(observer?, request.uri().query()),
+            "/membership" => membership(observer?, request.uri().query(), caller),
             "/membership/changes" => membership_changes(observer?, request.uri().query()).await,
             "/baker-host" => reply::json(StatusCode::OK, &json!(observer?.host_report(caller))),
             "/baking" => baking(observer?),
@@ -123,10 +123,25 @@ impl Handler for Ops {
     }
 }
 
-fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>> {
-    let digits = query
-        .and_then(|query| query.strip_prefix("nonce="))
-        .unwrap_or_default();
+fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<&'a str> {
+    query?
+        .split('&')
+        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn membership(
+    observer: &Observer,
+    query: Option<&str>,
+    caller: Option<IpAddr>,
+) -> Response<Full<Bytes>> {
+    // Baker hosts poll this route, so it is also where they introduce themselves.
+    if let Some(caller) = caller
+        && let Some(Ok(name)) = parameter(query, "host").map(str::parse)
+    {
+        observer.notes.lock().record_host_name(caller, name);
+    }
+
+    let digits = parameter(query, "nonce").unwrap_or_default();
     let mut nonce = [0; 32];
     if hex::decode_to_slice(digits, &mut nonce).is_err() {
         return reply::json(
@@ -142,9 +157,7 @@ fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>>
 }
 
 async fn membership_changes(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>> {
-    let voters = query
-        .and_then(|query| query.strip_prefix("voters="))
-        .unwrap_or_default();
+    let voters = parameter(query, "voters").unwrap_or_default();
     let Ok(known) = voters.split(',').map(str::parse).collect() else {
         return reply::json(
             StatusCode::BAD_REQUEST,

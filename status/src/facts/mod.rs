@@ -8,8 +8,9 @@ mod misses;
 mod node;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use rules::names::Address;
+use rules::names::{Address, NodeName};
 use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
@@ -157,16 +158,28 @@ impl Facts {
     }
 
     /// Adds the name to a client's address if the client shares its host with exactly one node.
-    pub(crate) fn describe_host(&self, host: &str) -> String {
+    pub fn describe_host(&self, host: &str) -> String {
         let nodes: Vec<_> = self
             .nodes
             .iter()
             .filter(|node| node.address.bare_host() == host)
             .collect();
-        match nodes.as_slice() {
-            [node] => format!("{} ({host})", node.name),
-            _ => host.to_owned(),
+        if let [node] = nodes.as_slice() {
+            return format!("{} ({host})", node.name);
         }
+
+        let names = self.baker_hosts();
+        match host.parse::<IpAddr>().ok().and_then(|ip| names.get(&ip)) {
+            Some(name) => format!("{name} ({host})"),
+            None => host.to_owned(),
+        }
+    }
+
+    /// Returns the baker hosts that have told a reachable node their name.
+    pub(crate) fn baker_hosts(&self) -> BTreeMap<IpAddr, NodeName> {
+        self.reachable_voters()
+            .flat_map(|node| node.facts.note.host_names.clone())
+            .collect()
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = &NodeReport> + Clone {

@@ -71,7 +71,7 @@ impl Overview {
             latency: latency(status),
             unsigned: status
                 .unexpected_unsigned()
-                .map(ToString::to_string)
+                .map(|request| request.to_string())
                 .collect(),
             footer: footer(status),
             page_url: None,
@@ -217,6 +217,9 @@ fn footer(status: &Status) -> String {
         status.own_name(),
         status.version
     );
+    for (address, name) in status.baker_hosts() {
+        footer.push_str(&format!(" Baker host: {name} ({address})."));
+    }
     if let Some(host) = &status.heartbeats_to {
         footer.push_str(&format!(" Monitoring pings go to {host}."));
     }

@@ -205,3 +205,19 @@ fn an_older_node_is_believed_only_with_a_recent_signature_and_no_misses() {
         Outlook::Warning
     );
 }
+
+#[test]
+fn a_baker_host_is_named_together_with_its_address() {
+    let mut facts = facts("healthy");
+    let address = *facts.nodes[0].facts.note.checks.keys().next().unwrap();
+    facts.nodes[0].facts.note.host_names = [(address, "oven".parse().unwrap())].into();
+    facts.nodes[1].facts.note.checks.clear();
+
+    let text = plain_text(&Status::new(facts), 200, false);
+    for context in ["The load balancer on", "Baker host:"] {
+        assert!(
+            text.contains(&format!("{context} oven ({address})")),
+            "{text}"
+        );
+    }
+}

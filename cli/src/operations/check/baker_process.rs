@@ -134,10 +134,14 @@ fn forgets_lock(baker: &Program) -> Option<Finding> {
 }
 
 fn check_lag(report: &mut Report, client: &Client<'_>, key: &RosterKey) {
-    let levels = key
-        .bakers
-        .iter()
-        .map(|(baker, level)| format!("level {level} for {baker}"));
+    let levels = key.bakers.iter().map(|(baker, level)| {
+        let host = if client.can_sign_with(*baker) {
+            "this baker"
+        } else {
+            "another baker"
+        };
+        format!("level {level} for {host} ({baker})")
+    });
     report.note(format!("{} has signed {}.", key.key, and(levels)));
 
     let Some(own_level) = client.signing_keys().find_map(|own| key.bakers.get(&own)) else {
