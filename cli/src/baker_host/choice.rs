@@ -1,6 +1,7 @@
 //! Decides which load balancer serves the cluster that `quorate connect` was given.
 //!
-//! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or chain that the new one doesn't.
+//! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or
+//! chain that the new one doesn't.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -46,8 +47,9 @@ pub(crate) fn choose(
     let ranked = candidates
         .iter()
         .enumerate()
-        .filter_map(|(index, old)| Some((old.kinship(new, listen)?, index, old)));
-    let Some((_, index, old)) = ranked.min_by_key(|(kinship, index, _)| (*kinship, *index)) else {
+        .filter_map(|(index, old)| Some((old.affinity(new, listen)?, index, old)));
+    let Some((_, index, old)) = ranked.min_by_key(|(affinity, index, _)| (*affinity, *index))
+    else {
         return Choice::Create;
     };
 
@@ -62,7 +64,7 @@ pub(crate) fn choose(
 
 /// Why a new cluster might take over a load balancer, strongest reason first.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-enum Kinship {
+enum Affinity {
     SameCluster,
     Requested,
     SameMachines,
@@ -72,36 +74,40 @@ enum Kinship {
 }
 
 impl Candidate {
-    fn kinship(&self, new: &Profile, listen: Option<SocketAddr>) -> Option<Kinship> {
+    fn affinity(&self, new: &Profile, listen: Option<SocketAddr>) -> Option<Affinity> {
         let old = &self.cluster;
         if old.id.is_some() && old.id == new.id {
-            return Some(Kinship::SameCluster);
+            return Some(Affinity::SameCluster);
         }
         if self.is_running && (old.has_other_chains(new) || !old.keys.is_subset(&new.keys)) {
             return None;
         }
+
         if listen == Some(self.listen) {
-            return Some(Kinship::Requested);
+            return Some(Affinity::Requested);
         }
         if !old.addresses.is_disjoint(&new.addresses) {
-            return Some(Kinship::SameMachines);
+            return Some(Affinity::SameMachines);
         }
+
+        // Requesting a different address means that the operator wants a second load balancer.
         if listen.is_some() {
             return None;
         }
         if old.has_other_chains(new) || old.has_other_keys(new) {
-            return self.is_unused.then_some(Kinship::Unused);
+            return self.is_unused.then_some(Affinity::Unused);
         }
         Some(if old.keys.is_empty() {
-            Kinship::NothingKnown
+            Affinity::NothingKnown
         } else {
-            Kinship::SameKeys
+            Affinity::SameKeys
         })
     }
 }
 
 impl Profile {
     pub(crate) fn of(roster: &Roster) -> Self {
+        // If one key can sign on any chain, the cluster has no fixed set of chains.
         let chains: Option<Vec<_>> = roster.keys.iter().map(|key| key.chains.clone()).collect();
         Self {
             id: roster.cluster_id.clone(),
@@ -150,7 +156,8 @@ mod tests {
     fn only_the_same_cluster_or_its_successor_takes_over_a_load_balancer() {
         let listen = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
 
-        // The new cluster, `--listen`, and the choices while the old cluster is running and while it is down.
+        // The new cluster, `--listen`, and the choices while the old cluster is running and while
+        // it is down.
         for (case, new, port, expected) in [
             (
                 "a node was replaced",

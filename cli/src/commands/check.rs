@@ -1,109 +1,61 @@
-//! `quorate check`: looks at everything that a baker depends on, and prints the problems, the most expensive first.
+//! `quorate check`: tests everything that a baker depends on, and lists the problems with their
+//! fixes.
 
 use std::path::Path;
 
-use node::config::CONFIG;
-use status::Cost;
+use serde_json::json;
 
 use crate::Result;
-use crate::baker_host::connection::Connection;
-use crate::baker_host::frontend::USUAL;
-use crate::baker_host::slot::Slot;
-use crate::baker_host::survey::Survey;
-use crate::local::machine::Machine;
-use crate::local::runtime;
-use crate::operations::check::findings::{Findings, found};
-use crate::operations::check::{baker, cluster, devices, machine};
-use crate::ui::output;
+use crate::operations::check;
+use crate::operations::check::report::Report;
+use crate::ui::{Screen, Style, Text, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate check                        Check this node or baker host
+  quorate check --all                  Also list the checks that passed
+  quorate check --json                 Print the findings for a script
+  quorate check http://127.0.0.1:6732  Check your own load balancer";
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct CheckArgs {
-    /// On the machine of your baker: the address of its signer. Default: that of `quorate connect`
+    /// Signer URL to check from a baker host [default: those that `quorate connect` set up]
     #[arg(value_name = "URL")]
     url: Option<String>,
-    /// Also list what is fine
+    /// Also list the checks that passed
     #[arg(long)]
     all: bool,
+    /// Print JSON, with a stable code for each finding
+    #[arg(long)]
+    json: bool,
 }
 
 impl CheckArgs {
     pub(super) fn run(&self, file: &Path) -> Result<()> {
-        let mut findings = Findings::default();
-        let machine = &Machine {
-            file: file.to_owned(),
-        };
-        let mut connections = Vec::new();
-        let mut is_baker_host = false;
-        for slot in Slot::used(machine) {
-            match Connection::load(&slot) {
-                Ok(Some(connection)) => connections.push(connection),
-                Err(error) if slot.record_file().exists() => {
-                    findings.report([found(Cost::Soon, error.what)])
-                }
-                Err(error) if slot.has_our_config() => {
-                    findings
-                        .notes
-                        .push(format!("Not checked: the load balancer, because {error}."));
-                    continue;
-                }
-                // The operator's own configuration can have the same name as ours.
-                Ok(None) | Err(_) => continue,
-            }
-            is_baker_host = true;
-        }
+        let reports = check::run(file, self.url.as_deref())?;
+        let outcome = reports.iter().try_for_each(Report::outcome);
 
-        let has_no_node = (file == Path::new(CONFIG) || is_baker_host)
-            && file.try_exists().is_ok_and(|exists| !exists);
-        if self.url.is_none() && !has_no_node {
-            Machine::with(file, async |machine| {
-                devices::look(&mut findings, machine);
-                if let Some(status) = machine::look(&mut findings, machine).await {
-                    cluster::look(&mut findings, machine, &status).await?;
-                }
-                Ok(())
-            })?;
+        if self.json {
+            let reports: Vec<_> = reports.iter().map(Report::to_json).collect();
+            output::json(&json!({ "ok": outcome.is_ok(), "reports": reports }))?;
+        } else {
+            self.print(&reports);
         }
-
-        let url = self
-            .url
-            .clone()
-            .or_else(|| (has_no_node && !is_baker_host).then(|| USUAL.to_string()));
-        if let Some(url) = url {
-            runtime()?.block_on(baker::look_at(
-                &mut findings,
-                machine,
-                &Survey::take(connections),
-                &url,
-            ))?;
-        } else if !connections.is_empty() {
-            return runtime()?.block_on(self.check_connections(
-                findings,
-                machine,
-                &Survey::take(connections),
-            ));
-        }
-        findings.print(self.all)
+        outcome
     }
 
-    /// Prints one report for each cluster. The first also contains the `findings` so far.
-    async fn check_connections(
-        &self,
-        mut findings: Findings,
-        machine: &Machine,
-        survey: &Survey,
-    ) -> Result<()> {
-        let mut result = Ok(());
-        for connection in &survey.connections {
-            if survey.connections.len() > 1 {
-                output::line(&format!(
-                    "\n== The cluster behind {} ==\n",
-                    connection.frontend().url
-                ));
+    fn print(&self, reports: &[Report]) {
+        let mut screen = Screen::new();
+        for report in reports {
+            if reports.len() > 1
+                && let Some(url) = &report.signer_url
+            {
+                screen.blank_line();
+                screen.text(&Text::new(Style::Heading, format!("Cluster behind {url}")));
             }
-            baker::look(&mut findings, machine, survey, connection, None).await;
-            let printed = std::mem::take(&mut findings).print(self.all);
-            result = result.and(printed);
+            report.render(&mut screen, self.all);
         }
-        result
+        screen.print();
     }
 }

@@ -68,13 +68,22 @@ enum Command {
     Setup(Box<setup::SetupArgs>),
     /// Set up another machine, with the line that `setup` or `invite` has printed
     Join(join::JoinArgs),
-    /// Connect the baker of this machine to the cluster, or update its load balancer
+    /// Connect this host's baker to the cluster
+    ///
+    /// Run this on the baker host. It sets up HAProxy in front of the nodes, backs up the baker's
+    /// wallet and points the wallet at HAProxy. It asks before changing a wallet or restarting a
+    /// baker, and is safe to run again.
     Connect(connect::ConnectArgs),
     /// Take this node out for three levels, and show whether your baker gets all signatures
     Drill(drill::DrillArgs),
     /// Print the line for a machine that replaces a node, and add that machine
     Invite(invite::InviteArgs),
-    /// Look for problems, and say what to type
+    /// Diagnose this host and the cluster, and suggest fixes
+    ///
+    /// This goes further than `quorate status`. On a node, it also tests the configuration, secrets
+    /// and service. On a baker host, it tests the load balancer, wallets and baker. On both, it
+    /// searches for other signers that have your keys. It signs nothing, and exits with 1 if
+    /// something needs fixing.
     #[command(alias = "doctor")]
     Check(check::CheckArgs),
     /// Start a new cluster after most or all nodes are lost for good
@@ -91,8 +100,12 @@ enum Command {
     Init(init::InitArgs),
     /// Run this node
     Node,
-    /// Show the status of this node
-    Status(shared::args::Json),
+    /// Show whether the cluster is signing, and any problems
+    ///
+    /// This is the status page as text. It works on any node, and on a baker host after `quorate
+    /// connect`. The exit code is 0 whenever the status is available, even if it shows problems, so
+    /// use `quorate check` to test for problems in a script.
+    Status(status::StatusArgs),
     /// Create a cluster, show its nodes, and replace them
     #[command(subcommand)]
     Cluster(cluster::Command),
@@ -167,7 +180,7 @@ pub fn main() -> ExitCode {
         Command::Watermarks(command) => command.run(file),
         Command::Config(command) => command.run(file),
         Command::Dev(args) => args.run(),
-        Command::Status(args) => status::run(file, args.json),
+        Command::Status(args) => args.run(file),
         Command::Node => run_node::run(file),
         Command::PackageFiles { dir } => package_files::write(&dir),
         Command::Worker => worker::run(file),

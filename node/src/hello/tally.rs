@@ -5,7 +5,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::Baker;
+use status::{Baker, RecentMisses};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -53,6 +53,9 @@ pub(crate) struct Tally {
     pub(crate) baker: Option<Baker>,
     /// The protocol that the chain is adopting, and its first level.
     pub(crate) adoption: Option<(String, Level)>,
+    /// Versions up to 0.7.0 neither send nor keep this.
+    #[serde(default)]
+    pub(crate) recent_misses: RecentMisses,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -131,6 +134,7 @@ impl Tally {
             missing: MissStreak::default(),
             baker: None,
             adoption: None,
+            recent_misses: RecentMisses::default(),
         }
     }
 

@@ -1,0 +1,167 @@
+//! Checks that a wallet's baker is running, starts at boot, and keeps up with a redundant baker.
+
+use node::facts::RosterKey;
+use status::words::and;
+use status::{BEHIND_MAX, Code, Cost};
+use tezos::printed::shell;
+
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
+use super::signers::revived_by;
+use crate::baker_host::client::Client;
+use crate::local::octez::Program;
+use crate::local::old_signer::Sighting;
+
+/// Whether a baker with a different authorized key uses the same consensus keys.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum OtherBaker {
+    Absent,
+    Idle,
+    Active,
+}
+
+/// `keys` are the cluster's keys that the wallet requests, as far as they are known.
+pub(super) fn check(
+    report: &mut Report,
+    client: &Client<'_>,
+    keys: &[&RosterKey],
+    signers: &[Sighting<'_>],
+) {
+    if let Some(baker) = client.bakers.first() {
+        let other = other_baker(client, keys);
+        if other != OtherBaker::Absent && !baker.words.is_empty() {
+            report.record(
+                "your baker keeps its lock across restarts",
+                forgets_lock(baker),
+            );
+        }
+        report.record("your baker is running", stopped(baker, other, signers));
+        if baker.pid.is_none() {
+            return;
+        }
+    }
+
+    for key in keys {
+        if key.bakers.len() > 1 && !key.shared {
+            check_lag(report, client, key);
+        }
+    }
+}
+
+pub(super) fn check_starts_at_boot(report: &mut Report, client: &Client<'_>) {
+    let Some((baker, service)) = client
+        .bakers
+        .iter()
+        .find_map(|baker| Some((baker, baker.service.as_ref()?)))
+    else {
+        report.note(
+            "Not checked: whether your baker starts at boot, because no unit was found for it.",
+        );
+        return;
+    };
+
+    let command = if !baker.is_enabled {
+        service.handle.systemctl("enable").text()
+    } else if let Some(user) = service.unit.waits_for_login() {
+        format!("loginctl enable-linger {}", shell(user))
+    } else {
+        report.record("your baker starts at boot", None);
+        return;
+    };
+
+    let cost = report.unless_connecting(Cost::Later);
+    let diagnosis = format!("Your baker {} won't start after a reboot", baker.name());
+    report.add(
+        Finding::new(LocalCode::BakerDisabled, cost, diagnosis)
+            .with_command("Once its wallet uses Quorate, run", command),
+    );
+}
+
+fn other_baker(client: &Client<'_>, keys: &[&RosterKey]) -> OtherBaker {
+    let mut other = OtherBaker::Absent;
+    for key in keys.iter().filter(|key| !key.shared) {
+        for (authorized_key, level) in &key.bakers {
+            if client.can_sign_with(*authorized_key) {
+                continue;
+            }
+            if key.is_current(*level) {
+                return OtherBaker::Active;
+            }
+            other = OtherBaker::Idle;
+        }
+    }
+    other
+}
+
+fn stopped(baker: &Program, other: OtherBaker, signers: &[Sighting<'_>]) -> Option<Finding> {
+    if baker.pid.is_some() {
+        return None;
+    }
+
+    let restart = baker.restart()?;
+    let (cost, fix) = match other {
+        OtherBaker::Absent => (Cost::Now, "If no other baker uses its keys, run"),
+        OtherBaker::Idle => (Cost::Now, "If no other host has its authorized key, run"),
+        OtherBaker::Active => (
+            Cost::Later,
+            "If no other host has its authorized key, start it before the next cycle begins",
+        ),
+    };
+
+    let diagnosis = format!("Your baker {} is not running", baker.name());
+    let finding = Finding::new(LocalCode::BakerStopped, cost, diagnosis);
+    Some(match revived_by(baker, signers) {
+        Some(advice) => finding.with_fix(advice),
+        None => finding.with_command(fix, restart.text()),
+    })
+}
+
+fn forgets_lock(baker: &Program) -> Option<Finding> {
+    if baker.words.iter().any(|word| word == "--record-state") {
+        return None;
+    }
+
+    let diagnosis = format!(
+        "Your baker {} forgets its lock when it restarts, which is unsafe with redundant bakers",
+        baker.name()
+    );
+    Some(
+        Finding::new(LocalCode::NoRecordState, Cost::Later, diagnosis).with_fix(
+            "Add `--record-state` to its command line, after `run ...`. Restart it if it is \
+             running.",
+        ),
+    )
+}
+
+fn check_lag(report: &mut Report, client: &Client<'_>, key: &RosterKey) {
+    let levels = key.bakers.iter().map(|(baker, level)| {
+        let host = if client.can_sign_with(*baker) {
+            "this baker"
+        } else {
+            "another baker"
+        };
+        format!("level {level} for {host} ({baker})")
+    });
+    report.note(format!("{} has signed {}.", key.key, and(levels)));
+
+    let Some(own_level) = client.signing_keys().find_map(|own| key.bakers.get(&own)) else {
+        return;
+    };
+    let highest = key.bakers.values().max().unwrap_or(own_level);
+    let lag = highest.get().saturating_sub(own_level.get());
+    if lag <= BEHIND_MAX || key.is_current(*own_level) {
+        report.record("your baker keeps up with the other one", None);
+        return;
+    }
+
+    let diagnosis = format!(
+        "The baker on this host is {lag} levels behind on {}",
+        key.key
+    );
+    report.add(
+        Finding::cluster(Code::BakerBehind, Cost::Later, diagnosis).with_fix(
+            "Start it before the next cycle begins. If it is running, read its log, and check \
+             its octez-node and its DAL node.",
+        ),
+    );
+}

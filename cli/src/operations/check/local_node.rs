@@ -1,0 +1,278 @@
+//! Checks the local node's configuration, secrets and service, and explains why it is down if it
+//! is.
+
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::os::unix::net::UnixStream;
+
+use node::config::{Config, KeystoreConfig, PasswordSource};
+use node::keys::{Keyring, credential};
+use status::{Code, Cost, Headline, Outlook, Status};
+
+use super::finding::{Finding, LocalCode};
+use super::report::Report;
+use crate::Result;
+use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
+use crate::local::user;
+use crate::local::worker::Task;
+use crate::ui::Progress;
+
+const FREE_BYTES_MIN: u64 = 256 << 20;
+const FREE_INODES_MIN: u64 = 32;
+
+/// The lowest safe value for each of the service's resource limits.
+const SERVICE_LIMITS: [(&str, u64); 3] = [
+    ("LimitMEMLOCK", 64 << 20),
+    ("LimitNOFILE", 16_384),
+    ("MemoryMax", 256 << 20),
+];
+
+/// Returns the node's status if it is running.
+pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Status> {
+    // The progress thread can stay root, because only a child process and a thread of their own
+    // become the node's user.
+    let _progress = Progress::start("Checking this node");
+
+    let invalid_config = Task::CheckConfig
+        .run::<()>(&machine.file)
+        .err()
+        .map(|error| {
+            let diagnosis = "This node cannot start with its current configuration";
+            Finding::new(LocalCode::ConfigInvalid, Cost::Later, diagnosis)
+                .with_fix(error.to_string())
+        });
+    let is_config_valid = invalid_config.is_none();
+    report.record(
+        "the configuration is valid, and the disk is durable",
+        invalid_config,
+    );
+
+    let config = machine.config().ok()?;
+    let status = machine.status().await.ok();
+    if status.is_none() {
+        report.set_headline(outage_headline());
+    }
+    if status.is_none() && machine.was_removed() {
+        // Any other advice would be about keeping this node running.
+        report.add(removed());
+        return None;
+    }
+
+    // Decrypting key files is slow, so prefer to ask the node, which only decrypts changed ones.
+    let node_opens_files =
+        status.is_some() && machine.node().ok()?.files_open(&config.keystores).await == Ok(true);
+    credential::load(&config.keystores);
+    let secrets = user::on_own_thread(|| open_secrets(&config, node_opens_files));
+
+    if status.is_some() {
+        report.record("this node is running", None);
+    } else {
+        report.add(diagnose_outage(
+            machine,
+            &config,
+            is_config_valid && secrets.is_ok(),
+        ));
+    }
+
+    let unreadable = secrets.err().map(|error| {
+        let diagnosis = "This node won't be able to sign after a restart";
+        Finding::new(LocalCode::SecretsUnreadable, Cost::Later, diagnosis)
+            .with_fix(error.to_string())
+    });
+    report.record(
+        "the node can read its passwords, PINs and key files",
+        unreadable,
+    );
+
+    if machine.is_service() {
+        check_service(report);
+    }
+    status
+}
+
+/// Explains why the node isn't responding.
+///
+/// A wrong setting or password can look like damaged data, so this advises replacing the node only
+/// if the caller has verified its setup.
+pub(crate) fn diagnose_outage(
+    machine: &Machine,
+    config: &Config,
+    is_setup_verified: bool,
+) -> Finding {
+    if machine.was_removed() {
+        return removed();
+    }
+    if UnixStream::connect(config.admin_socket()).is_ok() {
+        return unresponsive(machine);
+    }
+    if !machine.has_node() {
+        return Finding::new(
+            LocalCode::NoNode,
+            Cost::Now,
+            "No node is set up on this host",
+        )
+        .with_command(
+            "To join an existing cluster, run `quorate invite` on a working node. To create a \
+             cluster, run",
+            "quorate setup",
+        );
+    }
+
+    let ip = config.peers_listen.ip();
+    if UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+        let diagnosis = format!("This host no longer has the node's address, {ip}");
+        return Finding::cluster(Code::NewAddress, Cost::Now, diagnosis).with_command(
+            "If the network is up and the address has changed, run",
+            "quorate setup",
+        );
+    }
+
+    let (reason, exit) = machine.why_off();
+    if !NEVER_RETURNS.contains(&exit) || !is_setup_verified {
+        return stopped(machine, config, &reason);
+    }
+    let diagnosis = format!("This node cannot start: {reason}");
+    Finding::new(LocalCode::NodeDamaged, Cost::Now, diagnosis).with_command(
+        "If no node can start, shut down all the others permanently, then run `quorate recover \
+         --backup FILE` on one host only.\n\
+         Otherwise, replace this node, on the same host or a new one. On a working node, run",
+        "quorate invite",
+    )
+}
+
+pub(crate) fn outage_headline() -> Headline {
+    Headline::new(
+        Outlook::Bad,
+        "this node is down",
+        "the other nodes may still be signing. Run `quorate status` on one of them, or on the \
+         baker host",
+    )
+}
+
+fn removed() -> Finding {
+    let diagnosis = "This node was removed from its cluster and cannot rejoin it";
+    Finding::cluster(Code::Removed, Cost::Now, diagnosis).with_command(
+        "To delete the node and its secret keys from this host, run",
+        "quorate erase",
+    )
+}
+
+fn unresponsive(machine: &Machine) -> Finding {
+    let fix = "Its disk may have stalled, or it may need a restart after an upgrade. If this \
+               persists, check `dmesg` and restart the node";
+    let finding = Finding::new(
+        LocalCode::NodeUnresponsive,
+        Cost::Now,
+        "This node is running but not responding",
+    );
+    if machine.is_service() {
+        finding.with_command(fix, "systemctl restart quorate")
+    } else {
+        finding.with_fix(format!("{fix}."))
+    }
+}
+
+fn stopped(machine: &Machine, config: &Config, reason: &str) -> Finding {
+    let mut diagnosis = "This node is not running".to_owned();
+    let mut command = "quorate node";
+    if machine.is_service() {
+        command = "systemctl reset-failed quorate; systemctl start quorate";
+        if let Some(time) = service_property("ExecMainExitTimestamp") {
+            diagnosis.push_str(&format!(" (since {time})"));
+        }
+    }
+
+    let fix = match rustix::fs::statvfs(&config.data_dir) {
+        Ok(disk) if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN => {
+            "Its disk is full. Free up some space, then run"
+        }
+        Ok(disk) if disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN => {
+            "Its disk has no inodes left; see `df -i`. Delete files that don't belong to \
+             Quorate, then run"
+        }
+        Ok(_) | Err(_) => "To start it, run",
+    };
+    Finding::new(
+        LocalCode::NodeStopped,
+        Cost::Now,
+        format!("{diagnosis}: {reason}"),
+    )
+    .with_command(fix, command)
+}
+
+/// Reads the secrets as the node would at startup. This drops the calling thread's privileges.
+fn open_secrets(config: &Config, node_opens_files: bool) -> Result<()> {
+    user::become_owner(config)?;
+
+    for keystore in &config.keystores {
+        match (keystore, keystore.secret()) {
+            // We can't see the service's environment.
+            (_, None | Some(PasswordSource::Variable(_))) => {}
+            (KeystoreConfig::File { .. }, Some(PasswordSource::File(_))) if node_opens_files => {}
+            (KeystoreConfig::File { dir, .. }, Some(secret)) if dir.exists() => {
+                secret.read()?;
+                Keyring::load(std::slice::from_ref(keystore))?;
+            }
+            (_, Some(secret)) => drop(secret.read()?),
+        }
+    }
+    Ok(())
+}
+
+fn check_service(report: &mut Report) {
+    let no_restart = Finding::new(
+        LocalCode::NodeDisabled,
+        Cost::Later,
+        "This node won't start after a reboot",
+    );
+    report.record(
+        "the node starts at boot",
+        if_disabled("quorate", no_restart),
+    );
+
+    let no_backups = Finding::new(
+        LocalCode::BackupTimerDisabled,
+        Cost::Little,
+        "Automatic backups are disabled on this node",
+    );
+    report.record(
+        "the backup timer is enabled",
+        if_disabled("quorate-backup.timer", no_backups),
+    );
+
+    let low_limits = SERVICE_LIMITS
+        .into_iter()
+        .filter_map(|(limit, minimum)| low_limit(limit, minimum));
+    report.record(
+        "the service's memory and file limits are sufficient",
+        low_limits,
+    );
+}
+
+fn if_disabled(unit: &str, finding: Finding) -> Option<Finding> {
+    if systemctl(&format!("is-enabled {unit}")).is_ok() {
+        return None;
+    }
+    Some(finding.with_command("Run", format!("systemctl enable --now {unit}")))
+}
+
+fn low_limit(limit: &str, minimum: u64) -> Option<Finding> {
+    let value: u64 = service_property(limit)?.parse().ok()?;
+    if value >= minimum {
+        return None;
+    }
+
+    let diagnosis = format!("This node may stop under load, because {limit} is too low");
+    Some(
+        Finding::new(LocalCode::ServiceLimit, Cost::Later, diagnosis).with_command(
+            format!("Set {limit}={minimum} or more with"),
+            "systemctl edit quorate; systemctl restart quorate",
+        ),
+    )
+}
+
+fn service_property(name: &str) -> Option<String> {
+    systemctl(&format!("show --value -p {name} quorate"))
+        .ok()
+        .filter(|value| !value.is_empty())
+}
