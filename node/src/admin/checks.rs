@@ -22,7 +22,7 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
         OperatorCommand::LostCluster { id, .. }
             if admin.cluster.view().borrow().cluster == Some(*id) =>
         {
-            return Err("refused: this cluster would order its own nodes to stop".to_owned());
+            return Err("refused: a cluster cannot be declared lost by its own nodes".to_owned());
         }
         OperatorCommand::Disable { .. }
         | OperatorCommand::Enable { .. }
@@ -45,8 +45,8 @@ pub(super) async fn check(admin: &Admin, command: &OperatorCommand) -> Result<()
 fn check_first_levels(chains: &Chains) -> Result<(), String> {
     if let Some(chain) = chains.without_first_level() {
         return Err(format!(
-            "refused: 0 is not a first level; use `--chain {chain}=LEVEL` with a level above \
-             everything that was signed with the key"
+            "refused: the first level cannot be 0; use `--chain {chain}=LEVEL` with a level above \
+             the last one that the key signed"
         ));
     }
     Ok(())
@@ -81,12 +81,12 @@ async fn check_above_head(
     match octez_node.head().await {
         Ok((_, head)) if new_level > head => Ok(()),
         Ok((_, head)) => Err(format!(
-            "refused: {chain} is at level {head}, and another signer may have signed up to there; \
-             choose a first level above it"
+            "refused: {chain} is at level {head}, and another signer may have signed up to that \
+             level; choose a higher first level"
         )),
         Err(error) => Err(format!(
-            "refused: a first level must stay above the head of the chain, but {}; try again when \
-             the octez-node is synced",
+            "refused: cannot verify that the first level is above the chain head: {}; try again \
+             when the octez-node is synced",
             error.what
         )),
     }

@@ -53,11 +53,11 @@ impl From<CommitError> for ApiError {
                 "nothing was changed; check `quorate cluster status` and try again"
             }
             CommitError::LostLeadership { .. } | CommitError::TimedOut => {
-                "check with `quorate key list` whether it worked; it is safe to run the command \
-                 again"
+                "run `quorate key list` to see whether the change was applied; it is safe to run \
+                 the command again"
             }
             CommitError::Stopped { .. } => {
-                "see the log of this node, and run the command on another node"
+                "check this node's log, and run the command on another node"
             }
         };
         Self::new(StatusCode::BAD_GATEWAY, format!("{unavailable}; {advice}"))
@@ -91,8 +91,8 @@ impl From<Refusal> for ApiError {
         let advice = match &refusal {
             Refusal::UnknownKey => "; enroll it with `quorate key enroll`",
             Refusal::Generation { .. } => {
-                "; the key has changed since: check it with `quorate key list`, then run the \
-                 command again"
+                "; the key was modified in the meantime: review it with `quorate key list`, then \
+                 run the command again"
             }
             Refusal::AlreadyEnrolled => "; change it with `quorate key edit`",
             Refusal::ImportIntoEnabled => "; run `quorate key disable` first",
@@ -102,7 +102,8 @@ impl From<Refusal> for ApiError {
             }
             Refusal::UnknownNode { .. } => "; see `quorate cluster status`",
             Refusal::ClusterSize { joining, .. } if joining.is_empty() => {
-                "; replace a node with `quorate cluster replace`, or add or remove two"
+                "; replace a node with `quorate cluster replace`, or add or remove two nodes at \
+                 once"
             }
             Refusal::ClusterSize { .. } => {
                 "; another change is in progress: see `quorate cluster status`. If a new node will \

@@ -91,7 +91,7 @@ impl Admin {
         let mut state = lock_blocking(&self.invitation);
         if new.is_some() && state.unexpired().as_ref() != seen {
             return Err(
-                "the invitation has changed meanwhile; run the same command again".to_owned(),
+                "the invitation changed while this command was running; run it again".to_owned(),
             );
         }
 
@@ -133,7 +133,7 @@ impl Admin {
         let mut invitation = state
             .unexpired()
             .filter(|invitation| invitation.code == *code && !invitation.is_used())
-            .ok_or("the invitation has just ended")?;
+            .ok_or("the invitation is no longer valid; create a new one with `quorate invite`")?;
 
         let staying: Vec<_> = status
             .nodes
@@ -145,7 +145,7 @@ impl Admin {
             .find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
         {
             return Err(format!(
-                "this machine is {0}, which the cluster needs. To replace it, use `quorate invite \
+                "this machine is already a cluster member, {0}. To replace it, run `quorate invite \
                  {0}`.",
                 node.name
             ));
@@ -159,7 +159,7 @@ impl Admin {
             .chain(default_names)
             .filter(|name| staying.iter().all(|node| node.name != **name))
             .find(|name| state.is_name_available(name, &address))
-            .ok_or("no name is free")?;
+            .ok_or("no node name is available")?;
 
         // Admit the machine to a copy, so that even its first request fails if no slot is left.
         let mut admitted = invitation.clone();
@@ -285,7 +285,8 @@ impl Host for Admin {
             // the key that the request claims.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {
                 return Err(Refusal::Text(format!(
-                    "another node answers at {address}; correct peers.address in node.toml"
+                    "a different node is listening at {address}; correct peers.address in \
+                     node.toml"
                 )));
             }
 

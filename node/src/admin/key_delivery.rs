@@ -19,8 +19,8 @@ use crate::cluster::KeyReceiver;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
 
-const THRESHOLD_KEY_REFUSAL: &str =
-    "it is a shared key, and no share is ever sent; `quorate key check` says what to do";
+const THRESHOLD_KEY_REFUSAL: &str = "shares of a threshold key are never sent between nodes; run \
+    `quorate key check` for instructions";
 
 impl Admin {
     /// Sends `keys` to those of `nodes` that can't sign with them yet.
@@ -34,7 +34,8 @@ impl Admin {
     ) -> Result<Vec<String>, String> {
         if !self.catch_up(self.cluster.deadline()).await {
             return Err(
-                "no majority confirms who is a member, so nothing was sent; see `quorate check`"
+                "there is no quorum to confirm the cluster's members, so nothing was sent; run \
+                 `quorate check`"
                     .to_owned(),
             );
         }
@@ -56,11 +57,11 @@ impl Admin {
                 match self.send_key(node, *key).await {
                     Ok(Ok(())) => {}
                     Ok(Err(reason)) => failures.push(format!(
-                        "{name} votes, but cannot sign with {key}: {reason}"
+                        "{name} is a voting member but cannot sign with {key}: {reason}"
                     )),
                     Err(error) => {
                         unreachable = Some(format!(
-                            "{name} does not answer, or runs an earlier version: {error}"
+                            "{name} is unreachable or runs an older version: {error}"
                         ))
                     }
                 }
@@ -122,7 +123,7 @@ impl Admin {
         };
 
         tracing::warn!(
-            "the secret key of {key} is sent to {} ({})",
+            "sending the secret key of {key} to {} ({})",
             recipient.name,
             recipient.fingerprint
         );
@@ -165,7 +166,8 @@ impl KeyReceiver for Admin {
             self.catch_up(self.cluster.deadline()).await;
             if !self.is_enrolled(&key) {
                 return Err(
-                    "it does not know that the key is enrolled; run `quorate key send`".to_owned(),
+                    "the node has not seen the key's enrollment yet; retry with `quorate key send`"
+                        .to_owned(),
                 );
             }
             if self.observer.facts().shared_keys.contains(&key) {
@@ -180,7 +182,7 @@ impl KeyReceiver for Admin {
                 .await
                 .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
-                tracing::warn!("the secret key of {key} was received from node {from}");
+                tracing::warn!("received the secret key of {key} from node {from}");
                 self.load_received_key(key).await?;
             }
             Ok(receipt)

@@ -84,8 +84,8 @@ pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Res
     }
 
     Err(format!(
-        "refused: {} has {key} in an HSM or a device, which cannot repeat a signature; use \
-         `--signatures recorded`, or give that node the key as a key file or a sealed file",
+        "refused: {} has {key} in an HSM or hardware signer, which cannot sign deterministically; \
+         use `--signatures recorded`, or give that node the key as a key file or a sealed file",
         nodes.join(", ")
     ))
 }

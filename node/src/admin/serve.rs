@@ -107,7 +107,7 @@ async fn note_drill(
     admin
         .observer
         .note_drill(has_failed)
-        .map_err(|error| ApiError::conflict(format!("the result was not stored: {error}")))?;
+        .map_err(|error| ApiError::conflict(format!("cannot save the drill result: {error}")))?;
     Ok(Json(()))
 }
 
@@ -168,7 +168,7 @@ async fn set_address(
     let known = admin.cluster.view().borrow().peers.contains_key(&node);
     if !known {
         return Err(ApiError::conflict(format!(
-            "there is no other node {node}; see `quorate cluster status`"
+            "this node has no peer with ID {node}; see `quorate cluster status`"
         )));
     }
 
@@ -241,13 +241,11 @@ async fn reload(
         .map_err(|error| {
             ApiError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                format!("the reload of the keys was aborted: {error}"),
+                format!("the key reload was aborted: {error}"),
             )
         })?;
     let problems = reloaded.map_err(|error| {
-        ApiError::conflict(format!(
-            "{error}\nthe keys that were loaded before stay in use"
-        ))
+        ApiError::conflict(format!("{error}\nthe previously loaded keys remain in use"))
     })?;
 
     Ok(Json(ReloadResponse {
@@ -334,7 +332,7 @@ async fn prove(
         Reply::Proven { proof } => Ok(Json(proof)),
         Reply::Signed { .. } => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "internal error: the proof of possession is a signature",
+            "internal error: expected a proof of possession, but got a signature",
         )),
         Reply::Refused(refused) => Err(ApiError::conflict(refused.text(Known::default()))),
         Reply::Failed(failed) => Err(ApiError::new(StatusCode::BAD_GATEWAY, failed.to_string())),

@@ -220,7 +220,8 @@ fn back_up(admin: &Admin) {
     if let Err(error) = run_blocking(|| export.write_into(dir)) {
         tracing::warn!(
             %error,
-            "cannot back up the new members; run `quorate watermarks export --out DIR`"
+            "cannot write a backup after the membership change; run `quorate watermarks export \
+             --out DIR`"
         );
     }
 }

@@ -18,10 +18,10 @@ pub(crate) enum RequestError {
          {base_path}/known_keys or {base_path}/bls_prove_possession/tz4..."
     )]
     NoRoute { base_path: String },
-    #[error("wrong method; use {}", allowed.replace(", ", " or "))]
+    #[error("method not allowed; use {}", allowed.replace(", ", " or "))]
     Method { allowed: &'static str },
     /// octez-signer doesn't implement `HEAD` either.
-    #[error("no HEAD requests; use GET")]
+    #[error("HEAD requests are not supported; use GET")]
     Head,
     /// The body isn't JSON. Accepting forms would let any web page post to a local signer.
     #[error(
@@ -30,7 +30,8 @@ pub(crate) enum RequestError {
     )]
     ContentType,
     #[error(
-        "this signer answers in JSON only; send the header `Accept: application/json`, or none"
+        "this signer only responds with JSON; send the header `Accept: application/json`, or omit \
+         it"
     )]
     NotAcceptable,
     /// The message starts with octez-signer's wording for the same error.
@@ -47,9 +48,9 @@ pub(crate) enum RequestError {
     /// A connection test such as `octez-client sign bytes 0x03`. This is a 403, because Octez
     /// reports a 400 as a bug of its own.
     #[error(
-        "the connection to Quorate works, and the key is enrolled. These test bytes are no \
-         operation, so they get no signature; to test signing, run `octez-client sign message test \
-         for ALIAS`"
+        "the connection to Quorate works, and the key is enrolled. These test bytes are not a \
+         valid operation, so they were not signed; to test signing, run `octez-client sign message \
+         test for ALIAS`"
     )]
     TestMessage,
     #[error(

@@ -12,11 +12,11 @@ pub(crate) fn parse(body: &[u8]) -> Result<Vec<u8>, String> {
         return Err("can't sign empty data".to_owned());
     }
     if text.starts_with("0x") || text.starts_with("0X") {
-        return Err("write the hexadecimal digits without 0x".to_owned());
+        return Err("remove the 0x prefix from the hexadecimal string".to_owned());
     }
     if let Some(position) = text.chars().position(|digit| !digit.is_ascii_hexdigit()) {
         return Err(format!(
-            "no hexadecimal digit at position {position} of the string"
+            "invalid hexadecimal digit at position {position} of the string"
         ));
     }
 
@@ -33,9 +33,9 @@ fn describe(error: &serde_json::Error, body: &[u8]) -> String {
     }
 
     let found = match error.classify() {
-        Category::Data => "another JSON value",
-        Category::Eof => "its end missing",
-        Category::Syntax | Category::Io => "something else",
+        Category::Data => "a different JSON type",
+        Category::Eof => "truncated input",
+        Category::Syntax | Category::Io => "invalid JSON",
     };
     format!(
         "expected one JSON string of hexadecimal digits, found {found} at line {} column {}",
@@ -67,56 +67,59 @@ mod tests {
                 "expected one JSON string of hexadecimal digits, found an empty body",
             ),
             (b"\"\"", "can't sign empty data"),
-            (b"\"0x11\"", "write the hexadecimal digits without 0x"),
+            (
+                b"\"0x11\"",
+                "remove the 0x prefix from the hexadecimal string",
+            ),
             (
                 b"\"111\"",
                 "3 hexadecimal digits are not a whole number of bytes",
             ),
             (
                 b"\"11zz\"",
-                "no hexadecimal digit at position 2 of the string",
+                "invalid hexadecimal digit at position 2 of the string",
             ),
             (
                 b"\"11z\"",
-                "no hexadecimal digit at position 2 of the string",
+                "invalid hexadecimal digit at position 2 of the string",
             ),
             (
                 b"\"1\xc3\xa9\"",
-                "no hexadecimal digit at position 1 of the string",
+                "invalid hexadecimal digit at position 1 of the string",
             ),
             (
                 b"11ff",
-                "expected one JSON string of hexadecimal digits, found another JSON value at line \
-                 1 column 2",
+                "expected one JSON string of hexadecimal digits, found a different JSON type at \
+                 line 1 column 2",
             ),
             (
                 b"{\"data\":\"11\"}",
-                "expected one JSON string of hexadecimal digits, found another JSON value at line \
-                 1 column 0",
+                "expected one JSON string of hexadecimal digits, found a different JSON type at \
+                 line 1 column 0",
             ),
             (
                 b"null",
-                "expected one JSON string of hexadecimal digits, found another JSON value at line \
-                 1 column 4",
+                "expected one JSON string of hexadecimal digits, found a different JSON type at \
+                 line 1 column 4",
             ),
             (
                 b"\"11\" \"22\"",
-                "expected one JSON string of hexadecimal digits, found something else at line 1 \
+                "expected one JSON string of hexadecimal digits, found invalid JSON at line 1 \
                  column 6",
             ),
             (
                 b"\"11\"x",
-                "expected one JSON string of hexadecimal digits, found something else at line 1 \
+                "expected one JSON string of hexadecimal digits, found invalid JSON at line 1 \
                  column 5",
             ),
             (
                 b"\"11",
-                "expected one JSON string of hexadecimal digits, found its end missing at line 1 \
+                "expected one JSON string of hexadecimal digits, found truncated input at line 1 \
                  column 3",
             ),
             (
                 b"\"\xff\"",
-                "expected one JSON string of hexadecimal digits, found something else at line 1 \
+                "expected one JSON string of hexadecimal digits, found invalid JSON at line 1 \
                  column 2",
             ),
         ] {

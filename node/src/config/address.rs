@@ -33,14 +33,13 @@ pub(super) fn peers_address(
     let problem = match address.parse::<Address>() {
         Ok(address) if address.is_specific() => return address,
         _ if !is_set => format!("is missing, and peers.listen ({listen}) has no host or port"),
-        Ok(_) => format!("{address:?} is not the address of a machine"),
+        Ok(_) => format!("{address:?} is not an address that other nodes can connect to"),
         Err(_) => format!("{address:?} is not host:port"),
     };
 
     let suggestion = with_brackets(&address, "7101").unwrap_or_else(|| "HOST:7101".to_owned());
-    let text = format!(
-        "{problem}; write address = \"{suggestion}\", under which other nodes can reach this one"
-    );
+    let text =
+        format!("{problem}; set address = \"{suggestion}\" to tell peers where to reach this node");
     checker.error("peers.address", text);
     Address::default()
 }
@@ -54,7 +53,7 @@ pub(super) fn listen<'de, T: From<SocketAddr>, D: Deserializer<'de>>(
         let suggestion =
             with_brackets(&text, "PORT").unwrap_or_else(|| "127.0.0.1:6732".to_owned());
         D::Error::custom(format!(
-            "{text:?} is not an address and a port; write one such as \"{suggestion}\""
+            "{text:?} is not an IP address and port; use a value such as \"{suggestion}\""
         ))
     })?;
     Ok(address.into())
@@ -74,25 +73,25 @@ mod tests {
         for (text, expected) in [
             (
                 peers("0.0.0.0:7101"),
-                "not the address of a machine; write address = \"HOST:7101\"",
+                "not an address that other nodes can connect to; set address = \"HOST:7101\"",
             ),
             (
                 peers("[::]:7101"),
-                "not the address of a machine; write address = \"HOST:7101\"",
+                "not an address that other nodes can connect to; set address = \"HOST:7101\"",
             ),
-            (peers("fd00::2:7102"), "write address = \"[fd00::2]:7102\""),
-            (peers("fd00::2"), "write address = \"[fd00::2]:7101\""),
+            (peers("fd00::2:7102"), "set address = \"[fd00::2]:7102\""),
+            (peers("fd00::2"), "set address = \"[fd00::2]:7101\""),
             (
                 format!("{good}listen = \"::1:7101\"\n"),
-                "write one such as \"[::1]:7101\"",
+                "use a value such as \"[::1]:7101\"",
             ),
             (
                 format!("{good}[ops]\nlisten = \"::1\"\n"),
-                "write one such as \"[::1]:PORT\"",
+                "use a value such as \"[::1]:PORT\"",
             ),
             (
                 format!("power = {{ ups = \"u@fd00::2\" }}\n{good}"),
-                "write \"u@[fd00::2]:3493\"",
+                "use \"u@[fd00::2]:3493\"",
             ),
         ] {
             let found = Config::parse(&text, Path::new("node.toml"))

@@ -65,8 +65,8 @@ impl<'a> Checker<'a> {
             let text = match misplaced_top_level_setting::<T>(error.message()) {
                 Some(name) => {
                     format!(
-                        "{name} is a setting of the whole node; write it above the first [table] \
-                         of the file"
+                        "{name} is a top-level setting; move it above the first [table] of the \
+                         file"
                     )
                 }
                 None => format!("{}{}", error.message(), advice(error.message())),
@@ -157,14 +157,12 @@ impl<'a> Checker<'a> {
 /// Returns the advice to append to a serde error.
 fn advice(error: &str) -> &'static str {
     match error {
-        "invalid type: map, expected a sequence" => {
-            "; write the name in two brackets, [[keystore]]"
-        }
+        "invalid type: map, expected a sequence" => "; use double brackets, as in [[keystore]]",
         _ if error.starts_with("unknown field") => "; fix its name or remove it",
-        _ if error.starts_with("unknown variant") => "; write one of these",
+        _ if error.starts_with("unknown variant") => "; use one of these",
         _ if error.starts_with("missing field") => "; add it",
         _ if error.starts_with("invalid ") || error.starts_with("data did not") => {
-            "; write a value of the expected type"
+            "; use a value of the expected type"
         }
         // Our own deserializers include their advice in the error.
         _ => "",

@@ -36,23 +36,24 @@ impl Config {
             return Ok(());
         }
 
-        let mut advice = format!("set `{field}` to a place on another disk");
+        let mut advice = format!("set `{field}` to a path on another disk");
         if let Some(remedy) = risk.remedy {
             advice = format!("{remedy}, or {advice}");
         }
         if risk.has_old_files && DataDir::owner(path).is_some() {
-            advice.push_str(". The disk has only old files of this node, so then ");
+            advice
+                .push_str(". The disk holds only stale copies of this node's files, so afterward ");
             advice.push_str(CREATE_AGAIN);
         }
         if !risk.is_certain {
             advice.push_str(
-                ". If you know that every reboot keeps the newest files, set \
+                ". If you are certain that the latest writes survive every reboot, set \
                  `data_dir_survives_reboots = true`",
             );
         }
 
         let reason = format!(
-            "{}, so files here can be missing or old after a power cut; {advice}",
+            "{}, so files here could be lost or rolled back after a power failure; {advice}",
             risk.reason
         );
         let path = path.to_owned();

@@ -31,8 +31,8 @@ impl HeartbeatUrl {
 
         if is_variable || has_marker {
             return Err(format!(
-                "the URL at {self} has a placeholder; copy the whole ping or push URL of your \
-                 service"
+                "the URL at {self} has a placeholder; copy the full ping or push URL from your \
+                 monitoring service"
             ));
         }
         Ok(())
@@ -53,8 +53,8 @@ impl TryFrom<String> for HeartbeatUrl {
         }
 
         Err(
-            "this is not one URL with http:// or https://; copy the ping or push URL of your \
-             service",
+            "expected a single http:// or https:// URL; copy the ping or push URL from your \
+             monitoring service",
         )
     }
 }

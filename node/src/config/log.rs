@@ -54,7 +54,7 @@ fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<Targets, 
     let text = String::deserialize(deserializer)?;
     Ok(parse_filter(&text).ok_or_else(|| {
         format!(
-            "{text:?} is not a log level; write \"error\", \"warn\", \"info\", \"debug\" or \
+            "{text:?} is not a log level; use \"error\", \"warn\", \"info\", \"debug\" or \
              \"info,node::sign=debug\""
         )
     }))

@@ -53,7 +53,7 @@ impl<'de> Visitor<'de> for PowerSourceVisitor {
                 Ups::deserialize(ups.into_deserializer()).map(PowerSource::Ups)
             }
             other => Err(E::custom(format!(
-                "{other:?} is no power supply; write \"system\", {{ ups = \"ups@localhost\" }} or \
+                "{other:?} is not a power source; use \"system\", {{ ups = \"ups@localhost\" }} or \
                  {{ file = \"/run/power\" }}"
             ))),
         }
@@ -85,7 +85,7 @@ impl<'de> Deserialize<'de> for Ups {
         let text = String::deserialize(deserializer)?;
         let Some((name, host)) = text.split_once('@').filter(|(name, _)| is_ups_name(name)) else {
             return Err(D::Error::custom(format!(
-                "{text:?} is not the name of a UPS; write one such as \"ups@localhost\""
+                "{text:?} is not the name of a UPS; use a value such as \"ups@localhost\""
             )));
         };
 
@@ -101,7 +101,7 @@ impl<'de> Deserialize<'de> for Ups {
             let suggestion = with_brackets(host, &UPSD_PORT.to_string())
                 .unwrap_or_else(|| "HOST:PORT".to_owned());
             return Err(D::Error::custom(format!(
-                "{address:?} is not host:port; write \"{name}@{suggestion}\""
+                "{address:?} is not host:port; use \"{name}@{suggestion}\""
             )));
         }
 

@@ -71,7 +71,7 @@ impl RawConfig {
             self.data_dir.push("/var/lib/quorate");
             checker.error(
                 "data_dir",
-                "is missing; write data_dir = \"/var/lib/quorate\"",
+                "is missing; set data_dir = \"/var/lib/quorate\"",
             );
         }
 
@@ -173,7 +173,7 @@ fn check_admin_socket_length(config: &Config, checker: &mut Checker<'_>) {
     let length = config.admin_socket().as_os_str().len();
     if length > SOCKET_PATH_BYTES_MAX {
         let text = format!(
-            "the path of the admin socket would have {length} bytes, more than the limit of \
+            "the admin socket's path would be {length} bytes long, more than the limit of \
              {SOCKET_PATH_BYTES_MAX}; use a directory with a shorter path"
         );
         checker.error("data_dir", text);

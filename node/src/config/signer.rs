@@ -137,8 +137,8 @@ fn base_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Er
         "" => Ok(String::new()),
         path if path.split('/').all(is_plain_segment) => Ok(format!("/{path}")),
         other => Err(D::Error::custom(format!(
-            "{other:?} is not a plain URL path; write segments of letters, digits, '-', '_', '.' \
-             and '~', as in \"/signer/a\""
+            "{other:?} is not a plain URL path; use segments of letters, digits, '-', '_', '.' and \
+             '~', as in \"/signer/a\""
         ))),
     }
 }

@@ -91,7 +91,7 @@ pub async fn serve<H: Handler>(
                 // Poll the connection first, so that a finished response is still written.
                 biased;
                 () = run => {}
-                _ = evicted => debug!(%peer, "an idle connection was replaced"),
+                _ = evicted => debug!(%peer, "evicted an idle connection"),
             }
         });
     }
@@ -171,7 +171,7 @@ impl Connection {
             }
         };
         if let Err(error) = result {
-            debug!(%peer, %error, "a connection ended early");
+            debug!(%peer, %error, "connection closed with an error");
         }
     }
 }

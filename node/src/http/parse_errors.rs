@@ -36,10 +36,11 @@ fn with_body(written: &[u8]) -> Option<Bytes> {
     // The status code follows "HTTP/1.1 ".
     let message = match written.get(9..12)? {
         b"400" => {
-            "the request is not valid HTTP/1.1; check the client, and any proxy before this node"
+            "the request is not valid HTTP/1.1; check the client and any proxy in front of this \
+             node"
         }
-        b"414" => "the URL is too long; check the address of this signer in the client",
-        b"431" => "the request has too many or too long headers; send fewer",
+        b"414" => "the URL is too long; check the signer URL that the client uses",
+        b"431" => "the request headers are too large; send fewer or shorter headers",
         _ => return None,
     };
 

@@ -56,7 +56,7 @@ impl Certificate {
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor, ExitError> {
         let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|error| ExitError::failed(format!("no TLS: {error}")))?
+            .map_err(|error| ExitError::failed(format!("cannot set up TLS: {error}")))?
             .with_no_client_auth()
             .with_cert_resolver(Arc::<Self>::clone(self));
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -84,13 +84,14 @@ impl Certificate {
 
             match &renewed {
                 Ok(true) => tracing::info!("using the new HTTPS certificate"),
-                Ok(false) if requested => tracing::info!("the HTTPS certificate is still the same"),
+                Ok(false) if requested => tracing::info!("the HTTPS certificate is unchanged"),
                 Ok(false) | Err(_) => {}
             }
             let rejected = renewed.err().map(|error| Fault::Setting {
                 name: "signer.tls".to_owned(),
                 error: format!(
-                    "the old HTTPS certificate stays in use, because the new one is wrong: {error}"
+                    "the old HTTPS certificate stays in use because the new one is invalid: \
+                     {error}"
                 ),
             });
             report(&faults, "signer.tls", rejected);
@@ -162,7 +163,7 @@ fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, ExitError> {
 
     if chain.is_empty() {
         return Err(config_error(format!(
-            "{} contains no certificate; write the chain in PEM format, starting with the node's \
+            "{} contains no certificate; provide the chain in PEM format, starting with the node's \
              own certificate",
             path.display()
         )));
@@ -175,15 +176,15 @@ fn read_private_key(key: &Path) -> Result<PrivateKeyDer<'static>, ExitError> {
     if text.contains("ENCRYPTED") {
         let key = shell(key);
         return Err(config_error(format!(
-            "the key {key} is encrypted, and a node cannot ask for its password; write a copy \
-             without a password with `openssl pkey -in {key} -out FILE`, and use that"
+            "the key {key} is encrypted, and the node cannot prompt for its password; create an \
+             unencrypted copy with `openssl pkey -in {key} -out FILE`, and use that"
         )));
     }
 
     match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
         Some(parsed) => parsed.map_err(|error| pem_error(key, &error)),
         None => Err(config_error(format!(
-            "{} contains no private key; write the key of the certificate in PEM format",
+            "{} contains no private key; provide the certificate's key in PEM format",
             key.display()
         ))),
     }
@@ -248,21 +249,24 @@ fn read_pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
 /// Describes a PEM error in our own words, because the parser's message can quote the key.
 fn pem_error(file: &Path, error: &pem::Error) -> ExitError {
     let message = match error {
-        pem::Error::MissingSectionEnd { .. } => "its last line `-----END ...` is missing",
-        pem::Error::IllegalSectionStart { .. } => "a line `-----BEGIN ...` is wrong",
-        pem::Error::Base64Decode(_) => "a part of it is missing or was changed",
+        pem::Error::MissingSectionEnd { .. } => "the closing `-----END ...` line is missing",
+        pem::Error::IllegalSectionStart { .. } => "a `-----BEGIN ...` line is malformed",
+        pem::Error::Base64Decode(_) => "its Base64 content is truncated or invalid",
         pem::Error::Io(_) | pem::Error::NoItemsFound | pem::Error::SectionTooLarge | _ => {
             "it is not in PEM format"
         }
     };
     let file = file.display();
-    config_error(format!("{file} is damaged: {message}; write it again"))
+    config_error(format!(
+        "{file} is damaged: {message}; replace it with an intact copy"
+    ))
 }
 
 fn key_pair_error(files: &TlsFiles, error: &dyn Display) -> ExitError {
     let certificate = files.certificate.display();
     let key = files.key.display();
     config_error(format!(
-        "the certificate {certificate} and the key {key} cannot be used: {error}; write both again"
+        "the certificate {certificate} and the key {key} cannot be used: {error}; install a valid \
+         certificate and its matching key"
     ))
 }

@@ -24,11 +24,14 @@ pub fn odd_character(text: &str, error: &toml::de::Error) -> Option<String> {
         .find(|&c| "“”„‘’‚«»´`".contains(c) || (is_hidden(c) && c != '\t'))?;
 
     let description = if is_hidden(character) {
-        format!("U+{:04X}, which no editor shows", u32::from(character))
+        format!(
+            "U+{:04X}, which is invisible in most editors",
+            u32::from(character)
+        )
     } else {
         format!("{character} instead of a straight quote")
     };
     Some(format!(
-        "has the character {description}; type this line again"
+        "contains the character {description}; retype this line"
     ))
 }

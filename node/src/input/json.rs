@@ -19,7 +19,9 @@ pub fn json(text: &str) -> Result<&str, String> {
     }
 
     match json.chars().next() {
-        None => Err("is empty, so its export has failed, or its copy; make it again".to_owned()),
+        None => {
+            Err("is empty, so the export or the copy probably failed; export it again".to_owned())
+        }
         Some('{' | '[') => Ok(json),
         Some('<') => Err("is a web page, not JSON; export it again".to_owned()),
         Some(_) if json.lines().next().is_some_and(|line| line.contains(',')) => {

@@ -60,7 +60,7 @@ pub fn bytes(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, 
 
     if bytes.len() > bytes_max {
         return Err(format!(
-            "is larger than {bytes_max} bytes, so it is another file"
+            "is larger than {bytes_max} bytes; check that this is the right file"
         ));
     }
     Ok(bytes)
@@ -100,7 +100,7 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
 }
 
 fn decode_utf16(text: &[u8], to_unit: fn([u8; 2]) -> u16) -> Result<Zeroizing<Vec<u8>>, String> {
-    const INVALID: &str = "is not text, or damaged";
+    const INVALID: &str = "is damaged or is not a text file";
 
     let (pairs, rest) = text.as_chunks::<2>();
     if !rest.is_empty() {

@@ -10,7 +10,7 @@ pub fn path(typed: &str) -> Result<PathBuf, String> {
     let text = trim(typed);
     if let Some(name) = find_shell_variable(text) {
         return Err(format!(
-            "{name} has a meaning only in a shell, which did not replace it; write its value"
+            "{name} looks like an unexpanded shell variable; use its value instead"
         ));
     }
 
@@ -20,7 +20,7 @@ pub fn path(typed: &str) -> Result<PathBuf, String> {
     let (user, relative) = rest.split_once('/').unwrap_or((rest, ""));
     let home = home(user)
         .filter(|home| home.is_absolute())
-        .ok_or_else(|| format!("~{user} has no home directory; write the full path"))?;
+        .ok_or_else(|| format!("~{user} has no home directory; use an absolute path"))?;
     Ok(home.join(relative.trim_start_matches('/')))
 }
 
@@ -41,7 +41,9 @@ fn home(user: &str) -> Option<PathBuf> {
 /// name.
 pub fn argument(typed: &str) -> Result<PathBuf, String> {
     match path(typed) {
-        Ok(_) if typed.is_empty() => Err("the path is empty; is its variable set?".to_owned()),
+        Ok(_) if typed.is_empty() => {
+            Err("the path is empty; check for an unset shell variable".to_owned())
+        }
         Err(_) if Path::new(typed).exists() => Ok(typed.into()),
         result => result,
     }

@@ -26,7 +26,8 @@ pub fn starts_secret_key(word: &str) -> bool {
 pub fn check_not_secret(typed: &str) -> Result<(), String> {
     if without_secrets(typed).contains(KEY_PLACEHOLDER) {
         return Err(
-            "this is a secret key, which does not belong here; it was sent nowhere".to_owned(),
+            "this is a secret key, which does not belong here; it has not been sent anywhere"
+                .to_owned(),
         );
     }
     Ok(())
@@ -59,7 +60,7 @@ fn redact_keys(text: &str) -> String {
             if starts_key {
                 redacted.push_str(KEY_PLACEHOLDER);
             } else if word.len() >= WORD_BYTES_MAX {
-                redacted.push_str("(a long text)");
+                redacted.push_str("(long value omitted)");
             } else {
                 redacted.push_str(word);
             }

@@ -124,7 +124,7 @@ impl Metrics {
         );
         registry.register_with_unit(
             "stage_duration",
-            "Time spent in each stage on the node that decides",
+            "Time spent in each signing stage on the leader",
             Unit::Seconds,
             self.stages_seconds.clone(),
         );

@@ -81,6 +81,6 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
     match cluster.transfer(deadline).await {
         Ok(leader) => tracing::info!(leader, "transferred leadership"),
         Err(TransferError::NotLeader) => {}
-        Err(error) => tracing::warn!(%error, "stopping without a transfer of leadership"),
+        Err(error) => tracing::warn!(%error, "stopping without transferring leadership"),
     }
 }

@@ -56,7 +56,7 @@ impl LateKeys {
             Err(error) => return Err(error),
         };
         if let Some(error) = &error {
-            tracing::error!("this node cannot use all its keys yet, and tries again: {error}");
+            tracing::error!("some keystores are not available yet, will retry: {error}");
         }
 
         Ok(Self {
@@ -100,7 +100,7 @@ impl LateKeys {
             match &error {
                 None => tracing::info!("opened all keystores"),
                 Some(text) if error != self.error => {
-                    tracing::error!("this node cannot use all its keys, and tries again: {text}");
+                    tracing::error!("some keystores are unavailable, will retry: {text}");
                 }
                 Some(_) => {}
             }

@@ -51,7 +51,7 @@ fn bind_error(field: &str, address: SocketAddr, error: &io::Error) -> ExitError 
         ),
         Some(Errno::AFNOSUPPORT) => "turn on IPv6 in the kernel, or use an IPv4 address".to_owned(),
         Some(Errno::ACCESS) => "use a port above 1023".to_owned(),
-        _ => format!("see what uses the port with `ss -ltnp 'sport = :{port}'`"),
+        _ => format!("find the process that is using the port with `ss -ltnp 'sport = :{port}'`"),
     };
 
     // Startup retries I/O errors, but waiting won't make a privileged port available.

@@ -110,7 +110,7 @@ impl Resources {
         // The steps below can wait for minutes, and a reload must not kill the process meanwhile.
         let hangup = runtime
             .block_on(async { catch_hangup() })
-            .map_err(|error| io_error("cannot catch signals", &error))?;
+            .map_err(|error| io_error("cannot install signal handlers", &error))?;
 
         let certificate = match &config.signer.tls {
             Some(files) => {
@@ -163,7 +163,8 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         keys,
         listeners,
     } = resources;
-    let mut signals = Signals::catch().map_err(|error| io_error("cannot catch signals", &error))?;
+    let mut signals =
+        Signals::catch().map_err(|error| io_error("cannot install signal handlers", &error))?;
     let reopening = reopen_audit(hangup, audit.clone());
 
     let keyring = Arc::clone(&keys.keyring);
@@ -229,9 +230,10 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         .transpose()?;
     if let Some(certificate) = certificate {
         let gauge = Gauge::default();
-        let help = "Seconds until the HTTPS certificate ends";
+        let help = "Seconds until the HTTPS certificate expires";
         metrics.register_one("https_certificate_seconds_left", help, &gauge);
-        let hangup = catch_hangup().map_err(|error| io_error("cannot catch signals", &error))?;
+        let hangup =
+            catch_hangup().map_err(|error| io_error("cannot install signal handlers", &error))?;
         tasks.spawn(certificate.watch(hangup, faults.clone(), gauge));
     }
 

@@ -39,7 +39,7 @@ pub(super) async fn watch(
     loop {
         let reading = timeout(READ_TIMEOUT, read_source(&source, &mut files))
             .await
-            .unwrap_or_else(|_elapsed| Err("it does not respond".to_owned()));
+            .unwrap_or_else(|_elapsed| Err("timed out reading the power status".to_owned()));
 
         // Require two identical readings, so that a brief dip doesn't move the leadership.
         if previous.as_ref() == Some(&reading) {
@@ -88,9 +88,9 @@ impl PowerGauges {
         let gauges = Self::default();
         gauges.set(Power::Unknown, true);
 
-        let help = "1 if the machine runs on a battery";
+        let help = "1 if the machine is running on battery";
         metrics.register_one("power_on_battery", help, &gauges.on_battery);
-        let help = "1 if the source in `power` does not say how the machine is powered";
+        let help = "1 if the power status cannot be determined from the source in `power`";
         metrics.register_one("power_unknown", help, &gauges.unknown);
         gauges
     }
@@ -120,7 +120,9 @@ impl FileReader {
                 thread::Builder::new()
                     .name("power".to_owned())
                     .spawn(move || drop(sender.send(read_files(&source))))
-                    .map_err(|error| format!("no thread to read it: {error}"))?;
+                    .map_err(|error| {
+                        format!("cannot start a thread to read the power status: {error}")
+                    })?;
                 self.pending.insert(receiver)
             }
         };
@@ -128,7 +130,7 @@ impl FileReader {
         // If the caller times out here, the next call resumes waiting for the same read.
         let result = pending.await;
         self.pending = None;
-        result.unwrap_or_else(|_panic| Err("it cannot be read".to_owned()))
+        result.unwrap_or_else(|_panic| Err("cannot read the power status".to_owned()))
     }
 }
 
@@ -145,7 +147,7 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
         "unknown" => Ok(Power::Unknown),
         // Don't quote the content, in case the setting points to a password file by mistake.
         _ => Err(format!(
-            "{} has another text; write mains, battery, low or unknown",
+            "{} has unexpected content; it must contain mains, battery, low or unknown",
             path.display()
         )),
     }
@@ -181,7 +183,7 @@ fn parse_ups_status(status: &str) -> Result<Power, String> {
     } else if (has("OL") || has("BYPASS")) && !has("FSD") && !has("OFF") {
         Ok(Power::Mains)
     } else {
-        Err(format!("its status is {status:?}"))
+        Err(format!("unexpected status {status:?}"))
     }
 }
 

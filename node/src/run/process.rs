@@ -33,7 +33,8 @@ pub fn die_with_parent() -> io::Result<()> {
     match getppid() {
         Some(parent) if parent.as_raw_nonzero().to_string() == expected => Ok(()),
         _ => Err(io::Error::other(format!(
-            "process {expected} has ended, and {PARENT_PID} says that this one ends with it"
+            "exiting because parent process {expected}, named in {PARENT_PID}, is no longer \
+             running"
         ))),
     }
 }
@@ -74,9 +75,9 @@ pub(super) fn raise_open_file_limit(limits: &Limits) -> Result<(), ExitError> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if let Some(allowed) = maximum.filter(|hard| *hard < needed) {
         let text = format!(
-            "this process may have {allowed} open files, but needs {needed} for connections_max = \
-             {connections_max} in [signer.limits]; lower that, or set `LimitNOFILE={needed}` in \
-             the systemd unit"
+            "this process is limited to {allowed} open files, but needs {needed} for \
+             connections_max = {connections_max} in [signer.limits]; lower that, or set \
+             `LimitNOFILE={needed}` in the systemd unit"
         );
         return Err(ExitError::new(Exit::Config, text));
     }
@@ -89,7 +90,7 @@ pub(super) fn raise_open_file_limit(limits: &Limits) -> Result<(), ExitError> {
         maximum,
     };
     setrlimit(Resource::Nofile, raised)
-        .map_err(|error| ExitError::io(format!("cannot open more files: {error}")))
+        .map_err(|error| ExitError::io(format!("cannot raise the open-file limit: {error}")))
 }
 
 /// Listens for the shutdown signals, SIGTERM and SIGINT.

@@ -64,7 +64,7 @@ pub(super) fn notify(state: &str) {
     };
 
     if let Err(error) = send(state, &socket) {
-        tracing::warn!(%error, state, "cannot report to systemd");
+        tracing::warn!(%error, state, "cannot notify systemd");
     }
 }
 

@@ -83,7 +83,7 @@ fn invalid_heads(path: &str, good: &str) -> Vec<Case> {
             path,
             "Accept: text/html\r\n",
             406,
-            "this signer answers in JSON only",
+            "this signer only responds with JSON",
         ),
     ]
 }
@@ -107,11 +107,11 @@ fn invalid_bodies(path: &str, good: &str) -> Vec<Case> {
         ),
         (
             "\"zz\"",
-            "Failed to parse the request body: no hexadecimal digit at position 0",
+            "Failed to parse the request body: invalid hexadecimal digit at position 0",
         ),
         (
             "\"0x11\"",
-            "Failed to parse the request body: write the hexadecimal digits without 0x",
+            "Failed to parse the request body: remove the 0x prefix from the hexadecimal string",
         ),
         (
             "{\"data\":1}",
@@ -161,7 +161,7 @@ async fn an_unsupported_method_gets_an_allow_header() {
                 response.contains(&format!("\r\nallow: {allowed}\r\n")),
                 "{response}"
             );
-            let expected = format!("wrong method; use {}", allowed.replace(", ", " or "));
+            let expected = format!("method not allowed; use {}", allowed.replace(", ", " or "));
             assert_eq!(message(&response), expected);
         }
 

@@ -157,7 +157,7 @@ async fn headers_have_a_maximum_number_and_size_r44() {
     assert_eq!(status(&response), 431, "{response}");
     assert_eq!(
         message(&response),
-        "the request has too many or too long headers; send fewer"
+        "the request headers are too large; send fewer or shorter headers"
     );
 
     let long = "z".repeat(20_000);
@@ -169,7 +169,7 @@ async fn headers_have_a_maximum_number_and_size_r44() {
     assert_eq!(status(&response), 431, "{response}");
     assert_eq!(
         message(&response),
-        "the request has too many or too long headers; send fewer"
+        "the request headers are too large; send fewer or shorter headers"
     );
 }
 

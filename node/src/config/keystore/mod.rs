@@ -194,7 +194,7 @@ impl Table {
         let Some(backend) = self.backend else {
             checker.require(
                 &format!("{prefix}.backend"),
-                "write backend = \"file\", \"pkcs11\", \"sealed\" or \"signer\"",
+                "set backend = \"file\", \"pkcs11\", \"sealed\" or \"signer\"",
             );
             return None;
         };

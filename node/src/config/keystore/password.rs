@@ -37,7 +37,7 @@ pub(super) fn check(
     prefix: &str,
     checker: &mut Checker<'_>,
 ) -> Option<PasswordSource> {
-    let invalid_name = "the name has other characters than letters, digits, '.', '-' and '_'";
+    let invalid_name = "the name can contain only letters, digits, '.', '-' and '_'";
     let mut sources = sources.into_iter().flatten();
     let (setting, problem) = match (sources.next(), sources.next()) {
         (Some(PasswordSource::File(path)), None) => {
@@ -50,13 +50,13 @@ pub(super) fn check(
             ("variable", invalid_name.to_owned())
         }
         (Some(source), None) => return Some(source),
-        (None, _) => ("file", format!("the source of the {name} is missing")),
+        (None, _) => ("file", format!("no {name} source is configured")),
         (Some(_), Some(_)) => ("file", format!("the {name} has more than one source")),
     };
 
     checker.error(
         &format!("{prefix}.{name}_{setting}"),
-        format!("{problem}; write one of {name}_file, {name}_credential and {name}_variable"),
+        format!("{problem}; set exactly one of {name}_file, {name}_credential or {name}_variable"),
     );
     None
 }

@@ -67,8 +67,8 @@ impl SignerAddress {
         let port = socket.port();
         if socket != Self::CABLE && Self::USUAL_PORTS.contains(&port) {
             return Err(format!(
-                "{port} is a usual port of a signer, so a baker may still use it; move the signer \
-                 to {}",
+                "{port} is a well-known signer port, so a baker could still connect to it and \
+                 bypass Quorate; move the signer to port {}",
                 Self::PORT
             ));
         }
@@ -81,8 +81,8 @@ impl FromStr for SignerAddress {
 
     /// Errors don't quote the input, because a URL can contain a password.
     fn from_str(text: &str) -> Result<Self, String> {
-        const INVALID: &str = "this is no address of a signer on this machine; write \
-            http://127.0.0.1:PORT, tcp://127.0.0.1:PORT or unix:/PATH, with nothing after it";
+        const INVALID: &str = "not a local signer address; use http://127.0.0.1:PORT, \
+            tcp://127.0.0.1:PORT or unix:/PATH, with nothing after it";
 
         let (scheme, rest) = trim(text)
             .trim_end_matches('/')
@@ -102,8 +102,8 @@ impl FromStr for SignerAddress {
             "http" if socket.ip().is_loopback() => Ok(Self::Http(socket)),
             "tcp" if socket.ip().is_loopback() || socket == Self::CABLE => Ok(Self::Tcp(socket)),
             "http" | "tcp" => Err(format!(
-                "a baker could ask a signer at {} directly; run it on this machine, and let it \
-                 listen only on 127.0.0.1",
+                "a baker could bypass Quorate by connecting to the signer at {} directly; run the \
+                 signer on this machine and bind it to 127.0.0.1",
                 socket.ip()
             )),
             _ => Err(INVALID.to_owned()),
@@ -154,14 +154,11 @@ pub(super) fn check(
     let keys = format!("{prefix}.keys");
     checker.require(
         &address,
-        &format!(
-            "write address = \"http://127.0.0.1:{}\"",
-            SignerAddress::PORT
-        ),
+        &format!("set address = \"http://127.0.0.1:{}\"", SignerAddress::PORT),
     );
     checker.require(
         &keys,
-        "write keys = [\"tz...\"], with each key that the signer has for your baker",
+        "list the baking keys that the signer holds, as in keys = [\"tz...\"]",
     );
 
     if table.keys.as_ref().is_some_and(BTreeSet::is_empty) {
@@ -195,7 +192,7 @@ pub(super) fn check_duplicate_keys(
         }
         if let Some(key) = other.keys.intersection(&new.keys).next() {
             let text = format!(
-                "this node already asks {} for {key}; give a second device to another node",
+                "this node already uses {} for {key}; attach the second device to another node",
                 other.address
             );
             checker.error(&format!("{prefix}.keys"), text);

@@ -64,7 +64,7 @@ pub(super) fn uri<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uri, D::
         .parse()
         .map_err(|error: hsm::ParseUriError| {
             D::Error::custom(format!(
-                "{error}; write uri = \"pkcs11:token=LABEL;id=%01\" (RFC 7512)"
+                "{error}; use the form uri = \"pkcs11:token=LABEL;id=%01\" (RFC 7512)"
             ))
         })
 }
@@ -73,7 +73,7 @@ fn id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::
     let bytes = hex::decode(String::deserialize(deserializer)?).unwrap_or_default();
     if bytes.is_empty() {
         return Err(D::Error::custom(
-            "is not hexadecimal; write id = \"01\", the bytes of CKA_ID",
+            "is not hexadecimal; give the bytes of CKA_ID, as in id = \"01\"",
         ));
     }
     Ok(Some(bytes))
@@ -87,7 +87,7 @@ pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Op
     if module.is_none() {
         checker.require(
             &format!("{prefix}.module"),
-            "write module = \"/usr/lib/softhsm/libsofthsm2.so\", the library of the HSM",
+            "set it to your HSM's PKCS#11 library, such as \"/usr/lib/softhsm/libsofthsm2.so\"",
         );
     }
 
@@ -100,7 +100,7 @@ pub(super) fn check(table: Table, prefix: &str, checker: &mut Checker<'_>) -> Op
     if token.is_empty() {
         checker.require(
             &format!("{prefix}.token"),
-            "write token = \"LABEL\", serial = \"..\" or slot = 0",
+            "set token = \"LABEL\", serial = \"..\" or slot = 0",
         );
     }
 
@@ -170,7 +170,7 @@ fn keys(
         if key.name.is_empty() {
             checker.require(
                 &format!("{prefix}.id"),
-                "write id = \"01\" (CKA_ID in hexadecimal), label = \"..\" (CKA_LABEL), or both",
+                "set id = \"01\" (CKA_ID in hexadecimal), label = \"..\" (CKA_LABEL), or both",
             );
         } else if keys.iter().any(|other| other.name == key.name) {
             checker.error(

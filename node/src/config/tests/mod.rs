@@ -124,8 +124,8 @@ fn an_error_has_a_location_a_reason_and_a_fix() {
     let reported = parse(&text).unwrap_err().to_string();
     assert_eq!(
         reported,
-        "/etc/quorate/node.toml:5: signer.listen: \"localhost\" is not an address and a port; \
-         write one such as \"127.0.0.1:6732\""
+        "/etc/quorate/node.toml:5: signer.listen: \"localhost\" is not an IP address and port; use \
+         a value such as \"127.0.0.1:6732\""
     );
 }
 

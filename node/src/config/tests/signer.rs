@@ -37,17 +37,17 @@ fn an_upstream_signer_must_be_local_and_avoid_default_ports() {
         (
             "http://127.0.0.1:6732 tcp://[::1]:7732 http://127.0.0.2:5000 http://localhost:20090 \
              tcp://127.0.0.1:20091",
-            "usual port",
+            "well-known signer port",
         ),
         (
             "127.0.0.1:20190 http://127.0.0.1 https://127.0.0.1:1 http://signer:1 \
              http://127.0.0.1:0 unix: unix:socket",
-            "no address",
+            "not a local signer address",
         ),
         (
             "http://u:secret@127.0.0.1:1 http://127.0.0.1:1@example.org http://127.0.0.1:1/tz1 \
              unix:/socket?pkh=tz1",
-            "no address",
+            "not a local signer address",
         ),
         ("http://127.0.0.1:7201", "also used"),
     ] {
@@ -77,7 +77,7 @@ fn a_signer_needs_its_keys_and_nothing_else() {
             format!("{valid}pin_file = 'pin'"),
             "pin_file: is not a setting",
         ),
-        (valid.clone() + &table("unix:/other"), "already asks"),
+        (valid.clone() + &table("unix:/other"), "already uses"),
     ] {
         assert!(parse(&text).unwrap_err().contains(expected), "{text}");
     }

@@ -33,10 +33,13 @@ fn encoding_and_stray_whitespace_do_not_change_the_config() {
     }
 
     for (invalid, expected) in [
-        (MINIMAL.replace('"', "”"), "1: has the character ” instead"),
+        (
+            MINIMAL.replace('"', "”"),
+            "1: contains the character ” instead",
+        ),
         (
             MINIMAL.replace("= ", "=\u{a0}"),
-            "1: has the character U+00A0",
+            "1: contains the character U+00A0",
         ),
         ("#".repeat(BYTES_MAX + 1), "larger than"),
     ] {
@@ -73,7 +76,7 @@ fn a_tilde_is_expanded_and_a_shell_variable_is_rejected() {
             .unwrap_err()
             .to_string();
         assert!(
-            error.contains(&format!("{name} has a meaning only in a shell")),
+            error.contains(&format!("{name} looks like an unexpanded shell variable")),
             "{error}"
         );
     }
@@ -134,10 +137,7 @@ fn a_top_level_setting_inside_a_table_is_explained() {
             "{MINIMAL}[[keystore]]\nbackend = \"file\"\npassword_file = \"p\"\n{setting}\n"
         );
         let error = parse(&text).unwrap_err().to_string();
-        assert!(
-            error.contains("write it above the first [table]"),
-            "{error}"
-        );
+        assert!(error.contains("move it above the first [table]"), "{error}");
     }
 
     let single_brackets = format!("{MINIMAL}[keystore]\nbackend = \"file\"\n");

@@ -174,7 +174,7 @@ impl Appender {
                 }
                 Ok(written) => {
                     self.torn |= written > 0;
-                    return Err(io::Error::other("a line was written incompletely"));
+                    return Err(io::Error::other("only part of the line was written"));
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -210,7 +210,7 @@ pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile
         match result {
             Ok(()) => tracing::info!("reopened the audit file"),
             Err(error) if requested || last_error.as_ref() != Some(&error) => {
-                tracing::error!(%error, "still writing to the old audit file");
+                tracing::error!(%error, "cannot reopen the audit file; still using the old one");
                 last_error = Some(error);
             }
             Err(_) => {}
