@@ -9,7 +9,7 @@ use super::plan;
 use crate::ui::output;
 
 /// Says which bakers would lose signatures after these commands, and not before.
-pub fn of<'a>(
+pub fn caused_by<'a>(
     now: &KeyReports,
     commands: impl IntoIterator<Item = &'a OperatorCommand>,
 ) -> Vec<String> {

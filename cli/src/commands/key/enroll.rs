@@ -11,7 +11,7 @@ use crate::local::old_signer::OldSigner;
 use crate::local::{AdminClient, with_node};
 use crate::operations::key::check;
 use crate::operations::key::enroll::{Enroll, Enrolled};
-use crate::operations::key::imported::WatermarkSource;
+use crate::operations::key::watermark_sources::WatermarkSource;
 use crate::operations::parse::KeyRef;
 use crate::ui::{Prompt, output};
 

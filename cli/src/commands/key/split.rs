@@ -7,7 +7,7 @@ use tezos::printed::shell;
 use crate::Result;
 use crate::commands::shared::path;
 use crate::operations::key::shares::EXPERIMENTAL;
-use crate::operations::key::split::{Made, MadeKey, Split};
+use crate::operations::key::split::{Split, SplitKey, SplitReport};
 use crate::ui::output;
 
 #[derive(Debug, clap::Args)]
@@ -86,9 +86,9 @@ impl SplitArgs {
     }
 }
 
-fn print(split: &Split, made: &Made, commands: &str) {
+fn print(split: &Split, made: &SplitReport, commands: &str) {
     for key in [&made.key].into_iter().chain(&made.companion) {
-        let MadeKey {
+        let SplitKey {
             public_key_hash: hash,
             public_key,
             proof_of_possession: proof,

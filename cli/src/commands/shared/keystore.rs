@@ -8,11 +8,11 @@ use tezos::PublicKey;
 
 use super::path;
 use crate::Result;
+use crate::operations::key::full_key;
 use crate::operations::key::keystore::{self, KeystoreNumber, Stored};
 use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::key::share_import::ShareImport;
-use crate::operations::key::whole_key;
 use crate::operations::parse::copied;
 use crate::ui::output;
 
@@ -98,7 +98,7 @@ impl SecretKeyArgs {
         let passwords = Passwords::open(password_file, ask_password)?;
         let secret = SecretInput::open(self.file, self.octez_name, passwords)?;
         if let Some(path) = secret.file() {
-            whole_key::warn_if_near(path);
+            full_key::warn_if_nearby(path);
         }
         Ok((secret, keystore::become_node_user(file)?))
     }

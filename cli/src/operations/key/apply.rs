@@ -8,7 +8,7 @@ use node::exit::ExitError;
 use tezos::PublicKey;
 
 use super::check;
-use super::silence::Silence;
+use super::silence::ObservationPeriod;
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
@@ -23,7 +23,7 @@ pub(crate) async fn apply(
     prompt: Prompt,
 ) -> Result<()> {
     let now = node.keys().await?;
-    let notes = keep_silent((config, &node), &now, &mut wanted).await?;
+    let notes = adjust_first_levels((config, &node), &now, &mut wanted).await?;
     notes.iter().for_each(|note| output::note(note));
     let declared = |key: &PublicKey| {
         wanted
@@ -48,7 +48,7 @@ pub(crate) async fn apply(
             output::line(line);
         }
         warnings::note_if_irreversible(&now, steps.iter().map(|step| &step.command));
-        let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
+        let warnings = warnings::caused_by(&now, steps.iter().map(|step| &step.command));
         prompt.confirm_despite(&warnings, "Apply these changes?")
     };
     let activated: Vec<_> = steps
@@ -60,7 +60,7 @@ pub(crate) async fn apply(
 
     // The question may have been open for longer than the silent levels take.
     if !prompt.assumes_yes() {
-        keep_silent((config, &node), &now, &mut wanted).await?;
+        adjust_first_levels((config, &node), &now, &mut wanted).await?;
     }
     for step in plan::plan(&now, &wanted) {
         // Stops at the first refusal, because the later steps assume that this one has worked.
@@ -79,7 +79,7 @@ pub(crate) async fn apply(
 
 /// Raises first levels as `quorate key enable` does, so that a file neither skips nor ends the silent levels.
 /// Returns what to tell the operator.
-async fn keep_silent(
+async fn adjust_first_levels(
     (config, node): (&Path, &AdminClient),
     now: &KeyReports,
     wanted: &mut [DeclaredKey],
@@ -93,7 +93,7 @@ async fn keep_silent(
     });
     let (changed, mut notes): (Vec<_>, _) = (changed.collect(), Vec::new());
     if !changed.is_empty() {
-        let silence = Silence::find(config, node, None).await?;
+        let silence = ObservationPeriod::find(config, node, None).await?;
         for (key, enables, enrolled, chains) in changed {
             notes.extend(match enrolled {
                 None => silence.at_head(key, chains),

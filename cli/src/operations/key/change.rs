@@ -17,7 +17,7 @@ use serde::Serialize;
 use status::words::TWO_BAKERS;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use super::silence::Silence;
+use super::silence::ObservationPeriod;
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::{describe, warnings};
@@ -32,7 +32,7 @@ pub(crate) struct KeyChange {
 }
 
 /// Says what a new policy takes away.
-pub(crate) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
+pub(crate) fn warn_about_dropped_items(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
     let lost = lost(enrolled, edit).join(" ");
     if !lost.is_empty() {
         output::danger(&format!(
@@ -95,7 +95,7 @@ impl KeyChange {
             for line in describe::edit(&enrolled.policy, &edit) {
                 output::note(&line);
             }
-            warn_of_losses(enrolled, &edit);
+            warn_about_dropped_items(enrolled, &edit);
             OperatorCommand::Edit {
                 key,
                 generation,
@@ -137,7 +137,7 @@ impl KeyChange {
             let question = format!("Sign with {key} again? No other signer may use this key.");
             let confirm = async || {
                 self.prompt
-                    .confirm_despite(&warnings::of(&reports, [&enable]), &question)
+                    .confirm_despite(&warnings::caused_by(&reports, [&enable]), &question)
             };
             let clearance =
                 Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, self.prompt)?
@@ -147,7 +147,7 @@ impl KeyChange {
 
             // After the question, because it may have been open for long.
             if !enrolled.enabled {
-                let silence = Silence::find(file, &node, head.as_ref()).await?;
+                let silence = ObservationPeriod::find(file, &node, head.as_ref()).await?;
                 let mut chains = enrolled.policy.chains.clone();
                 let text = silence.begin(key, enrolled, &mut chains)?;
                 if chains != enrolled.policy.chains {
@@ -203,7 +203,7 @@ impl KeyChange {
             let enrolled = self.enrolled(&reports)?;
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
             warnings::note_if_irreversible(&reports, [&command]);
-            let mut warnings = warnings::of(&reports, [&command]);
+            let mut warnings = warnings::caused_by(&reports, [&command]);
             // A node of version 0.6.0 does not say.
             let roster = node.roster().await.ok();
             let baking = roster

@@ -14,7 +14,7 @@ use status::{Code, Facts, Problem};
 use tezos::PublicKeyHash;
 use tokio::time::sleep;
 
-use super::shares::SharedKey;
+use super::shares::ShareDistribution;
 use crate::Result;
 use crate::local::AdminClient;
 use crate::operations::status::settled;
@@ -25,7 +25,7 @@ const NO_SECRET_KEY: &str = "this node does not have the secret key";
 
 /// Which nodes can sign with a key.
 #[derive(Debug, Eq, PartialEq, Serialize)]
-pub(crate) struct Row {
+pub(crate) struct KeyAvailability {
     key: PublicKeyHash,
     /// By node id; `None` if the node does not respond.
     nodes: BTreeMap<u64, Option<bool>>,
@@ -40,7 +40,7 @@ pub(crate) struct Row {
 }
 
 /// Returns what the nodes have beside their shares. What was just changed on another node needs a moment to get here.
-pub(crate) async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>> {
+pub(crate) async fn threshold_key_problems(node: &AdminClient) -> Result<Vec<Problem>> {
     if node.status().await?.shared_keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -68,11 +68,11 @@ pub(crate) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) ->
     match missing {
         Ok(missing) if missing.is_empty() => return true,
         Ok(missing) => {
-            output::line(match missing.iter().all(Row::can_sign) {
+            output::line(match missing.iter().all(KeyAvailability::can_sign) {
                 true => "the shares are not as they should be yet:",
                 false => "some nodes cannot sign yet:",
             });
-            missing.iter().for_each(Row::print);
+            missing.iter().for_each(KeyAvailability::print);
         }
         Err(error) => output::note(&error.to_string()),
     }
@@ -98,7 +98,7 @@ pub(crate) async fn rows(
     node: &AdminClient,
     keys: &[PublicKeyHash],
     delete_old: bool,
-) -> Result<Vec<Row>> {
+) -> Result<Vec<KeyAvailability>> {
     // A node that has just started does not reach the others yet.
     let status = settled(node).await?;
     let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
@@ -133,14 +133,14 @@ pub(crate) async fn rows(
         .map(|node| node.id)
         .collect();
     let rows = keys.iter().map(|key| {
-        Row::new(*key, &statuses)
+        KeyAvailability::new(*key, &statuses)
             .with_shares(&shares, &members)
             .with_devices(&status)
     });
     Ok(rows.collect())
 }
 
-impl Row {
+impl KeyAvailability {
     fn new(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Self {
         let (mut nodes, mut errors) = (BTreeMap::new(), BTreeMap::new());
         for status in statuses {
@@ -164,7 +164,7 @@ impl Row {
 
     /// Adds what only the comparison of all nodes shows, if the key is shared.
     fn with_shares(mut self, shares: &BTreeMap<u64, NodeShares>, members: &BTreeSet<u64>) -> Self {
-        let Some(shared) = SharedKey::new(self.key, shares, members) else {
+        let Some(shared) = ShareDistribution::new(self.key, shares, members) else {
             return self;
         };
         for (id, can_sign) in &mut self.nodes {
@@ -258,7 +258,7 @@ fn with_command(error: String) -> String {
     }
 }
 
-impl std::fmt::Display for Row {
+impl std::fmt::Display for KeyAvailability {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{} ", self.key)?;
         for (index, (id, can_sign)) in self.nodes.iter().enumerate() {
@@ -305,7 +305,7 @@ mod tests {
             status(3, Some(NO_SECRET_KEY)),
             offline,
         ];
-        let row = Row::new(key, &statuses);
+        let row = KeyAvailability::new(key, &statuses);
         assert!(!row.is_complete());
         let shown = format!(
             "{key}  node 1 can sign, node 2 cannot sign, node 3 cannot sign, node 4 does not respond"
@@ -320,6 +320,6 @@ mod tests {
                 "connection refused",
             ]
         );
-        assert!(Row::new(key, &statuses[..1]).is_complete());
+        assert!(KeyAvailability::new(key, &statuses[..1]).is_complete());
     }
 }

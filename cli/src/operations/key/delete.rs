@@ -12,7 +12,7 @@ use status::words::and;
 use tezos::PublicKeyHash;
 
 use super::keystore;
-use super::shares::SharedKey;
+use super::shares::ShareDistribution;
 use crate::Result;
 use crate::local::{AdminClient, with_node};
 use crate::ui::Prompt;
@@ -90,7 +90,7 @@ async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Resul
                 .iter()
                 .flat_map(|status| &status.keys)
                 .filter(|it| it.deterministic.is_some() && it.error.is_some());
-            match SharedKey::new(key, &shares, &members) {
+            match ShareDistribution::new(key, &shares, &members) {
                 Some(shared) if shared.can_sign(me) == Some(true) && errors.count() == 0 => return Ok(()),
                 Some(_) => "is enabled, and its shares cannot sign here yet; see `quorate key check`".to_owned(),
                 None => format!("is enabled; if your baker no longer needs it, run `quorate key disable {key}` first"),

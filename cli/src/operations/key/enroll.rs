@@ -13,10 +13,10 @@ use tezos::printed::shell;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::apply::check_plan;
-use super::change::warn_of_losses;
-use super::imported::{self, WatermarkSource};
+use super::change::warn_about_dropped_items;
 use super::shares::EXPERIMENTAL;
-use super::silence::{MARGIN, first_level};
+use super::silence::{OBSERVATION_LEVELS, first_level};
+use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
@@ -105,15 +105,16 @@ impl Enroll {
             let (chain, first) = first_level(head)
                 .await
                 .map_err(|error| error.with_option("--chain"))?;
-            let head = first.get().saturating_sub(MARGIN);
+            let head = first.get().saturating_sub(OBSERVATION_LEVELS);
             output::note(&format!(
-                "{chain} is at level {head}; the key may sign from {MARGIN} levels above it"
+                "{chain} is at level {head}; the key may sign from {OBSERVATION_LEVELS} levels above it"
             ));
             policy.chains = Some(Chains::Listed([(chain, first)].into()));
         }
 
-        let gathered = imported::gather(&self.watermarks, &keys, policy.chains.as_ref(), now())
-            .map_err(|errors| ExitError::failed(format!("{errors}\nnothing was changed")))?;
+        let gathered =
+            watermark_sources::gather(&self.watermarks, &keys, policy.chains.as_ref(), now())
+                .map_err(|errors| ExitError::failed(format!("{errors}\nnothing was changed")))?;
         let companion = keys.get(self.keys.len());
         check_found(&gathered.not_found, companion)?;
         gathered.lines.iter().for_each(|line| output::note(line));
@@ -196,11 +197,14 @@ impl Enroll {
             if let OperatorCommand::Enroll(wanted) = &step.command
                 && let Some(enrolled) = now.enrolled(wanted.public_key.hash())
             {
-                warn_of_losses(enrolled, &Edit::between(&enrolled.policy, &wanted.policy));
+                warn_about_dropped_items(
+                    enrolled,
+                    &Edit::between(&enrolled.policy, &wanted.policy),
+                );
             }
         }
         warnings::note_if_irreversible(now, steps.iter().map(|step| &step.command));
-        let warnings = warnings::of(now, steps.iter().map(|step| &step.command));
+        let warnings = warnings::caused_by(now, steps.iter().map(|step| &step.command));
         self.prompt.confirm_despite(&warnings, question)
     }
 }

@@ -11,7 +11,7 @@ use node::peers::invitation::{Code, CodeError};
 use tezos::{Curve, DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
-use super::shares::{SHARE, WHOLE_KEY_FILE};
+use super::shares::{FULL_KEY_FILE, UNEXPECTED_SHARE};
 use crate::Result;
 use crate::local::user;
 use crate::ui::{output, prompt};
@@ -32,18 +32,18 @@ pub(crate) struct Passwords {
 
 /// What is encrypted.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum Locked {
+pub(crate) enum SecretKind {
     Key,
     Share,
-    WholeKey,
+    FullKey,
     /// A `whole.key` from version 0.6.0, in Octez's format. Its owner may have chosen a password that looks generated.
-    LegacyWholeKey,
+    LegacyFullKey,
 }
 
-impl Locked {
+impl SecretKind {
     /// Returns the password for the cipher. That of a whole key opens nothing in octez, or in `quorate key import`.
     pub(crate) fn with(self, password: &[u8]) -> Password {
-        let start = if self == Self::WholeKey {
+        let start = if self == Self::FullKey {
             "whole key:"
         } else {
             ""
@@ -88,9 +88,9 @@ impl Passwords {
         &self,
         encrypted: &EncryptedSecretKey,
         own: Option<&PasswordSource>,
-        locked: Locked,
+        locked: SecretKind,
     ) -> Result<SecretKey> {
-        let name = if locked == Locked::Share {
+        let name = if locked == SecretKind::Share {
             "this share"
         } else {
             "the key"
@@ -159,7 +159,7 @@ fn code(password: &Password) -> Result<Code, CodeError> {
 fn open(
     encrypted: &EncryptedSecretKey,
     typed: &Password,
-    locked: Locked,
+    locked: SecretKind,
 ) -> Result<Option<SecretKey>> {
     let generated =
         code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
@@ -168,13 +168,13 @@ fn open(
         .and_then(|password| password.open(encrypted).ok())
     {
         // A share's secret looks like any other key, so only its generated password gives it away.
-        Some(_) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
+        Some(_) if locked == SecretKind::Key && encrypted.curve() == Curve::Bls12_381 => {
             return Err(ExitError::failed(format!(
-                "{SHARE}. If it really is a full key, name its file {WHOLE_KEY_FILE}"
+                "{UNEXPECTED_SHARE}. If it really is a full key, name its file {FULL_KEY_FILE}"
             )));
         }
         Some(secret) => Ok(secret),
-        None if locked == Locked::WholeKey => locked.with(typed.as_bytes()).open(encrypted),
+        None if locked == SecretKind::FullKey => locked.with(typed.as_bytes()).open(encrypted),
         None => typed.open(encrypted),
     };
     match opened {
@@ -186,17 +186,19 @@ fn open(
 }
 
 /// Says what is wrong with a password, as far as it shows that.
-fn why(password: &Password, locked: Locked) -> String {
+fn why(password: &Password, locked: SecretKind) -> String {
     let dashes = password
         .as_bytes()
         .iter()
         .filter(|byte| **byte == b'-')
         .count();
     match code(password) {
-        Ok(_) if locked != Locked::Key => {
+        Ok(_) if locked != SecretKind::Key => {
             ": it has no typing error, so it is that of another node or split".to_owned()
         }
-        Err(error) if locked == Locked::Share || locked == Locked::WholeKey && dashes >= 2 => {
+        Err(error)
+            if locked == SecretKind::Share || locked == SecretKind::FullKey && dashes >= 2 =>
+        {
             format!(": it {error}")
         }
         Ok(_) | Err(_) => password

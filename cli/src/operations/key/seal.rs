@@ -57,7 +57,7 @@ impl Seal {
                 });
             }
         };
-        self.shares.check_whole(config, &secret)?;
+        self.shares.check_full_key(config, &secret)?;
         with_token(config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;

@@ -12,7 +12,7 @@ use tezos::{Curve, SecretKey};
 use super::keystore::{KeystoreNumber, Stored, StoredKey};
 use super::secret_input::{Input, SecretInput};
 use super::share_import::{self, ShareImport};
-use super::shares::SHARE;
+use super::shares::UNEXPECTED_SHARE;
 use super::token::{self, with_token};
 use crate::Result;
 use crate::ui::output;
@@ -59,9 +59,9 @@ impl Import {
         let keystore = self.keystore.find(config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
             let Input::Key(secret) = self.secret.read(None)? else {
-                return Err(ExitError::failed(SHARE));
+                return Err(ExitError::failed(UNEXPECTED_SHARE));
             };
-            self.shares.check_whole(config, &secret)?;
+            self.shares.check_full_key(config, &secret)?;
             let key = with_token(config, source, async |token| {
                 Ok(token.import(&secret, &self.name).await?)
             })?;
@@ -71,7 +71,7 @@ impl Import {
         let (dir, password) = key_files(keystore, &self.name, false)?;
         match self.secret.read(Some(password))? {
             Input::Key(secret) => {
-                self.shares.check_whole(config, &secret)?;
+                self.shares.check_full_key(config, &secret)?;
                 write(config, (dir, password), &secret, false)
             }
             Input::Shares(shares) => {

@@ -12,9 +12,9 @@ use tezos::printed::line;
 use tezos::{PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
-use super::passwords::{Locked, Passwords};
+use super::passwords::{Passwords, SecretKind};
 use super::secret_text::{self, Secret};
-use super::shares::WHOLE_KEY_FILE;
+use super::shares::FULL_KEY_FILE;
 use crate::Result;
 use crate::local::user::open;
 use crate::ui::terminal::SECRET_BYTES_MAX;
@@ -102,7 +102,7 @@ impl SecretInput {
                 "this share is sealed by an HSM; use the file that `quorate key split` has written";
             return Err(ExitError::failed(what));
         };
-        let secret = self.passwords.decrypt(encrypted, own, Locked::Share)?;
+        let secret = self.passwords.decrypt(encrypted, own, SecretKind::Share)?;
         share.check(&secret).map_err(damaged_share)?;
         Ok(secret)
     }
@@ -126,14 +126,14 @@ impl SecretInput {
                 let is_whole_key = self
                     .file
                     .as_ref()
-                    .is_some_and(|file| file.ends_with(WHOLE_KEY_FILE));
+                    .is_some_and(|file| file.ends_with(FULL_KEY_FILE));
                 self.passwords.decrypt(
                     &encrypted,
                     own,
                     if is_whole_key {
-                        Locked::LegacyWholeKey
+                        SecretKind::LegacyFullKey
                     } else {
-                        Locked::Key
+                        SecretKind::Key
                     },
                 )
             }
@@ -169,7 +169,7 @@ impl SecretInput {
                 Secret::Plain(secret) => secret,
                 Secret::Encrypted(encrypted) => {
                     let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
-                    passwords.decrypt(&encrypted, None, Locked::Key)?
+                    passwords.decrypt(&encrypted, None, SecretKind::Key)?
                 }
             };
             match secret.public_key().hash() {

@@ -14,7 +14,7 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::delete::files;
 use super::keystore::{Stored, StoredKey};
-use super::shares::{EXPERIMENTAL, SHARE};
+use super::shares::{EXPERIMENTAL, UNEXPECTED_SHARE};
 use crate::Result;
 use crate::local::{AdminClient, runtime};
 use crate::ui::output;
@@ -82,7 +82,7 @@ impl ShareImport {
     }
 
     /// Checks a secret that is no share.
-    pub(crate) fn check_whole(&self, config: &Config, secret: &SecretKey) -> Result<()> {
+    pub(crate) fn check_full_key(&self, config: &Config, secret: &SecretKey) -> Result<()> {
         if !self.authorized_key.is_empty() {
             let what = "`--authorized-key` is for shares here; for a whole key, give it to `quorate key enroll`";
             return Err(ExitError::new(Exit::Config, what));
@@ -232,7 +232,7 @@ fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<()> {
             .iter()
             .any(|holder| sharing.public_share(*holder).as_ref() == Some(public_key))
         {
-            return Err(ExitError::failed(SHARE));
+            return Err(ExitError::failed(UNEXPECTED_SHARE));
         }
     }
     match SharedKeys::load(config)?.0.contains_key(&key)

@@ -11,12 +11,12 @@ use tezos::PublicKeyHash;
 pub(crate) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
 
 /// The name of the full key's file if `--whole-key` doesn't give one.
-pub(super) const WHOLE_KEY_FILE: &str = "whole.key";
+pub(super) const FULL_KEY_FILE: &str = "whole.key";
 
-pub(super) const SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
+pub(super) const UNEXPECTED_SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
 
 /// The shares of one key, on the nodes that have responded.
-pub(super) struct SharedKey<'a> {
+pub(super) struct ShareDistribution<'a> {
     key: PublicKeyHash,
     nodes: &'a BTreeMap<u64, NodeShares>,
     /// The nodes that belong to the cluster once all changes are complete.
@@ -25,7 +25,7 @@ pub(super) struct SharedKey<'a> {
     newest: &'a ShareReport,
 }
 
-impl<'a> SharedKey<'a> {
+impl<'a> ShareDistribution<'a> {
     /// Returns `None` if no node has a share of the key.
     pub(super) fn new(
         key: PublicKeyHash,

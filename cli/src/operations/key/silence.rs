@@ -16,7 +16,7 @@ use crate::local::AdminClient;
 
 /// What is known for the silent levels.
 #[derive(Debug)]
-pub(crate) struct Silence {
+pub(crate) struct ObservationPeriod {
     /// The chain of the octez-node.
     chain: Option<ChainId>,
     /// The first level after the silent ones, or why it is unknown.
@@ -27,7 +27,7 @@ pub(crate) struct Silence {
     stopped: BTreeMap<PublicKeyHash, ChainId>,
 }
 
-impl Silence {
+impl ObservationPeriod {
     /// Asks the octez-node of `--head`, or that of the configuration.
     pub(crate) async fn find(
         file: &Path,
@@ -107,7 +107,13 @@ impl Silence {
     /// Raises the first level of a new key to the head: an old file does not know what was signed since. Returns what
     /// to tell the operator.
     pub(crate) fn at_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
-        let head = Level::new(self.first.as_ref().ok()?.get().checked_sub(MARGIN)?)?;
+        let head = Level::new(
+            self.first
+                .as_ref()
+                .ok()?
+                .get()
+                .checked_sub(OBSERVATION_LEVELS)?,
+        )?;
         let Chains::Listed(levels) = chains else {
             return None;
         };
@@ -151,13 +157,13 @@ impl Silence {
 
 /// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
 /// levels on Mainnet. Twice that costs three minutes.
-pub(crate) const MARGIN: u32 = 30;
+pub(crate) const OBSERVATION_LEVELS: u32 = 30;
 
 /// Returns a level that the old signer cannot have signed.
 pub(crate) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
     let (chain, head) = node.head().await?;
     Ok((
         chain,
-        Level::new(head.get().saturating_add(MARGIN)).unwrap_or(Level::MAX),
+        Level::new(head.get().saturating_add(OBSERVATION_LEVELS)).unwrap_or(Level::MAX),
     ))
 }

@@ -17,10 +17,10 @@ use tezos::{
 };
 
 use super::chosen_password;
+use super::full_key::FullKeyFile;
 use super::passwords::Passwords;
 use super::secret_input::SecretInput;
-use super::shares::WHOLE_KEY_FILE;
-use super::whole_key::WholeKey;
+use super::shares::FULL_KEY_FILE;
 use crate::Result;
 use crate::ui::output;
 
@@ -51,10 +51,10 @@ struct Storage {
 
 /// What the command has made.
 #[derive(Serialize)]
-pub(crate) struct Made {
+pub(crate) struct SplitReport {
     #[serde(flatten)]
-    pub(crate) key: MadeKey,
-    pub(crate) companion: Option<MadeKey>,
+    pub(crate) key: SplitKey,
+    pub(crate) companion: Option<SplitKey>,
     pub(crate) threshold: usize,
     /// Only if it is new.
     pub(crate) whole_key_file: Option<PathBuf>,
@@ -65,25 +65,25 @@ pub(crate) struct Made {
 }
 
 #[derive(Serialize)]
-pub(crate) struct MadeKey {
+pub(crate) struct SplitKey {
     pub(crate) public_key_hash: PublicKeyHash,
     pub(crate) public_key: PublicKey,
     pub(crate) proof_of_possession: Signature,
-    pub(crate) shares: Vec<MadeShare>,
+    pub(crate) shares: Vec<WrittenShare>,
     #[serde(skip)]
     pub(crate) signers: ShareReport,
 }
 
 /// Each node has a separate password, so one that sees the medium with all files still gets only its shares.
 #[derive(Serialize)]
-pub(crate) struct MadeShare {
+pub(crate) struct WrittenShare {
     pub(crate) node: u64,
     pub(crate) file: PathBuf,
     pub(crate) password: String,
 }
 
 impl Split {
-    pub(crate) fn run(&self) -> Result<Made> {
+    pub(crate) fn run(&self) -> Result<SplitReport> {
         let (holders, threshold) = self.holders()?;
         check_empty(&self.out)?;
         self.check_place()?;
@@ -97,7 +97,7 @@ impl Split {
             generated_password: whole_key_password,
             number,
             is_flat,
-        } = self.store_whole_key(&keys, source, &input)?;
+        } = self.store_full_key(&keys, source, &input)?;
 
         let passwords = holders
             .iter()
@@ -115,7 +115,7 @@ impl Split {
             made.next().ok_or_else(|| invalid(SharingError::Curve))?,
             made.next(),
         );
-        let made = Made {
+        let made = SplitReport {
             key,
             companion,
             threshold,
@@ -128,10 +128,10 @@ impl Split {
     }
 
     /// Creates `--out`, then writes the full key to a new file or counts this split in `source`.
-    fn store_whole_key(
+    fn store_full_key(
         &self,
         keys: &[SecretKey],
-        source: Option<WholeKey>,
+        source: Option<FullKeyFile>,
         input: &SecretInput,
     ) -> Result<Storage> {
         if self.key.is_none() && self.whole_key.is_none() {
@@ -143,7 +143,7 @@ impl Split {
 
         if let Some(path) = &self.whole_key {
             let password = password()?;
-            WholeKey::new(keys, password.as_bytes(), false, number)?.write(path)?;
+            FullKeyFile::new(keys, password.as_bytes(), false, number)?.write(path)?;
             return Ok(Storage {
                 new_file: Some(path.clone()),
                 generated_password: Some(password),
@@ -183,10 +183,10 @@ impl Split {
     /// without a split counter the nodes couldn't tell retired shares from current ones.
     fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage> {
         disk::create_dir(&self.out).map_err(ExitError::io)?;
-        let path = self.out.join(WHOLE_KEY_FILE);
+        let path = self.out.join(FULL_KEY_FILE);
 
         let number = self.number_after(0);
-        WholeKey::new(keys, password.as_bytes(), true, number)?.write(&path)?;
+        FullKeyFile::new(keys, password.as_bytes(), true, number)?.write(&path)?;
         Ok(Storage {
             new_file: Some(path),
             generated_password: None,
@@ -243,14 +243,14 @@ impl Split {
     }
 
     /// Returns the keys to split, and their file if it is ours.
-    fn keys(&self, input: &SecretInput) -> Result<(Vec<SecretKey>, Option<WholeKey>)> {
+    fn keys(&self, input: &SecretInput) -> Result<(Vec<SecretKey>, Option<FullKeyFile>)> {
         if self.key.is_none() {
             let new = (0..=u8::from(self.companion)).map(|_| SecretKey::generate(Curve::Bls12_381));
             return Ok((new.collect::<Result<_, _>>().map_err(ExitError::io)?, None));
         }
         let text = input.texts()?.swap_remove(0);
-        if WholeKey::is_in(&text) {
-            let whole = WholeKey::parse(&text)?;
+        if FullKeyFile::is_in(&text) {
+            let whole = FullKeyFile::parse(&text)?;
             return Ok((whole.open(&input.passwords)?, Some(whole)));
         }
         let key = Some(input.key_in(&text, None)?)
@@ -265,7 +265,7 @@ impl Split {
         (threshold, number): (usize, Option<u64>),
         passwords: &BTreeMap<u64, String>,
         is_flat: bool,
-    ) -> Result<MadeKey> {
+    ) -> Result<SplitKey> {
         let (sharing, secrets) =
             Sharing::split(key, threshold, &passwords.keys().copied().collect())
                 .map_err(invalid)?;
@@ -299,14 +299,14 @@ impl Split {
                 input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
             read.map_err(ExitError::io)?
                 .decrypt(&file, &Password::new(password.as_bytes()))?;
-            shares.push(MadeShare {
+            shares.push(WrittenShare {
                 node,
                 file,
                 password,
             });
         }
         let signers = ShareReport::new(&sharing, 0);
-        Ok(MadeKey {
+        Ok(SplitKey {
             public_key_hash: hash,
             public_key,
             proof_of_possession: possession,
@@ -317,7 +317,7 @@ impl Split {
 
     /// Returns the commands that put new keys to use, and writes them beside the whole key. On the medium of the
     /// shares, a hacked node could put its own key into them.
-    pub(crate) fn commands(&self, made: &Made) -> String {
+    pub(crate) fn commands(&self, made: &SplitReport) -> String {
         let Some(role) = self
             .role
             .as_deref()
@@ -330,7 +330,7 @@ impl Split {
             .into_iter()
             .chain(made.companion.iter().map(|key| ("companion", key)))
         {
-            let MadeKey {
+            let SplitKey {
                 public_key_hash: hash,
                 public_key,
                 proof_of_possession: proof,

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
 
-use super::shares::SHARE;
-use super::whole_key::WholeKey;
+use super::full_key::FullKeyFile;
+use super::shares::UNEXPECTED_SHARE;
 
 /// A secret key, as octez has it.
 #[derive(Debug)]
@@ -40,9 +40,9 @@ const PIECES_MAX: usize = 8;
 /// Returns the secret key in a text. If it has several, `name` says which.
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
     if ShareFile::is_in(text) {
-        return Err(SHARE.to_owned());
+        return Err(UNEXPECTED_SHARE.to_owned());
     }
-    if WholeKey::is_in(text) {
+    if FullKeyFile::is_in(text) {
         return Err(WHOLE.to_owned());
     }
     let entries = entries(text);

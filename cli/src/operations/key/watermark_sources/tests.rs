@@ -24,7 +24,7 @@ fn a_watermark_can_be_entered_by_hand() {
 
 #[test]
 fn a_signer_and_a_path_can_be_given() {
-    let files = WatermarkSource::Files(Layout::Octez, "/home/a=b/.octez-signer".into());
+    let files = WatermarkSource::Files(SignerFormat::Octez, "/home/a=b/.octez-signer".into());
     let parsed = "octez:/home/a=b/.octez-signer".parse::<WatermarkSource>();
     assert_eq!(parsed, Ok(files));
 }

@@ -22,14 +22,14 @@ const STALE_S: u64 = 3600;
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum WatermarkSource {
     /// `[KIND:]CHAIN=LEVEL[/ROUND]`.
-    ByHand(ImportedWatermark),
+    Manual(ImportedWatermark),
     /// `SIGNER:PATH`.
-    Files(Layout, PathBuf),
+    Files(SignerFormat, PathBuf),
 }
 
 /// The format of the files of another signer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Layout {
+pub(crate) enum SignerFormat {
     Octez,
     /// octez-baker's own files.
     OctezBaker,
@@ -45,18 +45,18 @@ impl FromStr for WatermarkSource {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((name, path)) = text.split_once(':')
-            && let Some(layout) = Layout::named(name)
+            && let Some(layout) = SignerFormat::named(name)
         {
             return input::argument(path).map(|path| Self::Files(layout, path));
         }
-        typed(text).map(Self::ByHand)
+        typed(text).map(Self::Manual)
     }
 }
 
 impl WatermarkSource {
     /// Returns the file with the authorized keys of the same signer, if it has one.
     pub(crate) fn authorized_keys(&self) -> Option<PathBuf> {
-        let Self::Files(Layout::Octez, dir) = self else {
+        let Self::Files(SignerFormat::Octez, dir) = self else {
             return None;
         };
         Some(dir.join("authorized_keys")).filter(|file| file.exists())
@@ -105,7 +105,7 @@ pub(crate) fn gather(
     let mut tables = Vec::new();
     for source in sources {
         let (layout, path) = match source {
-            WatermarkSource::ByHand(import) => {
+            WatermarkSource::Manual(import) => {
                 by_hand.push(import.clone());
                 continue;
             }
@@ -115,12 +115,12 @@ pub(crate) fn gather(
         match layout.read(path, keys, chains, now) {
             Ok(Content::Rows(watermarks)) => {
                 // An operator exports these files, so their age says nothing.
-                if matches!(layout, Layout::DynamoDb | Layout::Quorate) {
+                if matches!(layout, SignerFormat::DynamoDb | SignerFormat::Quorate) {
                     reminders.push(format!(
                         "{name}: make sure that the key has signed nothing elsewhere since this was exported"
                     ));
                 }
-                if layout == Layout::DynamoDb {
+                if layout == SignerFormat::DynamoDb {
                     tables.extend(watermarks.clone());
                 }
                 found.push((name, watermarks));
@@ -178,7 +178,7 @@ fn missing_rows(
     errors.collect()
 }
 
-impl Layout {
+impl SignerFormat {
     fn named(name: &str) -> Option<Self> {
         match name {
             "octez" => Some(Self::Octez),

@@ -9,8 +9,8 @@ use raft_store::disk;
 use serde::{Deserialize, Serialize};
 use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
 
-use super::passwords::{Locked, Passwords};
-use super::shares::WHOLE_KEY_FILE;
+use super::passwords::{Passwords, SecretKind};
+use super::shares::FULL_KEY_FILE;
 use crate::Result;
 use crate::ui::output;
 
@@ -19,7 +19,7 @@ const FORMAT: u32 = 1;
 const BYTES_MAX: usize = 16_384;
 
 #[derive(Deserialize, Serialize)]
-pub(crate) struct WholeKey {
+pub(crate) struct FullKeyFile {
     whole_key_format: u32,
     /// The number of the last split.
     pub(crate) splits: u64,
@@ -35,14 +35,14 @@ struct Key {
     locked: EncryptedSecretKey,
 }
 
-impl WholeKey {
+impl FullKeyFile {
     pub(crate) fn new(
         keys: &[SecretKey],
         password: &[u8],
         chosen_password: bool,
         splits: u64,
     ) -> Result<Self> {
-        let password = Locked::WholeKey.with(password);
+        let password = SecretKind::FullKey.with(password);
         let keys = keys.iter().map(|key| {
             Ok(Key {
                 public_key: key.public_key().clone(),
@@ -75,7 +75,7 @@ impl WholeKey {
     pub(crate) fn open(&self, passwords: &Passwords) -> Result<Vec<SecretKey>> {
         self.keys
             .iter()
-            .map(|key| passwords.decrypt(&key.locked, None, Locked::WholeKey))
+            .map(|key| passwords.decrypt(&key.locked, None, SecretKind::FullKey))
             .collect()
     }
 
@@ -101,7 +101,7 @@ impl WholeKey {
 }
 
 /// Warns of a whole key that has come to this machine.
-pub(crate) fn warn_if_near(imported: &Path) {
+pub(crate) fn warn_if_nearby(imported: &Path) {
     let imported = std::path::absolute(imported).unwrap_or_default();
     let near = imported
         .ancestors()
@@ -113,8 +113,8 @@ pub(crate) fn warn_if_near(imported: &Path) {
         .filter(|file| file.file_type().is_ok_and(|it| it.is_file()))
         .map(|file| file.path());
     for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key")) {
-        if path.ends_with(WHOLE_KEY_FILE)
-            || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text))
+        if path.ends_with(FULL_KEY_FILE)
+            || input::file(&path, BYTES_MAX).is_ok_and(|text| FullKeyFile::is_in(&text))
         {
             output::danger(&format!(
                 "{} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
