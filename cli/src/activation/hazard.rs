@@ -9,7 +9,8 @@ use status::words::duration;
 /// A reason why activating a key could lead to double signing.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Hazard {
-    /// A signer on this machine serves the key to others, or one named with `--old-signer` may still do so.
+    /// A signer on this machine serves the key to others, or one named with `--old-signer` may
+    /// still do so.
     OldSigner(String),
     /// Something listens where a signer would, but doesn't report the key.
     UnknownListener(String),
@@ -28,10 +29,12 @@ pub(crate) enum Hazard {
 }
 
 impl Hazard {
-    /// Returns whether this is an earlier finding again, ignoring the details that change from one check to the next.
+    /// Returns whether this is an earlier finding again, ignoring the details that change from one
+    /// check to the next.
     pub(super) fn repeats(&self, earlier: &Self) -> bool {
         match (self, earlier) {
-            // An attacker who keeps changing addresses must not be able to keep the operator answering questions.
+            // An attacker who keeps changing addresses must not be able to keep the operator
+            // answering questions.
             (Self::CompetingCluster(rival), Self::CompetingCluster(known)) => {
                 rival.key == known.key && rival.verdict == known.verdict
             }
@@ -44,10 +47,12 @@ impl Hazard {
 
     /// Returns the text for a command that continues despite this hazard.
     pub(super) fn warning(&self) -> String {
-        // The signature is expected during a migration, and may be this cluster's own if the key was just disabled.
+        // The signature is expected during a migration, and may be this cluster's own if the key
+        // was just disabled.
         if let Self::RecentSignature { age_s } = self {
             return format!(
-                "the chain shows that this key signed {} ago. If another signer did that, it must stay off",
+                "the chain shows that this key signed {} ago. If that was another signer, it must \
+                 stay off",
                 duration(*age_s)
             );
         }
@@ -60,49 +65,63 @@ impl Hazard {
             Self::OldSigner(_) | Self::UnknownListener(_) | Self::OldNodeRunning(_) => {
                 format!("no key was activated: {self}")
             }
-            Self::CompetingCluster(_) | Self::ReportedRemoved(_) => format!(
-                "no key was enrolled, because {self}.\n\
-                 If you are sure that this report is false, you can override it in a terminal, without --yes."
-            ),
-            Self::RecentSignature { .. } => format!(
-                "no key was activated.\n{self}\n\
-                 If that is your Quorate cluster, it still works: check the network, or run `quorate invite` there.\n\
-                 Otherwise, stop that signer for good, wait a minute, and run the same command again."
-            ),
-            Self::OctezNodeUnavailable(_) => {
+            Self::CompetingCluster(_) | Self::ReportedRemoved(_) => {
                 format!(
-                    "no key was activated.\n{self}\nTo use another octez-node, add --octez-node ADDRESS."
+                    "no key was enrolled, because {self}.\n\
+                     If you are sure that this report is false, you can override it in a \
+                     terminal, without --yes."
                 )
             }
-            Self::BlocksUnreadable(_) => format!(
-                "no key was activated.\n{self}\nUse another --octez-node, or run this in a terminal without --yes."
-            ),
+            Self::RecentSignature { .. } => {
+                format!(
+                    "no key was activated.\n\
+                     {self}\n\
+                     If that is your Quorate cluster, it still works: check the network, or run \
+                     `quorate invite` there.\n\
+                     Otherwise, stop that signer permanently, wait a minute, and run the same \
+                     command again."
+                )
+            }
+            Self::OctezNodeUnavailable(_) => {
+                format!(
+                    "no key was activated.\n\
+                     {self}\n\
+                     To use another octez-node, add --octez-node ADDRESS."
+                )
+            }
+            Self::BlocksUnreadable(_) => {
+                format!(
+                    "no key was activated.\n\
+                     {self}\n\
+                     Use another --octez-node, or run this in a terminal without --yes."
+                )
+            }
         }
     }
 }
 
 impl fmt::Display for Hazard {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OldSigner(text) | Self::UnknownListener(text) | Self::OldNodeRunning(text) => {
-                out.write_str(text)
+                f.write_str(text)
             }
-            Self::CompetingCluster(rival) => rival.fmt(out),
+            Self::CompetingCluster(rival) => rival.fmt(f),
             Self::ReportedRemoved(reporter) => write!(
-                out,
+                f,
                 "the node at {} reports that your cluster still works, and has removed this node. \
                  Run `quorate check` here",
                 reporter.short()
             ),
             Self::RecentSignature { age_s } => {
                 write!(
-                    out,
-                    "Another signer uses this key now: its last signature is {} old.",
+                    f,
+                    "Another signer is using this key: it last signed {} ago.",
                     duration(*age_s)
                 )
             }
             Self::OctezNodeUnavailable(reason) | Self::BlocksUnreadable(reason) => {
-                write!(out, "The chain cannot show another signer: {reason}")
+                write!(f, "Cannot check the chain for other signers: {reason}")
             }
         }
     }

@@ -1,9 +1,11 @@
 //! The preflight check that runs before any key is enrolled, enabled or recovered.
 //!
-//! A cluster's watermarks can't protect against a second signer with the same key. So every command that activates a
-//! key first looks for [hazards](Hazard), and `policy.rs` decides whether to refuse, ask or warn.
+//! A cluster's watermarks can't protect against a second signer with the same key. So every command
+//! that activates a key first looks for [hazards](Hazard), and `policy.rs` decides whether to
+//! refuse, ask or warn.
 //!
-//! **Invariant:** only a [`Clearance`] can enroll or enable a key, and only [`Preflight::clear`] creates one.
+//! **Invariant:** only a [`Clearance`] can enroll or enable a key, and only [`Preflight::clear`]
+//! creates one.
 
 mod hazard;
 mod policy;
@@ -26,13 +28,14 @@ use crate::Result;
 use crate::local::old_signer::{self, LocalNode, OldSigner};
 use crate::local::{AdminClient, activated_key};
 use crate::recovery::OldCluster;
-use crate::ui::{Prompt, output};
+use crate::ui::{Progress, Prompt, output};
 
-/// How long a key command waits for the chain. The result can only be a warning, and during a gapless migration the
-/// baker has no signer while we wait.
+/// How long a key command waits for the chain. The result can only be a warning, and during a
+/// gapless migration the baker has no signer while we wait.
 const ADVISORY_CHAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The preflight check of one command. It remembers what the operator has accepted, so it can safely run repeatedly.
+/// The preflight check of one command. It remembers what the operator has accepted, so it can
+/// safely run repeatedly.
 pub(crate) struct Preflight {
     node: AdminClient,
     config: Config,
@@ -83,7 +86,8 @@ impl Preflight {
         self
     }
 
-    /// Looks for every hazard, and returns permission to activate the keys unless one of them forbids it.
+    /// Looks for every hazard, and returns permission to activate the keys unless one of them
+    /// forbids it.
     pub(crate) async fn clear(&mut self, keys: &[PublicKeyHash]) -> Result<Clearance> {
         loop {
             let hazards = self.collect_hazards(keys).await?;
@@ -98,8 +102,8 @@ impl Preflight {
         }
     }
 
-    /// Runs the check around a command's confirmation prompt: before it, so that the operator sees the warnings, and
-    /// again after it, in case a signer was started in the meantime.
+    /// Runs the check around a command's confirmation prompt: before it, so that the operator sees
+    /// the warnings, and again after it, in case a signer was started in the meantime.
     pub(crate) async fn clear_with_prompt(
         &mut self,
         keys: &[PublicKeyHash],
@@ -114,15 +118,17 @@ impl Preflight {
         }
     }
 
-    /// Checks only for other clusters, so that a guided command can stop before it asks for a secret key.
+    /// Checks only for other clusters, so that a guided command can stop before it asks for a
+    /// secret key.
     pub(crate) async fn check_other_clusters(&mut self, keys: &[PublicKeyHash]) -> Result<()> {
         let hazards = self.cluster_hazards(keys).await?;
         self.resolve(hazards)?;
         Ok(())
     }
 
-    /// Checks only for old signers, before a command starts a stopped node. Starting the node can restore the
-    /// quorum, and with it the signing. Signatures on the chain mean nothing here, as they may be the cluster's own.
+    /// Checks only for old signers, before a command starts a stopped node. Starting the node can
+    /// restore the quorum, and with it the signing. Signatures on the chain mean nothing here, as
+    /// they may be the cluster's own.
     pub(crate) async fn check_before_start(&mut self) -> Result<()> {
         let node = LocalNode::stopped(&self.config);
         let hazards = self.signer_hazards(&node.keys, &node).await;
@@ -139,8 +145,8 @@ impl Preflight {
         Ok(())
     }
 
-    /// Checks only the chain, for a guided command that can wait for the old signer to stop. If an operator is there to
-    /// stop it, a recent signature is returned rather than refused.
+    /// Checks only the chain, for a guided command that can wait for the old signer to stop. If an
+    /// operator is there to stop it, a recent signature is returned rather than refused.
     pub(crate) async fn signature_to_wait_for(
         &mut self,
         keys: &[PublicKeyHash],
@@ -157,8 +163,10 @@ impl Preflight {
         Ok(None)
     }
 
-    /// Returns all hazards. The chain comes last, because the other findings can name the signer behind a signature.
+    /// Returns all hazards. The chain comes last, because the other findings can name the signer
+    /// behind a signature.
     async fn collect_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>> {
+        let _progress = Progress::start("Checking for other signers");
         let mut hazards = self.cluster_hazards(keys).await?;
         if keys.is_empty() {
             return Ok(hazards);
@@ -171,6 +179,7 @@ impl Preflight {
     }
 
     async fn signer_hazards(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Vec<Hazard> {
+        let _progress = Progress::start("Checking for other signers");
         let scan = old_signer::scan(&self.named_signers, keys, node).await;
         let doubts = scan.doubts.into_iter().map(Hazard::UnknownListener);
         scan.dangers
@@ -181,6 +190,7 @@ impl Preflight {
     }
 
     async fn cluster_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>> {
+        let _progress = Progress::start("Checking for other clusters");
         let status = self.node.status().await?;
 
         let mut hazards = Vec::new();
@@ -192,13 +202,15 @@ impl Preflight {
     }
 
     async fn chain_hazards(&self, keys: &[PublicKeyHash]) -> Vec<Hazard> {
-        // Running without an octez-node is a valid choice, but during a recovery the operator should know what it costs.
+        // Running without an octez-node is a valid choice, but during a recovery the operator
+        // should know what it costs.
         if self.octez_nodes.is_empty() && self.old_cluster.is_some() {
             return vec![Hazard::OctezNodeUnavailable(
                 "no octez-node is configured".to_owned(),
             )];
         }
 
+        let _progress = Progress::start("Checking the chain for recent signatures");
         let mut hazards = Vec::new();
         for octez_node in &self.octez_nodes {
             let probe = probes::chain(octez_node, keys);
@@ -248,14 +260,15 @@ impl Preflight {
     fn confirm(&self, hazard: &Hazard) -> Result<()> {
         let declined = if self.entry_point == EntryPoint::Restart {
             "the node was not started. Resolve the warning above, and run this command again.\n\
-             Answer yes only if this cluster has no enrolled key yet (`setup` enrolls one for you).\n\
+             Answer yes only if this cluster has no enrolled key yet (`setup` enrolls one for \
+             you).\n\
              If you are not sure, stop the other signer first."
                 .to_owned()
         } else {
             format!("no key was enrolled, because {hazard}.")
         };
         Prompt::in_person().require(
-            "Two signers with one key get you slashed. Continue anyway?",
+            "Running two signers with the same key can get you slashed. Continue anyway?",
             &declined,
         )
     }

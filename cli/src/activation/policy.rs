@@ -44,7 +44,8 @@ pub(super) const fn respond(
     use Response::{Confirm, Refuse, Warn};
 
     match (hazard, entry_point, operator) {
-        // The old signer is meant to be running if this resumes a migration that hasn't enrolled the key yet.
+        // The old signer is meant to be running if this resumes a migration that hasn't enrolled
+        // the key yet.
         (Hazard::OldSigner(_), Restart, Operator::Present) => Confirm,
         (_, Restart, _) => Warn,
 
@@ -53,7 +54,8 @@ pub(super) const fn respond(
         // Any program can listen on a port that signers commonly use.
         (Hazard::UnknownListener(_), _, _) => Warn,
 
-        // Anyone who can reach the peer port can make these claims, so they must not be able to lock the operator out.
+        // Anyone who can reach the peer port can make these claims, so they must not be able to
+        // lock the operator out.
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), KeyCommand, _) => Warn,
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Present) => Confirm,
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Absent) => Refuse,
@@ -62,7 +64,8 @@ pub(super) const fn respond(
         (Hazard::RecentSignature { .. }, KeyCommand, _) => Warn,
         (Hazard::RecentSignature { .. }, ManualRecovery | Guided, _) => Refuse,
 
-        // These commands accept an explicit first level precisely so that they work without an octez-node.
+        // These commands accept an explicit first level precisely so that they work without an
+        // octez-node.
         (
             Hazard::OctezNodeUnavailable(_) | Hazard::BlocksUnreadable(_),
             KeyCommand | ManualRecovery,
@@ -70,7 +73,8 @@ pub(super) const fn respond(
         ) => Warn,
         (Hazard::OctezNodeUnavailable(_), Guided, _) => Refuse,
 
-        // The operator is about to be asked whether the old signer is off, and can take the warning into account.
+        // The operator is about to be asked whether the old signer is off, and can take the warning
+        // into account.
         (Hazard::BlocksUnreadable(_), Guided, Operator::Present) => Warn,
         (Hazard::BlocksUnreadable(_), Guided, Operator::Absent) => Refuse,
     }

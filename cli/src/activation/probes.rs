@@ -1,4 +1,5 @@
-//! Looks for hazards in other clusters and on the chain. Nothing here decides what to do about them.
+//! Looks for hazards in other clusters and on the chain. Nothing here decides what to do about
+//! them.
 
 use futures_util::future::join_all;
 use node::cluster::card_at;
@@ -40,7 +41,8 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
     let (fingerprint, announcement) = card_at(address).await?;
     let announcement = announcement.unwrap_or_default();
 
-    // The new cluster may reuse old addresses. A surviving node also runs this check before it leaves the old cluster.
+    // The new cluster may reuse old addresses. A surviving node also runs this check before it
+    // leaves the old cluster.
     let is_this_node = status.member.ends_with(&fingerprint.to_string());
     let new_cluster = status
         .cluster_id
@@ -53,9 +55,9 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
     }
 
     let advice = if announcement.majority.is_empty() {
-        "look at its other nodes, switch it off permanently, then try again"
+        "check that cluster's other nodes, shut this one down permanently, and try again"
     } else {
-        "that cluster works, so run `quorate invite` there to add this machine"
+        "that cluster still has a quorum, so run `quorate invite` there to add this machine"
     };
     if old
         .voters
@@ -63,7 +65,7 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
         .any(|voter| voter.fingerprint == fingerprint)
     {
         return Some(Hazard::OldNodeRunning(format!(
-            "node {id} at {address} of the old cluster is running; {advice}"
+            "node {id} of the old cluster is still running at {address}; {advice}"
         )));
     }
 
@@ -72,14 +74,16 @@ async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -
         .iter()
         .find(|claim| claim.enabled && old.keys.contains_key(&claim.key))?;
     Some(Hazard::OldNodeRunning(format!(
-        "the node at {address} is in another cluster that has {}; {advice}. If that address is no longer yours, block it",
+        "the node at {address} is in another cluster that has {}; {advice}. If that address is no \
+         longer yours, block it",
         claim.key
     )))
 }
 
 /// Searches the last minute of blocks for attestations by these keys.
 ///
-/// Finding none doesn't prove that no other signer is running, because a small baker may have had no rights.
+/// Finding none doesn't prove that no other signer is running, because a small baker may have had
+/// no rights.
 pub(super) async fn chain(octez_node: &OctezNode, keys: &[PublicKeyHash]) -> Option<Hazard> {
     let head = match octez_node.head().await {
         Ok((_chain, head)) => head,
