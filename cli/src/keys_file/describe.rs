@@ -1,4 +1,4 @@
-//! Formats policies and their changes, for an operator to read before they confirm.
+//! Formats policies and policy changes, so that an operator can review them before confirming.
 
 use std::fmt::Display;
 
@@ -7,8 +7,8 @@ use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 
 /// Formats a policy, one setting per line.
 pub fn policy(policy: &Policy) -> Vec<String> {
-    let settings = settings(policy).into_iter();
-    settings
+    settings(policy)
+        .into_iter()
         .map(|(name, value)| format!("  {name}: {value}"))
         .collect()
 }
@@ -18,13 +18,16 @@ pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
     let key = &enrollment.public_key;
     let mut lines = vec![format!("enroll {} ({key})", key.hash())];
     lines.extend(policy(&enrollment.policy));
+
     for import in &enrollment.imports {
-        let kind = import
-            .kind
-            .map_or_else(|| "all kinds".to_owned(), |kind| kind.to_string());
-        let round = import
-            .round
-            .map_or_else(String::new, |round| format!(" round {round}"));
+        let kind = match import.kind {
+            Some(kind) => kind.to_string(),
+            None => "all kinds".to_owned(),
+        };
+        let round = match import.round {
+            Some(round) => format!(" round {round}"),
+            None => String::new(),
+        };
         lines.push(format!(
             "  closed: {} {kind} up to level {}{round}",
             import.chain, import.level
@@ -34,14 +37,16 @@ pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
 }
 
 /// Formats what an edit changes, as `old -> new`.
-pub fn edit(now: &Policy, edit: &Edit) -> Vec<String> {
-    let edited = edit.clone().applied_to(now.clone());
-    let pairs = settings(now).into_iter().zip(settings(&edited));
-    let mut lines: Vec<String> = pairs
+pub fn edit(current: &Policy, edit: &Edit) -> Vec<String> {
+    let edited = edit.clone().applied_to(current.clone());
+    let mut lines: Vec<String> = settings(current)
+        .into_iter()
+        .zip(settings(&edited))
         .filter(|(old, new)| old != new)
         .map(|((name, old), (_, new))| format!("  {name}: {old} -> {new}"))
         .collect();
-    if edited.signatures != now.signatures {
+
+    if edited.signatures != current.signatures {
         lines.push(
             "  each high watermark moves up one level, so a running baker will miss the next level"
                 .to_owned(),
@@ -64,15 +69,18 @@ fn settings(policy: &Policy) -> [(&'static str, String); 7] {
     };
     let chains = match &policy.chains {
         Chains::Any { first_level } => format!("any, from level {first_level}"),
-        Chains::Listed(chains) => {
-            let chains = chains.iter();
-            list(chains.map(|(chain, level)| format!("{chain} from level {level}")))
-        }
+        Chains::Listed(chains) => list(
+            chains
+                .iter()
+                .map(|(chain, level)| format!("{chain} from level {level}")),
+        ),
     };
-    let authorized_keys = match policy.authorized_keys.is_empty() {
-        true => "none (requests need no signature)".to_owned(),
-        false => list(policy.authorized_keys.iter().map(tezos::PublicKey::hash)),
+    let authorized_keys = if policy.authorized_keys.is_empty() {
+        "none (request authentication is off)".to_owned()
+    } else {
+        list(policy.authorized_keys.iter().map(tezos::PublicKey::hash))
     };
+
     [
         ("role", role.to_owned()),
         ("chains", chains),
@@ -86,8 +94,8 @@ fn settings(policy: &Policy) -> [(&'static str, String); 7] {
 
 fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    match items.is_empty() {
-        true => "none".to_owned(),
-        false => items.join(", "),
+    if items.is_empty() {
+        return "none".to_owned();
     }
+    items.join(", ")
 }

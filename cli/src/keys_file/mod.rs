@@ -1,4 +1,6 @@
-//! Reads `keys.toml`, the file for `quorate key apply`.
+//! Parses `keys.toml`, which declares keys and their policies for `quorate key apply`.
+//!
+//! The submodules plan, describe and vet policy changes, and serve the other key commands too.
 
 pub mod describe;
 pub mod plan;
@@ -15,12 +17,10 @@ use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, PublicKeyHas
 
 use crate::migrate::{all, highest};
 
-/// A key as the file declares it. A setting that the file leaves out has its default.
+/// A `[[key]]` table, with defaults for the settings that it omits.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DeclaredKey {
-    /// Whether the key may sign.
     pub enabled: bool,
-    /// The key and its policy.
     pub enrollment: Enrollment,
     /// Whether the file sets `signatures`. If not, the mode depends on the cluster.
     pub names_signature_mode: bool,
@@ -45,7 +45,7 @@ struct RawKey {
     operations: Option<BTreeSet<OperationName>>,
     #[serde(alias = "votes")]
     ballots: Option<BTreeSet<Ballot>>,
-    /// A chain can be written in several ways, so it may be here twice.
+    /// A chain can appear twice, for example as `mainnet` and under its ID.
     #[serde(default)]
     chains: BTreeMap<String, Level>,
     any_chain_from: Option<Level>,
@@ -53,30 +53,79 @@ struct RawKey {
     authorized_keys: Option<Vec<PublicKey>>,
 }
 
-/// Reads a `keys.toml`.
+impl RawKey {
+    fn validate(self) -> Result<DeclaredKey, String> {
+        let chains = self.parse_chains()?;
+        let policy = Edit {
+            role: self.role,
+            signatures: self.signatures,
+            kinds: self.kinds,
+            operations: self.operations,
+            ballots: self.ballots,
+            chains: None,
+            authorized_keys: self.authorized_keys,
+        };
+
+        Ok(DeclaredKey {
+            names_signature_mode: self.signatures.is_some(),
+            enabled: self.enabled.unwrap_or(true),
+            enrollment: enrollment(self.public_key, chains, policy),
+        })
+    }
+
+    fn parse_chains(&self) -> Result<Chains, String> {
+        let listed = all(self.chains.iter().map(|(name, level)| {
+            let chain: ChainId = name.parse().map_err(|error| format!("{name}: {error}"))?;
+            Ok((chain, *level))
+        }))?;
+
+        if let Some(first_level) = self.any_chain_from {
+            if !listed.is_empty() {
+                return Err("both chains and any_chain_from are set; remove one".into());
+            }
+            return Ok(Chains::Any { first_level });
+        }
+
+        if listed.is_empty() {
+            return Err(
+                "no chain is set; add `chains = { NetX... = LEVEL }` with the first level to sign"
+                    .into(),
+            );
+        }
+        if listed.iter().any(|(_, level)| *level == Level::ZERO) {
+            return Err(
+                "the first level cannot be 0; set `chains = { NetX... = LEVEL }` to a level above \
+                 anything that the key has signed"
+                    .into(),
+            );
+        }
+        Ok(Chains::Listed(highest(listed)))
+    }
+}
+
+/// Parses the contents of a `keys.toml`. The error has one line for each invalid key.
 pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
-    let file: File = toml::from_str(text).map_err(|error| {
-        // The library would print the line, which may be a secret.
-        let before = error.span().and_then(|span| text.get(..span.start));
-        let line = before.unwrap_or_default().split('\n').count();
-        let odd = input::odd_character(text, &error);
-        format!(
-            "line {line}: {}",
-            odd.unwrap_or_else(|| error.message().to_owned())
-        )
-    })?;
+    let file: File = toml::from_str(text).map_err(|error| describe_toml_error(text, &error))?;
+
     let mut seen = BTreeSet::new();
     all(file.key.into_iter().map(|raw| {
         let hash = raw.public_key.hash();
         if !seen.insert(hash) {
             return Err(format!("{hash} is declared twice; remove one [[key]]"));
         }
-        check(raw).map_err(|error| format!("{hash}: {error}"))
+        raw.validate().map_err(|error| format!("{hash}: {error}"))
     }))
 }
 
-/// Returns the enrollment of a new key on these chains. A setting that `policy` leaves out has its
-/// default.
+/// Replaces the parser's own report, which quotes the offending line and so could reveal a secret.
+fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
+    let preceding = error.span().and_then(|span| text.get(..span.start));
+    let line = preceding.unwrap_or_default().split('\n').count();
+    let reason = input::odd_character(text, error).unwrap_or_else(|| error.message().to_owned());
+    format!("line {line}: {reason}")
+}
+
+/// Builds the enrollment of a new key, with defaults for the settings that `policy` omits.
 pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enrollment {
     Enrollment {
         generation: 0,
@@ -100,42 +149,4 @@ pub(crate) fn add_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyR
     policy
         .signatures
         .get_or_insert_with(|| reports.default_signature_mode(key));
-}
-
-fn check(raw: RawKey) -> Result<DeclaredKey, String> {
-    let listed = all(raw.chains.iter().map(|(name, level)| {
-        let chain = name.parse::<ChainId>();
-        Ok((chain.map_err(|error| format!("{name}: {error}"))?, *level))
-    }))?;
-    let chains = match (raw.any_chain_from, raw.chains.is_empty()) {
-        (None, false) if raw.chains.values().any(|level| *level == Level::ZERO) => {
-            return Err(
-                "0 is not a first level; write chains = { NetX... = LEVEL } with a level above \
-                 everything that was signed with the key"
-                    .into(),
-            );
-        }
-        (None, false) => Chains::Listed(highest(listed)),
-        (Some(first_level), true) => Chains::Any { first_level },
-        (None, true) => {
-            return Err(
-                "no chain; write chains = { NetX... = LEVEL }, the first level to sign".into(),
-            );
-        }
-        (Some(_), false) => return Err("both chains and any_chain_from are set; remove one".into()),
-    };
-    let policy = Edit {
-        role: raw.role,
-        signatures: raw.signatures,
-        kinds: raw.kinds,
-        operations: raw.operations,
-        ballots: raw.ballots,
-        chains: None,
-        authorized_keys: raw.authorized_keys,
-    };
-    Ok(DeclaredKey {
-        names_signature_mode: raw.signatures.is_some(),
-        enabled: raw.enabled.unwrap_or(true),
-        enrollment: enrollment(raw.public_key, chains, policy),
-    })
 }

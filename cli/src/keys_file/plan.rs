@@ -15,14 +15,13 @@ use crate::migrate::all;
 /// A command, and its description for the operator.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Step {
-    /// The command, for the generation that the key will have by then.
+    /// Expects the generation that the key will have after the preceding steps.
     pub command: OperatorCommand,
-    /// What it does, in a title and details.
+    /// A title, followed by indented details.
     pub description: Vec<String>,
 }
 
 impl Step {
-    /// Creates the step that enrolls a key.
     pub fn enroll(enrollment: Enrollment) -> Self {
         Self {
             description: describe::enrollment(&enrollment),
@@ -31,26 +30,28 @@ impl Step {
     }
 }
 
-/// Plans the steps from the present keys to the wanted ones.
+/// Plans the steps that turn the current keys into the wanted ones.
 ///
-/// A key is disabled before its policy changes, or enabled after, so that it never signs under a
-/// mix of both.
-pub fn plan(now: &KeyReports, wanted: &[DeclaredKey]) -> Vec<Step> {
+/// Disabling comes before a policy change and enabling comes after it, so that a key never signs
+/// under a policy that it was only meant to have while disabled.
+pub fn plan(current: &KeyReports, wanted: &[DeclaredKey]) -> Vec<Step> {
     wanted
         .iter()
-        .flat_map(|declared| steps(now, declared))
+        .flat_map(|declared| steps_for_key(current, declared))
         .collect()
 }
 
-/// Tries the steps on a copy of the state. The cluster commits them one by one, so a refusal in the
-/// middle would leave a part of the file applied.
-pub fn check(now: &KeyReports, steps: &[Step]) -> Result<(), String> {
-    let mut state = state(now);
-    // The rules would refuse the keys one by one, and not say how many to remove.
-    let new = steps
+/// Rehearses the steps on a copy of the state. The cluster commits them one at a time, so a refusal
+/// partway through would leave the file half applied.
+pub fn check(current: &KeyReports, steps: &[Step]) -> Result<(), String> {
+    let mut state = to_state(current);
+
+    // The rules would refuse each excess key separately, without saying how many to remove.
+    let enrollments = steps
         .iter()
-        .filter(|step| matches!(step.command, OperatorCommand::Enroll(_)));
-    let count = state.keys.len().saturating_add(new.count());
+        .filter(|step| matches!(step.command, OperatorCommand::Enroll(_)))
+        .count();
+    let count = state.keys.len().saturating_add(enrollments);
     if count > KEYS_MAX {
         let refusal = Refusal::TooMany {
             item: LimitedItem::Keys,
@@ -63,8 +64,9 @@ pub fn check(now: &KeyReports, steps: &[Step]) -> Result<(), String> {
             count.saturating_sub(KEYS_MAX)
         ));
     }
+
     let outcomes = steps.iter().map(|step| {
-        // A wrong generation only follows from an earlier refusal of the same key.
+        // A generation mismatch just echoes an earlier refusal for the same key.
         match apply(&mut state, &step.command) {
             Some(Refusal::Generation { .. }) | None => Ok(()),
             Some(refusal) => Err(format!("{}: {refusal}", step.command)),
@@ -73,9 +75,9 @@ pub fn check(now: &KeyReports, steps: &[Step]) -> Result<(), String> {
     all(outcomes).map(drop)
 }
 
-/// Returns the state of a cluster with these keys.
-pub(super) fn state(now: &KeyReports) -> State {
-    let enrolled = now.keys.iter().filter_map(|report| {
+/// Rebuilds enough of the replicated state to rehearse key commands.
+pub(super) fn to_state(current: &KeyReports) -> State {
+    let enrolled = current.keys.iter().filter_map(|report| {
         let enrolled = report.enrolled.as_ref()?;
         let key = enrolled.to_key(report.public_key.clone());
         Some((report.public_key_hash, key))
@@ -87,7 +89,7 @@ pub(super) fn state(now: &KeyReports) -> State {
     }
 }
 
-/// Applies a command to a copy of the state. Returns its refusal.
+/// Applies a command to a local state, and returns the refusal if there is one.
 pub(super) fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refusal> {
     let action = Action::Command(command.clone());
     let outcome = rules::apply(state, &Proposal { at_s: 0, action });
@@ -97,45 +99,50 @@ pub(super) fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refu
     None
 }
 
-fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
+fn steps_for_key(current: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
     let mut enrollment = declared.enrollment.clone();
     let key = enrollment.public_key.hash();
     if !declared.names_signature_mode {
-        enrollment.policy.signatures = now.default_signature_mode(key);
+        enrollment.policy.signatures = current.default_signature_mode(key);
     }
 
-    let Some(enrolled) = now.enrolled(key) else {
-        // Enrolling enables, so a disabled key is not enrolled.
-        let step = declared.enabled.then(|| Step::enroll(enrollment.clone()));
-        return step.into_iter().collect();
+    let Some(enrolled) = current.enrolled(key) else {
+        // Enrolling a key also enables it, so a disabled key has to stay unenrolled.
+        if !declared.enabled {
+            return Vec::new();
+        }
+        return vec![Step::enroll(enrollment)];
     };
+
     let mut steps = Vec::new();
     let mut generation = enrolled.generation;
-    let mut push = |description: Vec<String>, command: &dyn Fn(u64) -> OperatorCommand| {
+    if enrolled.enabled && !declared.enabled {
         steps.push(Step {
-            command: command(generation),
-            description,
+            command: OperatorCommand::Disable { key, generation },
+            description: vec![format!("disable {key}")],
         });
         generation = generation.saturating_add(1);
-    };
-    if enrolled.enabled && !declared.enabled {
-        push(vec![format!("disable {key}")], &|generation| {
-            OperatorCommand::Disable { key, generation }
-        });
     }
+
     let edit = Edit::between(&enrolled.policy, &enrollment.policy);
     if edit != Edit::default() {
         let mut description = vec![format!("edit {key}")];
         description.extend(describe::edit(&enrolled.policy, &edit));
-        push(description, &|generation| OperatorCommand::Edit {
-            key,
-            generation,
-            edit: Box::new(edit.clone()),
+        steps.push(Step {
+            command: OperatorCommand::Edit {
+                key,
+                generation,
+                edit: Box::new(edit),
+            },
+            description,
         });
+        generation = generation.saturating_add(1);
     }
+
     if !enrolled.enabled && declared.enabled {
-        push(vec![format!("enable {key}")], &|generation| {
-            OperatorCommand::Enable { key, generation }
+        steps.push(Step {
+            command: OperatorCommand::Enable { key, generation },
+            description: vec![format!("enable {key}")],
         });
     }
     steps
@@ -145,16 +152,15 @@ fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use node::admin::{KeyPolicyReport, KeyReport, WatermarkReport};
     use rules::state::{Chains, KeyRole, SignatureMode};
     use tezos::{ChainId, Curve, Kind, Level, Round, SecretKey};
 
     use super::*;
     use crate::keys_file;
-    use node::admin::KeyPolicyReport;
-    use node::admin::{KeyReport, WatermarkReport};
 
-    fn file(key: &tezos::PublicKey, more: &str) -> Vec<DeclaredKey> {
-        let text = format!("[[key]]\npublic_key = \"{key}\"\n{more}\n");
+    fn declare(key: &tezos::PublicKey, settings: &str) -> Vec<DeclaredKey> {
+        let text = format!("[[key]]\npublic_key = \"{key}\"\n{settings}\n");
         keys_file::parse(&text).unwrap()
     }
 
@@ -182,7 +188,7 @@ mod tests {
         }
     }
 
-    fn key() -> tezos::PublicKey {
+    fn random_key() -> tezos::PublicKey {
         SecretKey::generate(Curve::Ed25519)
             .unwrap()
             .public_key()
@@ -193,9 +199,8 @@ mod tests {
 
     #[test]
     fn a_new_key_is_enrolled_with_the_declared_policy() {
-        let wanted = file(&key(), MAINNET);
-        let none = KeyReports::default();
-        let steps = plan(&none, &wanted);
+        let wanted = declare(&random_key(), MAINNET);
+        let steps = plan(&KeyReports::default(), &wanted);
         let [
             Step {
                 command: OperatorCommand::Enroll(enrollment),
@@ -214,19 +219,20 @@ mod tests {
 
     #[test]
     fn a_key_that_matches_the_file_needs_no_step() {
-        let wanted = file(&key(), MAINNET);
+        let wanted = declare(&random_key(), MAINNET);
         assert_eq!(plan(&reports(&wanted[0], true, 3), &wanted), Vec::new());
     }
 
     #[test]
     fn a_key_is_disabled_before_its_policy_changes() {
-        let key = key();
-        let before = file(&key, MAINNET);
-        let wanted = file(
+        let key = random_key();
+        let before = declare(&key, MAINNET);
+        let wanted = declare(
             &key,
             &format!("{MAINNET}\nenabled = false\nkinds = [\"block\"]"),
         );
         let steps = plan(&reports(&before[0], true, 3), &wanted);
+
         let [disable, edit] = steps.as_slice() else {
             panic!("{steps:?}")
         };
@@ -249,10 +255,11 @@ mod tests {
 
     #[test]
     fn a_key_is_enabled_after_its_policy_changes() {
-        let key = key();
-        let before = file(&key, MAINNET);
-        let wanted = file(&key, &format!("{MAINNET}\nkinds = [\"block\"]"));
+        let key = random_key();
+        let before = declare(&key, MAINNET);
+        let wanted = declare(&key, &format!("{MAINNET}\nkinds = [\"block\"]"));
         let steps = plan(&reports(&before[0], false, 3), &wanted);
+
         let [edit, enable] = steps.as_slice() else {
             panic!("{steps:?}")
         };
@@ -267,11 +274,12 @@ mod tests {
     }
 
     #[test]
-    fn a_check_finds_every_refusal_before_a_change() {
-        let (key, other) = (key(), key());
-        let wanted = file(&key, "chains = { NetXdQprcVkpaWU = 7 }");
-        let mut now = reports(&wanted[0], true, 3);
-        let enrolled = now.keys[0].enrolled.as_mut().unwrap();
+    fn check_reports_every_refusal_before_anything_changes() {
+        let key = random_key();
+        let other = random_key();
+        let wanted = declare(&key, "chains = { NetXdQprcVkpaWU = 7 }");
+        let mut current = reports(&wanted[0], true, 3);
+        let enrolled = current.keys[0].enrolled.as_mut().unwrap();
         enrolled.watermarks.push(WatermarkReport {
             chain: ChainId::MAINNET,
             kind: Kind::Block,
@@ -281,10 +289,11 @@ mod tests {
             closed: true,
             signature: None,
         });
-        assert_eq!(check(&now, &plan(&now, &wanted)), Ok(()));
-        let mut wanted = file(&key, "chains = { NetXdQprcVkpaWU = 6 }\nenabled = false");
-        wanted.extend(file(&other, &format!("{MAINNET}\nrole = \"companion\"")));
-        let refused = check(&now, &plan(&now, &wanted)).unwrap_err();
+        assert_eq!(check(&current, &plan(&current, &wanted)), Ok(()));
+
+        let mut wanted = declare(&key, "chains = { NetXdQprcVkpaWU = 6 }\nenabled = false");
+        wanted.extend(declare(&other, &format!("{MAINNET}\nrole = \"companion\"")));
+        let refused = check(&current, &plan(&current, &wanted)).unwrap_err();
         let lines: Vec<&str> = refused.lines().collect();
         assert_eq!(lines.len(), 2, "{refused}");
         assert!(lines[0].contains("first level 6 on chain"), "{refused}");
@@ -292,22 +301,25 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_of_two_levels_for_one_chain_counts_r42() {
-        let key = key();
-        for (one, other) in [(7, 5), (5, 7)] {
-            let both = format!("chains = {{ mainnet = {one}, NetXdQprcVkpaWU = {other} }}");
-            assert_eq!(file(&key, &both), file(&key, MAINNET));
+    fn a_chain_listed_twice_gets_the_higher_first_level_r42() {
+        let key = random_key();
+        for (by_name, by_id) in [(7, 5), (5, 7)] {
+            let both = format!("chains = {{ mainnet = {by_name}, NetXdQprcVkpaWU = {by_id} }}");
+            assert_eq!(declare(&key, &both), declare(&key, MAINNET));
         }
     }
 
     #[test]
     fn an_invalid_file_is_refused() {
-        let key = key();
-        for (more, what) in [
+        let key = random_key();
+        for (settings, expected) in [
             ("", "no chain"),
             ("role = “baker”", "line 3: has the character “"),
             ("\u{a0}role = 'baker'", "line 3: has the character U+00A0"),
-            ("chains = { NetXdQprcVkpaWU = 0 }", "not a first level"),
+            (
+                "chains = { NetXdQprcVkpaWU = 0 }",
+                "first level cannot be 0",
+            ),
             (
                 "chains = { NetXdQprcVkpaWU = 7 }\nany_chain_from = 0",
                 "both chains and any_chain_from",
@@ -318,12 +330,13 @@ mod tests {
             ),
             ("chains = { NetXdQprcVkpaWU = 2147483648 }", "2147483648"),
         ] {
-            let text = format!("[[key]]\npublic_key = \"{key}\"\n{more}\n");
+            let text = format!("[[key]]\npublic_key = \"{key}\"\n{settings}\n");
             let errors = keys_file::parse(&text).unwrap_err();
-            assert!(errors.contains(what), "{errors}");
+            assert!(errors.contains(expected), "{errors}");
         }
-        let one = format!("[[key]]\npublic_key = \"{key}\"\n{MAINNET}\n");
-        let errors = keys_file::parse(&format!("{one}{one}")).unwrap_err();
+
+        let table = format!("[[key]]\npublic_key = \"{key}\"\n{MAINNET}\n");
+        let errors = keys_file::parse(&format!("{table}{table}")).unwrap_err();
         assert!(errors.contains("twice"), "{errors}");
     }
 }

@@ -1,4 +1,5 @@
-//! Finds changes of keys that are allowed, but cost a baker signatures or rule out a downgrade.
+//! Warns about key changes that are allowed, but would cost a baker signatures or rule out a
+//! downgrade.
 
 use node::admin::KeyReports;
 use rules::command::{AUTO_FORMAT, OperatorCommand};
@@ -8,45 +9,38 @@ use tezos::{Curve, Kind, OperationName};
 use super::plan;
 use crate::ui::output;
 
-/// Says which bakers would lose signatures after these commands, and not before.
+/// Returns the warnings that would apply after these commands and don't apply already.
 pub fn caused_by<'a>(
-    now: &KeyReports,
+    reports: &KeyReports,
     commands: impl IntoIterator<Item = &'a OperatorCommand>,
 ) -> Vec<String> {
-    let all = |state: &State| {
-        let enabled: Vec<_> = state.keys.values().filter(|key| key.enabled).collect();
-        [
-            missing_companions(&enabled),
-            other_authorized_keys(&enabled),
-            repeated_authorized_keys(&enabled),
-            half_ballots(&enabled),
-            shared_keys(now, &enabled),
-            dropped_chains(now, state),
-        ]
-        .concat()
-    };
-    let mut state = plan::state(now);
-    let before = all(&state);
+    let mut state = plan::to_state(reports);
+    let before = warnings_for(reports, &state);
+
     for command in commands {
         plan::apply(&mut state, command);
     }
-    let mut after = all(&state);
+
+    let mut after = warnings_for(reports, &state);
     after.retain(|warning| !before.contains(warning));
     after
 }
 
-/// Prints a note if these commands create the first automatic key, which activates log format 4. A cluster without
-/// keys is new, so it has no upgrade to roll back.
+/// Prints a note if these commands create the first automatic key, which activates log format 4. A
+/// cluster without keys is new, so it has no upgrade to roll back.
 pub(crate) fn note_if_irreversible<'a>(
-    now: &KeyReports,
+    reports: &KeyReports,
     commands: impl IntoIterator<Item = &'a OperatorCommand>,
 ) {
-    let modes: Vec<_> = now
+    let modes: Vec<_> = reports
         .keys
         .iter()
         .filter_map(|key| Some(key.enrolled.as_ref()?.policy.signatures))
         .collect();
-    if modes.is_empty() || modes.contains(&SignatureMode::Auto) || !now.auto_signatures_available {
+    if modes.is_empty()
+        || modes.contains(&SignatureMode::Auto)
+        || !reports.auto_signatures_available
+    {
         return;
     }
 
@@ -54,151 +48,179 @@ pub(crate) fn note_if_irreversible<'a>(
         .into_iter()
         .any(|command| command.format() == AUTO_FORMAT)
     {
-        output::note(
-            "Once any key has used `auto` signatures, no node can be downgraded to 0.7.0. If you may still need to \
-             roll back, choose `recorded` signatures.",
+        output::paragraph(
+            "Once any key has used `auto` signatures, no node can be downgraded to 0.7.0. If you \
+             may still need to roll back, choose `recorded` signatures.",
         );
     }
 }
 
-/// octez asks the companion key for a second signature if an attestation has DAL content. Without it, the whole
-/// attestation is lost. Only the chain knows which keys belong together, so this counts them.
-fn missing_companions(keys: &[&EnrolledKey]) -> Vec<String> {
-    let attest = keys.iter().copied().filter(|key| {
-        key.public_key.curve() == Curve::Bls12_381 && key.policy.kinds.contains(&Kind::Attestation)
-    });
-    let (companions, others): (Vec<_>, Vec<_>) =
-        attest.partition(|key| key.policy.role == KeyRole::Companion);
-    if companions.len() >= others.len() {
-        return Vec::new();
-    }
-    let which = match companions.is_empty() {
-        true => names(&others),
-        false => format!("one of {}", names(&others)),
-    };
-    vec![format!(
-        "no companion key is enrolled for {which}. Without it, a tz4 baker loses most attestations. Import it too, \
-         and enroll both keys together: `quorate key enroll KEY --companion tz4...`. If KEY is already enrolled, run \
-         `quorate key enroll tz4... --role companion --chain CHAIN=LEVEL`, with the level after the last one that the \
-         old signer has signed"
-    )]
+fn warnings_for(reports: &KeyReports, state: &State) -> Vec<String> {
+    let enabled: Vec<_> = state.keys.values().filter(|key| key.enabled).collect();
+
+    let mut warnings = Vec::new();
+    warnings.extend(missing_companion(&enabled));
+    warnings.extend(inconsistent_authorized_keys(&enabled));
+    warnings.extend(enabled.iter().copied().filter_map(duplicate_authorized_key));
+    warnings.extend(enabled.iter().copied().filter_map(incomplete_voting_policy));
+    warnings.extend(
+        enabled
+            .iter()
+            .flat_map(|key| threshold_key_limits(reports, key)),
+    );
+    warnings.extend(dropped_chains(reports, state));
+    warnings
 }
 
-/// octez gets one list of authorized keys for all keys, and signs its requests with the first one in its wallet.
-fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
-    let (without, with): (Vec<_>, Vec<_>) = keys
+/// An attestation with DAL content needs a second signature from the companion key, or Octez drops
+/// it entirely. Only the chain knows which keys belong together, so we can only compare counts.
+fn missing_companion(keys: &[&EnrolledKey]) -> Option<String> {
+    let (companions, attesters): (Vec<_>, Vec<_>) = keys
+        .iter()
+        .copied()
+        .filter(|key| key.public_key.curve() == Curve::Bls12_381)
+        .filter(|key| key.policy.kinds.contains(&Kind::Attestation))
+        .partition(|key| key.policy.role == KeyRole::Companion);
+    if companions.len() >= attesters.len() {
+        return None;
+    }
+
+    let affected = if companions.is_empty() {
+        join_hashes(&attesters)
+    } else {
+        format!("one of {}", join_hashes(&attesters))
+    };
+    Some(format!(
+        "no companion key is enrolled for {affected}. Without one, a tz4 baker misses most \
+         attestations. Import the companion key, and enroll both keys together: `quorate key \
+         enroll KEY --companion tz4...`. If KEY is already enrolled, run `quorate key enroll \
+         tz4... --role companion --chain CHAIN=LEVEL`, where LEVEL is one above the last level \
+         that the old signer signed"
+    ))
+}
+
+/// Octez fetches a single list of authorized keys from a signer, and authenticates every request
+/// with the first of them that is in its wallet.
+fn inconsistent_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
+    let (unauthenticated, authenticated): (Vec<_>, Vec<_>) = keys
         .iter()
         .copied()
         .partition(|key| key.policy.authorized_keys.is_empty());
-    let Some(first) = with.first() else {
+    let Some(first) = authenticated.first() else {
         return Vec::new();
     };
+
     let mut warnings = Vec::new();
-    if !without.is_empty() {
+    if !unauthenticated.is_empty() {
         warnings.push(format!(
-            "some keys have authorized keys, but not {}. octez gets one list for the whole cluster, so a baker stops \
-             if its wallet has no authorized key. Give each baker one: `quorate key edit KEY --authorized-key \
-             PUBLIC_KEY`",
-            names(&without)
+            "some keys have authorized keys, but not {}. Octez uses one list for the whole \
+             cluster, so a baker stops if its wallet has no authorized key. Give each baker one: \
+             `quorate key edit KEY --authorized-key PUBLIC_KEY`",
+            join_hashes(&unauthenticated)
         ));
     }
-    let has_all = |one: &EnrolledKey, other: &EnrolledKey| {
-        let mut clients = other.policy.authorized_keys.iter();
-        clients.all(|client| one.policy.authorized_keys.contains(client))
-    };
-    if !with
+
+    let clients = first.policy.clients();
+    if authenticated
         .iter()
-        .all(|key| has_all(key, first) && has_all(first, key))
+        .any(|key| key.policy.clients() != clients)
     {
         warnings.push(format!(
-            "{} have different authorized keys. octez signs all requests with the first one in its wallet, so give \
-             the same ones to all keys of one baker",
-            names(&with)
+            "{} have different authorized keys. Octez authenticates every request with the first \
+             one in its wallet, so all keys of a baker need the same list",
+            join_hashes(&authenticated)
         ));
     }
     warnings
 }
 
-fn repeated_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
-    let repeated = keys
-        .iter()
-        .filter(|key| key.policy.clients().len() < key.policy.authorized_keys.len());
-    let advice = "If two bakers have it, they can harm consensus; give the second an empty wallet, and run `quorate connect` there";
-    repeated
-        .map(|key| {
-            format!(
-                "{} has one authorized key twice. {advice}",
-                key.public_key.hash()
-            )
-        })
-        .collect()
+fn duplicate_authorized_key(key: &EnrolledKey) -> Option<String> {
+    if key.policy.clients().len() == key.policy.authorized_keys.len() {
+        return None;
+    }
+    Some(format!(
+        "{} lists the same authorized key twice. Two bakers that share an authorized key can harm \
+         consensus. Give the second baker an empty wallet, and run `quorate connect` on its host",
+        key.public_key.hash()
+    ))
 }
 
-fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
-    let half = keys.iter().filter(|key| {
-        key.policy.operations.contains(&OperationName::Ballot) == key.policy.ballots.is_empty()
-    });
-    let advice = "it needs both `--operation ballot` and `--ballot yay,nay,pass`";
-    half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash()))
-        .collect()
+fn incomplete_voting_policy(key: &EnrolledKey) -> Option<String> {
+    let allows_operation = key.policy.operations.contains(&OperationName::Ballot);
+    let allows_any_ballot = !key.policy.ballots.is_empty();
+    if allows_operation == allows_any_ballot {
+        return None;
+    }
+    Some(format!(
+        "{} cannot vote; it needs both `--operation ballot` and `--ballot yay,nay,pass`",
+        key.public_key.hash()
+    ))
 }
 
-/// A share signs only consensus messages, and only for the keys that its node trusts.
-fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
+/// Whatever the policy says, a share signs only consensus messages, and only for the authorized
+/// keys that its own node trusts.
+fn threshold_key_limits(reports: &KeyReports, key: &EnrolledKey) -> Vec<String> {
+    let hash = key.public_key.hash();
+    if !reports.is_shared(hash) {
+        return Vec::new();
+    }
+
+    let policy = &key.policy;
     let mut warnings = Vec::new();
-    for key in keys
-        .iter()
-        .filter(|key| now.is_shared(key.public_key.hash()))
-    {
-        let (hash, policy) = (key.public_key.hash(), &key.policy);
-        if policy.role == KeyRole::Baker || !policy.operations.is_empty() {
-            warnings.push(format!(
-                "{hash} is shared, so it never signs an operation. Use it as a consensus or companion key, with \
-                 `--operation none`"
-            ));
-        }
-        if policy.clients().len() > 1 {
-            warnings.push(format!(
-                "{hash} is shared, so run only one baker: with two, one hacked node can get two blocks signed. Give it \
-                 one authorized key"
-            ));
-        }
-        let authorized = &policy.authorized_keys;
-        if authorized.is_empty()
-            || authorized
-                .iter()
-                .any(|one| !now.bakers_of(hash).contains(one))
-        {
-            warnings.push(format!(
-                "{hash} is shared, so it signs only for keys that each node trusts. Make these its authorized keys, or \
-                 first run `quorate key trust` on each node"
-            ));
-        }
+    if policy.role == KeyRole::Baker || !policy.operations.is_empty() {
+        warnings.push(format!(
+            "{hash} is a threshold key, so it cannot sign operations. Use it as a consensus or \
+             companion key, with `--operation none`"
+        ));
+    }
+    if policy.clients().len() > 1 {
+        warnings.push(format!(
+            "{hash} is a threshold key, so run only one baker: with two, a single compromised \
+             node can double sign. Keep only one authorized key"
+        ));
+    }
+
+    let trusted = reports.bakers_of(hash);
+    let authorized = &policy.authorized_keys;
+    if authorized.is_empty() || authorized.iter().any(|client| !trusted.contains(client)) {
+        warnings.push(format!(
+            "{hash} is a threshold key, so it signs only for keys that each node trusts. Use \
+             those as its authorized keys, or first run `quorate key trust` on each node"
+        ));
     }
     warnings
 }
 
-fn dropped_chains(now: &KeyReports, state: &State) -> Vec<String> {
-    let active = now
-        .keys
-        .iter()
-        .flat_map(|key| key.active_chains.iter().map(move |chain| (key, *chain)));
-    let dropped = active.filter_map(|(report, chain)| {
+/// Finds the chains on which a key has signed recently, but that `state` no longer allows.
+fn dropped_chains(reports: &KeyReports, state: &State) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for report in &reports.keys {
         let key = report.public_key_hash;
-        let level = report.enrolled.as_ref()?.policy.chains.first_level(chain)?;
-        let is_dropped = state.keys.get(&key)?.policy.chains.first_level(chain).is_none();
-        is_dropped.then(|| {
-            format!(
-                "{key} has signed on {chain} in the last hour, and its baker there stops now. To keep this chain, \
-                 list it too: `--chain {chain}={}`",
-                level.get().max(1)
-            )
-        })
-    });
-    dropped.collect()
+        let (Some(before), Some(after)) = (&report.enrolled, state.keys.get(&key)) else {
+            continue;
+        };
+
+        for chain in &report.active_chains {
+            if let Some(level) = before.policy.chains.first_level(*chain)
+                && after.policy.chains.first_level(*chain).is_none()
+            {
+                // Early versions allowed a first level of zero, which `--chain` no longer does.
+                let level = level.get().max(1);
+                warnings.push(format!(
+                    "{key} has signed on {chain} in the last hour, and this change stops its \
+                     baker there. To keep that chain, leave it in the list (`--chain \
+                     {chain}={level}`)"
+                ));
+            }
+        }
+    }
+    warnings
 }
 
-fn names(keys: &[&EnrolledKey]) -> String {
-    let names = keys.iter().map(|key| key.public_key.hash().to_string());
-    names.collect::<Vec<_>>().join(", ")
+fn join_hashes(keys: &[&EnrolledKey]) -> String {
+    let hashes: Vec<_> = keys
+        .iter()
+        .map(|key| key.public_key.hash().to_string())
+        .collect();
+    hashes.join(", ")
 }

@@ -13,7 +13,9 @@ use tezos::{PublicKey, PublicKeyHash};
 
 use crate::Result;
 
-/// A key, by its public key or by its hash if the node knows it.
+pub(crate) const PUBLIC_KEY_PREFIXES: [&str; 4] = ["edpk", "sppk", "p2pk", "BLpk"];
+
+/// Identifies a key by its public key or, if the node already knows the key, by its hash.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum KeyRef {
     /// `edpk...`, `sppk...`, `p2pk...`, `BLpk...`.
@@ -26,15 +28,11 @@ impl FromStr for KeyRef {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // A prefix only counts at the start of a word, because a hash can contain the same letters by chance.
-        let is_public_key = |word: &str| {
-            ["edpk", "sppk", "p2pk", "BLpk"]
-                .iter()
-                .any(|prefix| word.starts_with(prefix))
-        };
+        // A prefix only counts at the start of a word, because a hash can contain the same letters
+        // by chance.
         if text
             .split(|c: char| !c.is_ascii_alphanumeric())
-            .any(is_public_key)
+            .any(has_public_key_prefix)
         {
             return copied(text).map(Self::Public);
         }
@@ -43,19 +41,25 @@ impl FromStr for KeyRef {
 }
 
 impl KeyRef {
-    /// Returns the public key.
+    /// Returns the public key, looking it up in `reports` if necessary.
     pub(crate) fn find(&self, reports: &KeyReports) -> Result<PublicKey> {
         let hash = match self {
             Self::Public(key) => return Ok(key.clone()),
             Self::Hash(hash) => hash,
         };
-        let mut keys = reports.keys.iter().map(|report| &report.public_key);
-        let known = keys.find(|key| key.hash() == *hash).cloned();
-        known.ok_or_else(|| {
-            ExitError::failed(format!(
-                "this node does not know {hash}; use the public key, or import the secret key first"
-            ))
-        })
+
+        reports
+            .keys
+            .iter()
+            .map(|report| &report.public_key)
+            .find(|key| key.hash() == *hash)
+            .cloned()
+            .ok_or_else(|| {
+                ExitError::failed(format!(
+                    "this node does not know {hash}; use the public key, or import the secret key \
+                     first"
+                ))
+            })
     }
 }
 
@@ -65,47 +69,48 @@ pub(crate) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
     struct Entry {
         value: PublicKey,
     }
+
     let text = input::file(&input::argument(path)?, WRITTEN_BYTES_MAX)?;
-    let entries: Vec<Entry> =
-        serde_json::from_str(input::json(&text).map_err(|what| format!("the file {what}"))?)
-            .map_err(|error| format!("this is not octez-signer's file authorized_keys: {error}"))?;
-    match entries.is_empty() {
-        true => Err("the file has no key; leave out this option".to_owned()),
-        false => Ok(entries.into_iter().map(|entry| entry.value).collect()),
+    let json = input::json(&text).map_err(|reason| format!("the file {reason}"))?;
+    let entries: Vec<Entry> = serde_json::from_str(json)
+        .map_err(|error| format!("this is not octez-signer's authorized_keys file: {error}"))?;
+
+    if entries.is_empty() {
+        return Err("the file contains no keys; omit this option".to_owned());
     }
+    Ok(entries.into_iter().map(|entry| entry.value).collect())
 }
 
 /// Parses an item of a list, or `none` for an empty list.
 pub(crate) fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, String> {
-    match tezos::typed::trim(text) {
-        none if none.eq_ignore_ascii_case("none") => Ok(None),
-        other => copied(other).map(Some),
+    let text = tezos::typed::trim(text);
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(None);
     }
+    copied(text).map(Some)
 }
 
-/// Parses a value, also with what people copy around a key or its hash: a label, a URL or punctuation.
+/// Parses a value. If it is a key or a key hash, ignores any label, URL or punctuation that was
+/// pasted along with it.
 pub(crate) fn copied<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    let words = text.split(|c: char| {
-        !c.is_ascii_alphanumeric() && c != '_' && !is_hidden(c) || c.is_whitespace()
-    });
-    let is_key = |word: &&str| {
-        ["tz", "edpk", "sppk", "p2pk", "BLpk"]
-            .iter()
-            .any(|start| word.starts_with(start))
-    };
-    let words: BTreeSet<_> = words.filter(|word| word.len() > 8).filter(is_key).collect();
-    let mut values: Vec<T> = words.iter().filter_map(|word| word.parse().ok()).collect();
-    // One with a typing error must not be left out silently.
-    let is_other =
-        |word: &&str| word.parse::<PublicKeyHash>().is_ok() || word.parse::<PublicKey>().is_ok();
-    match (
-        words.iter().copied().find(|word| !is_other(word)),
-        values.pop(),
-    ) {
-        (None, Some(value)) if values.is_empty() => Ok(value),
-        (None, Some(_)) => Err("this has several keys; give one at a time".to_owned()),
-        (wrong, _) => parse(wrong.or_else(|| words.first().copied()).unwrap_or(text)),
+    let candidates: BTreeSet<_> = text
+        .split(is_separator)
+        .filter(|word| looks_like_key(word))
+        .collect();
+
+    // Report a mistyped key even if there is a valid one next to it.
+    if let Some(mistyped) = candidates.iter().find(|word| !is_valid_key(word)) {
+        return parse(mistyped);
     }
+
+    let mut values = candidates.iter().filter_map(|word| word.parse().ok());
+    let Some(value) = values.next() else {
+        return parse(candidates.first().copied().unwrap_or(text));
+    };
+    if values.next().is_some() {
+        return Err("found several keys; give one at a time".to_owned());
+    }
+    Ok(value)
 }
 
 pub(crate) fn key_hash(text: &str) -> Result<PublicKeyHash, String> {
@@ -114,4 +119,25 @@ pub(crate) fn key_hash(text: &str) -> Result<PublicKeyHash, String> {
 
 pub(crate) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error| format!("{error}"))
+}
+
+/// Invisible characters don't separate words, so that the parser can point them out.
+fn is_separator(character: char) -> bool {
+    character.is_whitespace()
+        || !(character.is_ascii_alphanumeric() || character == '_' || is_hidden(character))
+}
+
+/// The length rules out labels such as "tz4".
+fn looks_like_key(word: &str) -> bool {
+    word.len() > 8 && (word.starts_with("tz") || has_public_key_prefix(word))
+}
+
+fn has_public_key_prefix(word: &str) -> bool {
+    PUBLIC_KEY_PREFIXES
+        .iter()
+        .any(|prefix| word.starts_with(prefix))
+}
+
+fn is_valid_key(word: &str) -> bool {
+    word.parse::<PublicKeyHash>().is_ok() || word.parse::<PublicKey>().is_ok()
 }
