@@ -13,8 +13,10 @@ use crate::{Result, keys_file};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct ApplyArgs {
-    /// File with a `[[key]]` for each key: public_key, enabled, role, chains or any_chain_from,
-    /// kinds, operations, ballots, authorized_keys, signatures
+    /// TOML file with a `[[key]]` table for each key
+    ///
+    /// Each table needs `public_key`, and either `chains` or `any_chain_from`. It can also set
+    /// `enabled`, `role`, `kinds`, `operations`, `ballots`, `authorized_keys` and `signatures`.
     #[arg(value_parser = path::parser())]
     file: PathBuf,
     /// Skip the confirmation prompt
@@ -24,11 +26,12 @@ pub(in crate::commands) struct ApplyArgs {
 
 impl ApplyArgs {
     pub(in crate::commands) fn run(self, config: &Path) -> Result<()> {
-        let file = self.file.display();
-        let invalid = |what: String| ExitError::new(Exit::Config, what);
-        let text = input::file(&self.file, WRITTEN_BYTES_MAX).map_err(invalid)?;
-        let wanted =
-            keys_file::parse(&text).map_err(|errors| invalid(format!("{file}: {errors}")))?;
+        let text = input::file(&self.file, WRITTEN_BYTES_MAX)
+            .map_err(|error| ExitError::new(Exit::Config, error))?;
+        let wanted = keys_file::parse(&text).map_err(|errors| {
+            ExitError::new(Exit::Config, format!("{}: {errors}", self.file.display()))
+        })?;
+
         with_node(config, |node| {
             apply(config, node, wanted, Prompt::new(self.yes))
         })

@@ -20,7 +20,7 @@ pub(in crate::commands) struct EditArgs {
 
 impl EditArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
-        let changed = self.args.change().edit(file, self.policy.edit())?;
+        let changed = self.args.change().edit(file, self.policy.into_edit())?;
         self.args.print(&changed)
     }
 }
@@ -29,7 +29,8 @@ impl EditArgs {
 pub(in crate::commands) struct EnableArgs {
     #[command(flatten)]
     args: KeyArgs,
-    /// RPC address of an octez-node, for the current level. Default: `octez_node` of the configuration
+    /// RPC address of the octez-node that reports the current level. Default: `octez_node` in
+    /// node.toml
     #[arg(long, value_name = "[CHAIN=]URL")]
     head: Option<OctezNode>,
 }

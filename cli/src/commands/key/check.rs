@@ -7,40 +7,44 @@ use status::{Cost, numbered};
 
 use crate::Result;
 use crate::local::with_node;
-use crate::operations::key::check::{KeyAvailability, enabled_keys, rows, threshold_key_problems};
+use crate::operations::key::availability::KeyAvailability;
+use crate::operations::key::check::{self, OldShares};
 use crate::ui::output;
 
-/// Prints which nodes can sign with each key.
 pub(super) fn run(file: &Path, json: bool) -> Result<()> {
-    let (rows, problems) = with_node(file, async |node| {
-        let keys = enabled_keys(&node).await?;
-        Ok((
-            rows(&node, &keys, true).await?,
-            threshold_key_problems(&node).await?,
-        ))
+    let (keys, problems) = with_node(file, async |node| {
+        let enabled = check::enabled_keys(&node).await?;
+        let keys = check::availability(&node, &enabled, OldShares::Delete).await?;
+        Ok((keys, check::threshold_key_problems(&node).await?))
     })?;
+
     if json {
-        output::json(&rows)?;
+        output::json(&keys)?;
+    } else if keys.is_empty() {
+        output::line("No keys are enabled. See `quorate key list`.");
     } else {
-        if rows.is_empty() {
-            output::line("no enrolled key may sign; see `quorate key list`");
+        for key in &keys {
+            key.print();
         }
-        rows.iter().for_each(KeyAvailability::print);
     }
     if !problems.is_empty() {
         output::note(&format!("\n{}", numbered(&problems).trim_end()));
     }
-    match rows.iter().all(KeyAvailability::is_complete)
-        && problems.iter().all(|problem| problem.cost >= Cost::Little)
-    {
-        true => Ok(()),
-        false if rows.iter().all(KeyAvailability::can_sign) => Err(ExitError::failed(
-            "every node can sign, but the shares are not as they should be; fix the errors above, then run \
-             `quorate key check` again",
-        )),
-        false => Err(ExitError::failed(
+
+    if !keys.iter().all(KeyAvailability::can_sign) {
+        return Err(ExitError::failed(
             "some nodes cannot sign with some keys; fix the errors above, then run `quorate key \
-             reload` on these nodes",
-        )),
+             reload` on those nodes",
+        ));
     }
+
+    // Costs are ordered from the most severe to the least.
+    let has_serious_problem = problems.iter().any(|problem| problem.cost < Cost::Little);
+    if has_serious_problem || !keys.iter().all(KeyAvailability::is_complete) {
+        return Err(ExitError::failed(
+            "every node can sign, but some shares need attention; fix the errors above, then run \
+             `quorate key check` again",
+        ));
+    }
+    Ok(())
 }

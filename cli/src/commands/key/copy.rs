@@ -18,28 +18,28 @@ use crate::operations::key::{copy, keystore};
 use crate::operations::parse::key_hash;
 use crate::ui::output;
 
-/// An encrypted key has about 3,000 bytes.
+/// An encrypted key is about 3,000 bytes.
 const BYTES_MAX: usize = 65_536;
 
 #[derive(Debug, Subcommand)]
-pub(in crate::commands) enum Copy {
-    /// On the node that needs the key: create a request
+pub(in crate::commands) enum Command {
+    /// Step 1, on the receiving node: create a request
     Request(KeystoreArg),
-    /// On the node that has the key: encrypt it for that request
-    Send(Send),
-    /// On the node that needs the key: store it in its HSM
-    Receive(Receive),
-    /// When all nodes have the key: make it impossible to copy again
+    /// Step 2, on the node with the key: encrypt it for the request
+    Send(SendArgs),
+    /// Step 3, on the receiving node: store the key in its HSM
+    Receive(ReceiveArgs),
+    /// Step 4, once all nodes have the key: prevent further copies
     #[command(alias = "close")]
-    Lock(Lock),
+    Lock(LockArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Send {
-    /// The key, tz1... to tz3...
+pub(in crate::commands) struct SendArgs {
+    /// Public key hash (tz1... to tz3...)
     #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
-    /// Fingerprint that `quorate key copy request` printed on the other node
+    /// Fingerprint that `quorate key copy request` printed on the receiving node
     #[arg(long)]
     fingerprint: String,
     #[command(flatten)]
@@ -47,8 +47,8 @@ pub(in crate::commands) struct Send {
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Receive {
-    /// The key, tz1... to tz3...
+pub(in crate::commands) struct ReceiveArgs {
+    /// Public key hash (tz1... to tz3...)
     #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     #[command(flatten)]
@@ -61,8 +61,8 @@ pub(in crate::commands) struct Receive {
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::commands) struct Lock {
-    /// The key, tz1... to tz3...
+pub(in crate::commands) struct LockArgs {
+    /// Public key hash (tz1... to tz3...)
     #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(in crate::commands) struct Lock {
     json: bool,
 }
 
-impl Copy {
+impl Command {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let config = keystore::become_node_user(file)?;
         match self {
@@ -87,19 +87,21 @@ impl Copy {
 fn request(config: &Config, keystore: &KeystoreArg) -> Result<()> {
     let request = copy::request(config, keystore.number())?;
     output::json(&request)?;
+
     let fingerprint = request.fingerprint();
-    output::note(&format!(
-        "fingerprint {fingerprint}\nnext: on the node that has the key, run `quorate key copy send KEY \
-         --keystore {} --fingerprint {fingerprint}` with the JSON as input. Send the fingerprint by \
-         another way than the JSON",
+    output::paragraph(&format!(
+        "fingerprint {fingerprint}\n\
+         Next, on the node that has the key, run `quorate key copy send KEY --keystore {} \
+         --fingerprint {fingerprint}` with the JSON as input. Send the fingerprint over a \
+         separate channel, so that an attacker cannot replace both.",
         keystore.number().0
     ));
     Ok(())
 }
 
-impl Send {
+impl SendArgs {
     fn run(&self, config: &Config) -> Result<()> {
-        let request: CopyRequest = read("a request")?;
+        let request: CopyRequest = read_input("a request")?;
         let wrapped = copy::send(
             config,
             self.keystore.number(),
@@ -107,10 +109,11 @@ impl Send {
             request,
             &self.fingerprint,
         )?;
+
         output::json(&wrapped)?;
-        output::note(&format!(
-            "next: on the other node, run `quorate key copy receive {} --keystore {}` with the JSON as \
-             input",
+        output::paragraph(&format!(
+            "Next, on the receiving node, run `quorate key copy receive {} --keystore {}` with \
+             the JSON as input.",
             self.key,
             self.keystore.number().0
         ));
@@ -118,29 +121,34 @@ impl Send {
     }
 }
 
-impl Receive {
+impl ReceiveArgs {
     fn run(&self, config: &Config) -> Result<()> {
-        let wrapped: WrappedKey = read("an encrypted key")?;
+        let wrapped: WrappedKey = read_input("an encrypted key")?;
         let name = self.name.key_name();
         let stored = copy::receive(config, self.keystore.number(), self.key, wrapped, name)?;
         report_stored(config, &stored, self.json)
     }
 }
 
-impl Lock {
+impl LockArgs {
     fn run(&self, config: &Config) -> Result<()> {
         let stored = copy::lock(config, self.keystore.number(), &self.key)?;
         report_stored(config, &stored, self.json)
     }
 }
 
-fn read<T: DeserializeOwned>(what: &str) -> Result<T> {
-    let wrong = |error: String| {
-        let what = format!("standard input is not {what} from `quorate key copy`: {error}");
-        ExitError::failed(what)
-    };
-    let bytes = input::bytes(io::stdin(), BYTES_MAX).map_err(wrong)?;
-    let text = input::text(&bytes).map_err(wrong)?;
-    let json = input::json(&text).map_err(|what| wrong(format!("it {what}")))?;
-    serde_json::from_str(json).map_err(|error| wrong(error.to_string()))
+/// Reads the output of the previous step from standard input.
+fn read_input<T: DeserializeOwned>(expected: &str) -> Result<T> {
+    parse_stdin().map_err(|error| {
+        ExitError::failed(format!(
+            "standard input is not {expected} from `quorate key copy`: {error}"
+        ))
+    })
+}
+
+fn parse_stdin<T: DeserializeOwned>() -> Result<T, String> {
+    let bytes = input::bytes(io::stdin(), BYTES_MAX)?;
+    let text = input::text(&bytes)?;
+    let json = input::json(&text).map_err(|reason| format!("it {reason}"))?;
+    serde_json::from_str(json).map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! `quorate key delete`: deletes whole keys from this node.
+//! `quorate key delete`: deletes full keys from this node.
 
 use std::path::Path;
 
@@ -6,16 +6,17 @@ use status::words::and;
 use tezos::PublicKeyHash;
 
 use crate::Result;
+use crate::commands::shared::key_change::print_done;
 use crate::operations::key::delete;
 use crate::operations::parse::key_hash;
 use crate::ui::{Prompt, output};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct DeleteArgs {
-    /// The keys, tz1... to tz4... Each must be disabled, not enrolled, or shared
+    /// Public key hashes. Each key must be disabled, not enrolled, or able to sign with its shares
     #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
     keys: Vec<PublicKeyHash>,
-    /// Say yes: you have another copy
+    /// Confirm that you have a backup, without prompting
     #[arg(long)]
     yes: bool,
 }
@@ -23,12 +24,14 @@ pub(in crate::commands) struct DeleteArgs {
 impl DeleteArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         delete::run(file, &self.keys, Prompt::new(self.yes))?;
-        output::line(&format!(
-            "done: this node has no whole key of {}",
+
+        print_done(&format!(
+            "this node no longer has the full key of {}",
             and(&self.keys)
         ));
-        output::note(
-            "SSDs and backups keep deleted files, so treat it as a key that has been online",
+        output::paragraph(
+            "Deleted files can survive on SSDs and in backups, so continue to treat the key as \
+             one that has been online.",
         );
         Ok(())
     }

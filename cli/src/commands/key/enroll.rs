@@ -7,21 +7,23 @@ use node::octez_node::OctezNode;
 
 use crate::Result;
 use crate::commands::shared::args::PolicyArgs;
+use crate::commands::shared::key_change::print_done;
 use crate::local::old_signer::OldSigner;
 use crate::local::{AdminClient, with_node};
 use crate::operations::key::check;
 use crate::operations::key::enroll::{Enroll, Enrolled};
 use crate::operations::key::watermark_sources::WatermarkSource;
 use crate::operations::parse::KeyRef;
-use crate::ui::{Prompt, output};
+use crate::ui::{Prompt, Style, Text, output};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct EnrollArgs {
-    /// Public key, or the hash of a key that this node knows. Several keys get the same first level and policy;
-    /// for a companion key, use `--companion`
+    /// Public key, or the hash of a key that this node knows
+    ///
+    /// Multiple keys get the same first level and policy. For a companion key, use `--companion`.
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<KeyRef>,
-    /// The companion key of a tz4 key. It gets the same first level, and the role companion
+    /// Companion key to enroll along with a tz4 key, at the same first level
     #[arg(long, value_name = "KEY")]
     companion: Option<KeyRef>,
     /// Take the first level from an octez-node: 30 levels above its head. Stop the old signer first
@@ -33,27 +35,33 @@ pub(in crate::commands) struct EnrollArgs {
         value_name = "[CHAIN=]URL",
         conflicts_with_all = ["chains", "any_chain_from"]
     )]
-    head: Option<OctezNode>,
-    /// High watermarks of the previous signer: its files (`octez:DIR`, ...) or `CHAIN=LEVEL`. May be
-    /// repeated
+    /// Start signing 30 levels above the head of this octez-node
     ///
-    /// Files: `octez-baker:PATH`, which every baker has, `octez:PATH`, `signatory:PATH`, `tacoinfra:PATH` or
-    /// `dynamodb:PATH`, each a file or a directory, or `quorate:FILE`, a backup. By hand: `CHAIN=LEVEL` for a whole level, `CHAIN=LEVEL/ROUND`, or
-    /// `KIND:CHAIN=LEVEL`. The highest watermark counts. Without `--chain`, the key may sign on the
-    /// chains of these watermarks
+    /// Stop the old signer first. For a chain other than Mainnet, put its ID before the URL:
+    /// `--head NetX...=http://127.0.0.1:8732`.
+    head: Option<OctezNode>,
+    /// Import the previous signer's high watermarks. Can be repeated
+    ///
+    /// To read a file or directory, use `octez-baker:PATH` (which every baker has), `octez:PATH`,
+    /// `signatory:PATH`, `tacoinfra:PATH` or `dynamodb:PATH`. For a Quorate backup, use
+    /// `quorate:FILE`. To enter a watermark manually, use `CHAIN=LEVEL` (all rounds),
+    /// `CHAIN=LEVEL/ROUND` or `KIND:CHAIN=LEVEL`.
+    ///
+    /// The highest watermark wins. Without `--chain`, the key is allowed to sign on the chains of
+    /// these watermarks.
     #[arg(
         long = "watermarks",
         alias = "import",
         value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]"
     )]
     watermarks: Vec<WatermarkSource>,
-    /// Address of the old signer, http://... or tcp://..., to check that it is off. The usual ports of this
-    /// machine are always checked
+    /// Check that the signer at this `http://` or `tcp://` address is stopped. The usual local
+    /// ports are always checked
     #[arg(long, value_name = "URL")]
     old_signer: Vec<OldSigner>,
     #[command(flatten)]
     policy: PolicyArgs,
-    /// Fail if the key has changed since generation N; 0 for a new key
+    /// Fail unless the key is still at generation N (0 for a new key)
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// Skip the confirmation prompt
@@ -72,7 +80,7 @@ impl EnrollArgs {
             head: self.head,
             watermarks: self.watermarks,
             old_signer: self.old_signer,
-            policy: self.policy.edit(),
+            policy: self.policy.into_edit(),
             generation: self.generation,
             prompt: Prompt::new(self.yes),
         };
@@ -80,40 +88,61 @@ impl EnrollArgs {
         let config = Config::load(file)?;
         with_node(file, async |node| {
             let enrolled = enroll.run(&config, &node).await?;
-            report(&node, enrolled, self.json).await
+            if self.json {
+                return print_json(&enrolled);
+            }
+
+            print_summary(&enrolled);
+            print_availability(&node, &enrolled).await;
+            Ok(())
         })
     }
 }
 
-async fn report(node: &AdminClient, enrolled: Enrolled, json: bool) -> Result<()> {
-    let Enrolled {
-        keys,
-        enrollments,
-        committed,
-    } = enrolled;
-    match committed.as_slice() {
-        [] if json => return output::json(&serde_json::json!({ "unchanged": true })),
-        [one] if json && keys.len() == 1 => return output::json(one),
-        several if json => return output::json(&several),
-        [] => output::line("nothing to change: the key is already enrolled like this"),
-        [_] => output::line("done: the key is enrolled"),
-        several => output::line(&format!("done: {} keys are enrolled", several.len())),
+fn print_json(enrolled: &Enrolled) -> Result<()> {
+    match enrolled.committed.as_slice() {
+        [] => output::json(&serde_json::json!({ "unchanged": true })),
+        [entry] if enrolled.keys.len() == 1 => output::json(entry),
+        entries => output::json(&entries),
     }
-    for key in &enrollments {
+}
+
+fn print_summary(enrolled: &Enrolled) {
+    match enrolled.committed.len() {
+        0 => output::line("nothing to change: the key is already enrolled with these settings"),
+        1 => print_done("the key is enrolled"),
+        count => print_done(&format!("{count} keys are enrolled")),
+    }
+
+    for key in &enrolled.enrollments {
         if let Some(command) = status::voting_command(key.public_key.hash(), &key.policy) {
-            output::note(&format!("to let this key vote and stake, run `{command}`"));
+            output::eprint(
+                &Text::plain("To let this key vote and stake, run ")
+                    .then(Style::Command, format!("`{command}`")),
+            );
         }
     }
-    if check::print_missing(node, &keys).await {
-        let keys = if keys.len() == 1 { "it" } else { "them" };
-        let has_voter = node
-            .status()
-            .await
-            .is_ok_and(|it| it.nodes.iter().any(|node| node.votes_only));
-        output::line(&format!(
-            "every node {}can sign with {keys}",
-            if has_voter { "with a keystore " } else { "" }
-        ));
+}
+
+async fn print_availability(node: &AdminClient, enrolled: &Enrolled) {
+    let is_complete = check::print_missing(node, &enrolled.keys).await;
+    if !is_complete {
+        return;
     }
-    Ok(())
+
+    let has_voting_only_node = node
+        .status()
+        .await
+        .is_ok_and(|status| status.nodes.iter().any(|node| node.votes_only));
+    let nodes = if has_voting_only_node {
+        "Every node with a keystore"
+    } else {
+        "Every node"
+    };
+    let keys = if enrolled.keys.len() == 1 {
+        "this key"
+    } else {
+        "these keys"
+    };
+    output::line(&format!("{nodes} can sign with {keys}."));
 }

@@ -6,8 +6,8 @@ use tezos::Curve;
 
 use crate::Result;
 use crate::commands::shared::keystore::{KeystoreArg, NameArgs, report_stored};
+use crate::operations::key::generate::Generate;
 use crate::operations::key::keystore;
-use crate::operations::key::secret::Generate;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct GenerateArgs {
@@ -17,7 +17,7 @@ pub(in crate::commands) struct GenerateArgs {
     keystore: KeystoreArg,
     #[command(flatten)]
     name: NameArgs,
-    /// Allow copies to the HSMs of other nodes, until `quorate key copy lock`
+    /// Allow copying the key to other nodes' HSMs, until you run `quorate key copy lock`
     #[arg(long)]
     copyable: bool,
     /// Print JSON

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use node::admin::{KeyReport, WatermarkReport};
+use node::admin::{KeyPolicyReport, KeyReport, WatermarkReport};
 use node::keys::share::Holding;
 use tezos::Round;
 
@@ -10,17 +10,16 @@ use crate::Result;
 use crate::keys_file::describe;
 use crate::local::with_node;
 use crate::operations::key::shares::EXPERIMENTAL;
-use crate::ui::output;
+use crate::ui::{Style, Table, Text, output};
 
-/// Prints all keys.
 pub(super) fn run(file: &Path, json: bool) -> Result<()> {
     let reports = with_node(file, async |node| node.keys().await)?;
     if json {
         return output::json(&reports);
     }
-    let mut rivals = with_node(file, async |node| node.status().await)?
-        .facts
-        .rivals;
+
+    let status = with_node(file, async |node| node.status().await)?;
+    let mut rivals = status.facts.rivals;
     rivals.retain(|rival| {
         reports
             .keys
@@ -30,56 +29,67 @@ pub(super) fn run(file: &Path, json: bool) -> Result<()> {
     for rival in &rivals {
         output::danger(&rival.to_string());
     }
+
     if reports.keys.is_empty() {
-        output::line("no keys; create one with `quorate key generate`, or import one");
+        output::line("No keys yet. To add your baker's keys, run `quorate key add`.");
     }
     for key in &reports.keys {
-        print(
-            key,
-            rivals.iter().any(|rival| rival.key == key.public_key_hash),
-        );
+        let has_competing_cluster = rivals.iter().any(|rival| rival.key == key.public_key_hash);
+        print_key(key, has_competing_cluster);
     }
     if reports.keys.iter().any(|key| key.shared.is_some()) {
-        output::note(EXPERIMENTAL);
+        output::paragraph(EXPERIMENTAL);
     }
     Ok(())
 }
 
-/// Beside a rival, the next command is in the warning.
-fn print(report: &KeyReport, has_rival: bool) {
-    let (hash, public_key) = (report.public_key_hash, &report.public_key);
-    output::line(&format!("{hash}  {public_key}"));
-    let secret = match (&report.shared, report.loaded) {
-        (Some(holding), _) => describe_shares(holding),
-        (None, true) => "secret key on this node".to_owned(),
-        (None, false) => "no secret key on this node".to_owned(),
+/// Prints one key. If a competing cluster has it too, we don't suggest activating it.
+///
+/// Scripts rely on the hash starting its line, and on "enabled" appearing only for enabled keys.
+fn print_key(report: &KeyReport, has_competing_cluster: bool) {
+    let hash = report.public_key_hash;
+    output::print(
+        &Text::new(Style::Heading, hash.to_string())
+            .then(Style::Verbatim, format!("  {}", report.public_key)),
+    );
+
+    let secret = match &report.shared {
+        Some(holding) => describe_shares(holding),
+        None if report.loaded => "secret key on this node".to_owned(),
+        None => "no secret key on this node".to_owned(),
     };
     let Some(enrolled) = &report.enrolled else {
-        let next = if has_rival {
+        let advice = if has_competing_cluster {
             ""
         } else {
             "; run `quorate key enroll`"
         };
-        output::line(&format!("  not enrolled, {secret}{next}"));
+        output::print(&Text::plain(format!("  not enrolled, {secret}{advice}")));
         return;
     };
-    let state = match enrolled.enabled {
-        true => "enabled",
-        false => "disabled",
+
+    let state = if enrolled.enabled {
+        Text::new(Style::Success, "  enabled")
+    } else {
+        Text::new(Style::Warning, "  disabled")
     };
-    let generation = enrolled.generation;
-    output::line(&format!("  {state}, {secret}, generation {generation}"));
-    if !enrolled.enabled && !has_rival {
-        output::line(&format!(
-            "  next: `quorate key enable {hash}` signs with it again, if no other signer has it"
-        ));
+    output::print(&state.then(
+        Style::Plain,
+        format!(", {secret}, generation {}", enrolled.generation),
+    ));
+    if !enrolled.enabled && !has_competing_cluster {
+        output::print(
+            &Text::plain(
+                "  To resume signing, make sure that no other signer is using the key, then run ",
+            )
+            .then(Style::Command, format!("`quorate key enable {hash}`")),
+        );
     }
+
     for line in describe::policy(&enrolled.policy) {
-        output::line(&line);
+        output::print(&Text::plain(line));
     }
-    for watermark in &enrolled.watermarks {
-        output::line(&format_watermark(watermark));
-    }
+    print_watermarks(enrolled);
 }
 
 fn describe_shares(holding: &Holding) -> String {
@@ -89,27 +99,42 @@ fn describe_shares(holding: &Holding) -> String {
         text.push_str(" and an old share");
     }
     if holding.has_whole_key {
-        text.push_str(" and still the whole key");
+        text.push_str(" and the full key");
     }
     text
 }
 
-fn format_watermark(watermark: &WatermarkReport) -> String {
-    let WatermarkReport {
-        chain,
-        kind,
-        level,
-        round,
-        ..
-    } = watermark;
-    let state = match (watermark.closed, &watermark.signature) {
-        (true, _) => "closed",
-        (false, Some(_)) => "signed",
-        (false, None) => "granted",
-    };
-    let round = match *round == Round::MAX {
-        true => "all rounds".to_owned(),
-        false => format!("round {round}"),
-    };
-    format!("  high watermark: {chain} {kind} level {level} {round} ({state})")
+fn print_watermarks(enrolled: &KeyPolicyReport) {
+    if enrolled.watermarks.is_empty() {
+        return;
+    }
+
+    let mut table = Table::default().indented(4);
+    for watermark in &enrolled.watermarks {
+        let round = if watermark.round == Round::MAX {
+            "all rounds".to_owned()
+        } else {
+            format!("round {}", watermark.round)
+        };
+        table.row([
+            Text::plain(watermark.chain.to_string()),
+            Text::plain(watermark.kind.to_string()),
+            Text::plain(format!("level {}", watermark.level)),
+            Text::plain(round),
+            Text::new(Style::Dim, watermark_label(watermark)),
+        ]);
+    }
+
+    output::line("  high watermarks:");
+    output::table(&table);
+}
+
+fn watermark_label(watermark: &WatermarkReport) -> &'static str {
+    if watermark.closed {
+        "(closed)"
+    } else if watermark.signature.is_some() {
+        "(signed)"
+    } else {
+        "(granted)"
+    }
 }

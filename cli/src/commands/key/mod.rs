@@ -1,4 +1,5 @@
-//! `quorate key`: secret keys of this node, and what the cluster may sign with them.
+//! `quorate key`: manages this node's secret keys, and what the cluster is allowed to sign with
+//! them.
 
 mod add;
 pub(super) mod apply;
@@ -7,9 +8,11 @@ mod check;
 mod copy;
 mod delete;
 mod enroll;
+mod examples;
 mod generate;
 mod import;
 mod list;
+mod reload;
 mod rotate;
 mod seal;
 mod split;
@@ -18,8 +21,6 @@ mod trust;
 use std::path::Path;
 
 use clap::Subcommand;
-use node::admin::ReloadResponse;
-use node::exit::ExitError;
 use node::run::harden;
 use tezos::PublicKeyHash;
 
@@ -29,59 +30,114 @@ use super::shared::onboarding::AddArgs;
 use crate::Result;
 use crate::local::with_node;
 use crate::operations::parse::key_hash;
-use crate::ui::{Prompt, output};
+use crate::ui::{Progress, Prompt, output};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Ask for the keys of a baker, store them on all nodes, and enroll them
+    /// Add a baker's keys to the cluster
+    ///
+    /// Looks up the baker's keys on the chain, asks for their secret keys, stores them on every
+    /// node and enrolls them. Stop any other signer that uses these keys, or you risk double
+    /// signing.
+    #[command(after_help = examples::ADD)]
     Add(AddArgs),
-    /// Enroll a baker's next consensus and companion keys, and print the commands that register them
+    /// Switch a baker to new consensus and companion keys
+    ///
+    /// Stores and enrolls the new keys, then prints the octez-client commands that register them on
+    /// the chain. The current keys stay enabled, because the baker needs them until the new ones
+    /// take effect.
+    #[command(after_help = examples::ROTATE)]
     Rotate(rotate::RotateArgs),
-    /// Give the other nodes the secret keys that they lack
+    /// Copy secret keys to the nodes that lack them
+    ///
+    /// Run this on a node that has the keys. Shares of threshold keys and keys in hardware signers
+    /// are never sent.
     Send {
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
-    /// Create a secret key on this node
+    /// Generate a secret key on this node
+    ///
+    /// Prints the key's hash and public key. The cluster doesn't sign with the key until you enroll
+    /// it.
     Generate(generate::GenerateArgs),
-    /// Split a tz4 key into one share for each node, on an offline computer (experimental)
+    /// Split a tz4 key into one share per node (experimental)
+    ///
+    /// Creates a threshold key, which no node can sign with alone. Run this on an offline computer,
+    /// then import each share on its node.
     Split(split::SplitArgs),
-    /// Import a secret key from octez-signer, or the shares of this node, from a file or standard input
+    /// Import a secret key or shares on this node
+    ///
+    /// Reads a key in Octez's format, or this node's shares from `quorate key split`. To store a
+    /// key on every node and enroll it in one step, use `quorate key add`.
     Import(import::ImportArgs),
-    /// Store a secret key or a share on disk, encrypted by this node's HSM
+    /// Store a key or share on disk, encrypted by the HSM
     Seal(seal::SealArgs),
-    /// Set whose requests the shares on this node sign. Run it on each node
+    /// Set the authorized keys for this node's shares
+    ///
+    /// Each node keeps its own list, so that a compromised node can't change it for the others. Run
+    /// this on every node.
     Trust(trust::TrustArgs),
-    /// Delete whole secret keys from this node
+    /// Delete full secret keys from this node
+    ///
+    /// Make sure that you have a backup first. Shares, policies and high watermarks are kept.
     Delete(delete::DeleteArgs),
     /// Copy a key from one node's HSM to another
     #[command(subcommand)]
-    Copy(copy::Copy),
+    Copy(copy::Command),
     /// Reload key files and reconnect to HSMs
     Reload,
-    /// Check that every node can sign with every enrolled key, and delete old shares that no node needs
+    /// Check that every node can sign, and delete old shares
+    ///
+    /// Asks each node about every enabled key, and exits with 1 if something needs fixing. Once all
+    /// nodes have the newest shares of a threshold key, this also deletes the shares of earlier
+    /// splits.
     #[command(alias = "compare")]
     Check(Json),
     /// List keys with their policies and high watermarks
+    ///
+    /// A high watermark is the highest level and round for which the cluster has authorized a
+    /// signature. If it is marked as closed, for example after an import, nothing can be signed at
+    /// that level and round.
+    #[command(after_help = examples::LIST)]
     List(Json),
-    /// Let the cluster sign with a key, and set what it may sign
+    /// Allow the cluster to sign with a key
+    ///
+    /// Sets the key's policy and the first level to sign. Stop any other signer that uses the key
+    /// first, or you risk double signing. For a guided alternative, use `quorate key add`.
     #[command(alias = "enrol")]
+    #[command(after_help = examples::ENROLL)]
     Enroll(enroll::EnrollArgs),
-    /// Change what a key may sign
+    /// Change what a key is allowed to sign, and for whom
+    ///
+    /// Shows the changes and asks for confirmation. Options such as `--operation` replace the
+    /// entire list.
+    #[command(after_help = examples::EDIT)]
     Edit(change::EditArgs),
     /// Stop signing with a key on all nodes
+    ///
+    /// The key keeps its policy and high watermarks. Before you start another signer, repeat this
+    /// command until it prints `done`, because a node could otherwise still sign an earlier
+    /// request.
+    #[command(after_help = examples::DISABLE)]
     Disable(KeyArgs),
-    /// Sign with a disabled key again, after 30 levels in which no other signer was seen
+    /// Resume signing with a disabled key
+    ///
+    /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
+    /// for another signer with the same key. This requires an octez-node.
+    #[command(after_help = examples::ENABLE)]
     Enable(change::EnableArgs),
-    /// Change the enrolled keys to match a file. Shows the changes and asks first
+    /// Update the enrolled keys to match a file
+    ///
+    /// Shows the changes and asks for confirmation. Keys that aren't in the file stay unchanged.
     Apply(apply::ApplyArgs),
-    /// An earlier name of `quorate watermarks raise`
+    /// Former name of `quorate watermarks raise`
     #[command(hide = true)]
     Raise(RaiseArgs),
     /// Print the proof of possession of a tz4 key
     ProvePossession {
-        /// The key, tz4...
+        /// Public key hash (tz4...)
         #[arg(value_parser = key_hash)]
         key: PublicKeyHash,
     },
@@ -89,8 +145,9 @@ pub(super) enum Command {
 
 impl Command {
     pub(super) fn run(self, file: &Path) -> Result<()> {
-        // Some of these commands have a secret key or a PIN in memory.
+        // Disable core dumps, because some of these commands hold a secret key or a PIN in memory.
         harden()?;
+
         match self {
             Self::Add(args) => add::run(file, args),
             Self::Rotate(args) => args.run(file),
@@ -103,10 +160,7 @@ impl Command {
             Self::Delete(args) => args.run(file),
             Self::Copy(command) => command.run(file),
             Self::Check(args) => check::run(file, args.json),
-            Self::Reload => {
-                let loaded = with_node(file, async |node| node.reload(true).await)?;
-                report_reload(&loaded)
-            }
+            Self::Reload => reload::run(file),
             Self::Enroll(args) => args.run(file),
             Self::Edit(args) => args.run(file),
             Self::Disable(args) => change::disable(file, &args),
@@ -114,26 +168,16 @@ impl Command {
             Self::Apply(args) => args.run(file),
             Self::Raise(args) => args.run(file),
             Self::List(args) => list::run(file, args.json),
-            Self::ProvePossession { key } => {
-                let proof = with_node(file, async |node| node.prove(key).await)?;
-                output::line(&proof.to_string());
-                Ok(())
-            }
+            Self::ProvePossession { key } => prove_possession(file, key),
         }
     }
 }
 
-/// Prints the result of a reload.
-fn report_reload(loaded: &ReloadResponse) -> Result<()> {
-    output::line(&format!("keys loaded: {}", loaded.keys.len()));
-    for warning in &loaded.warnings {
-        output::warning(warning);
-    }
-    match loaded.errors.as_slice() {
-        [] => Ok(()),
-        errors => Err(ExitError::failed(format!(
-            "{}\nfix this, then run `quorate key reload` again",
-            errors.join("\n")
-        ))),
-    }
+fn prove_possession(file: &Path, key: PublicKeyHash) -> Result<()> {
+    let proof = with_node(file, async |node| {
+        let _progress = Progress::start("Waiting for the proof of possession");
+        node.prove(key).await
+    })?;
+    output::line(&proof.to_string());
+    Ok(())
 }

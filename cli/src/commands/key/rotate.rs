@@ -1,4 +1,5 @@
-//! `quorate key rotate`: enrolls a baker's next consensus and companion keys, before they are registered on the chain.
+//! `quorate key rotate`: enrolls a baker's next consensus and companion keys, before they are
+//! registered on the chain.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,8 @@ use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct RotateArgs {
-    /// Octez wallet, or its `secret_keys` file, with new keys named `consensus`, `companion` or both
+    /// Octez wallet, or its `secret_keys` file, with new keys named `consensus`, `companion` or
+    /// both
     #[arg(value_name = "DIR", value_parser = path::parser())]
     wallet: PathBuf,
     /// Generate both keys, and save an encrypted copy in DIR, which must not contain keys yet
@@ -28,10 +30,12 @@ pub(in crate::commands) struct RotateArgs {
     /// File with the passwords of the new keys, one per line. Default: a prompt
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     password_file: Option<PathBuf>,
-    /// Public key with which a baker authenticates, or `none`. May be repeated. Default: those of the current key
+    /// Public key with which a baker authenticates, or `none`. Can be repeated. Default: those of
+    /// the current key
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
     authorized_key: Vec<Option<PublicKey>>,
-    /// Confirm that no other signer has the new keys, and send them to the other nodes without asking
+    /// Confirm that no other signer has the new keys, and send them to the other nodes without
+    /// asking
     #[arg(long)]
     yes: bool,
 }

@@ -12,8 +12,8 @@ pub(in crate::commands) struct SealArgs {
     secret: SecretKeyArgs,
     #[command(flatten)]
     shares: ShareArgs,
-    /// Which `[[keystore]]` of the configuration, counted from 1. Default: the first with backend
-    /// "sealed"
+    /// Position of the `[[keystore]]` in node.toml, starting at 1. Default: the first sealed
+    /// keystore
     #[arg(long, alias = "source", value_name = "N")]
     keystore: Option<usize>,
     /// Print JSON

@@ -1,49 +1,61 @@
-//! `quorate key split`: splits tz4 keys into one share for each node. It needs no node, and no network.
+//! `quorate key split`: splits tz4 keys into one share per node. It works offline, without a node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tezos::printed::shell;
 
 use crate::Result;
 use crate::commands::shared::path;
+use crate::operations::key::registration;
 use crate::operations::key::shares::EXPERIMENTAL;
-use crate::operations::key::split::{Split, SplitKey, SplitReport};
-use crate::ui::output;
+use crate::operations::key::split::{Split, SplitReport};
+use crate::ui::{Style, Text, output};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct SplitArgs {
-    /// Ids of the three or five nodes, as `quorate cluster status` shows them
-    #[arg(long, required = true, value_delimiter = ',', value_name = "ID,ID,ID", value_parser = node_id)]
+    /// IDs of all three or five nodes, as shown by `quorate cluster status`
+    #[arg(
+        long,
+        required = true,
+        value_delimiter = ',',
+        value_name = "ID,ID,ID",
+        value_parser = node_id
+    )]
     nodes: Vec<u64>,
-    /// How many nodes must sign. Default: a majority
+    /// Number of nodes needed to sign. Default: a majority
     #[arg(long, value_name = "N")]
     threshold: Option<usize>,
-    /// New or empty directory for the shares. Each node gets a directory in it
+    /// New or empty directory for the shares
     #[arg(long, default_value = "split", value_name = "DIR", value_parser = path::parser())]
     out: PathBuf,
-    /// New file for the whole key, outside that directory. Its password is generated. Default for a new key:
-    /// `whole.key` next to the shares, with a password that you choose
+    /// Save the full key to this new file, encrypted with a generated password
+    ///
+    /// The file must be outside `--out`. Without this option, a new key is saved as `whole.key`
+    /// next to the shares, with a password that you choose.
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     whole_key: Option<PathBuf>,
-    /// Create a companion key too
+    /// Generate a companion key too
     #[arg(long, requires = "whole_key", conflicts_with_all = ["key", "role"])]
     companion: bool,
-    /// File with the key to split: the whole key of an earlier split, or octez's `secret_keys`. Default: a new key
+    /// Key to split: the full key file of an earlier split, or Octez's `secret_keys`. Default: a
+    /// new key
     #[arg(long, alias = "file", value_name = "FILE", value_parser = path::parser())]
     key: Option<PathBuf>,
-    /// Which key of `secret_keys`, by its name in octez
+    /// Octez alias of the key, if `secret_keys` contains several
     #[arg(long, value_name = "NAME", requires = "key")]
     name: Option<String>,
-    /// File with the password of `--key`, or of a new key without `--whole-key`. Default: a prompt
+    /// File with the password for `--key`, or for a new key without `--whole-key`. Default: a
+    /// prompt
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     password_file: Option<PathBuf>,
-    /// Number of this split, if a node asks for one. Default: the next one of the whole key
+    /// Sequence number of this split, if a node asks for one. Default: the next number in the full
+    /// key file
     #[arg(long, value_name = "N")]
     number: Option<u32>,
-    /// How your baker will use the key, for the commands that register it. Default for a new key: consensus
+    /// Role to use in the printed registration commands. Default for a new key: consensus
     #[arg(long, value_parser = ["consensus", "companion"])]
     role: Option<String>,
-    /// Print JSON, with the passwords
+    /// Print JSON, including the passwords
     #[arg(long)]
     json: bool,
 }
@@ -54,84 +66,113 @@ impl SplitArgs {
             nodes: self.nodes,
             threshold: self.threshold,
             out: self.out,
-            whole_key: self.whole_key,
+            full_key_file: self.whole_key,
             companion: self.companion,
-            key: self.key,
+            key_file: self.key,
             name: self.name,
             password_file: self.password_file,
             number: self.number,
             role: self.role,
         };
-        let made = split.run()?;
+        let report = split.run()?;
 
-        let commands = split.commands(&made);
-        match self.json {
-            true => output::json(&made)?,
-            false => print(&split, &made, &commands),
+        let commands = registration::commands(&split, &report);
+        let commands_file = match &commands {
+            Some(commands) => registration::save(&split, commands),
+            None => None,
+        };
+
+        if self.json {
+            output::json(&report)?;
+        } else {
+            print_keys(&report);
+            print_passwords(&report);
+            print_import_instructions(&split, &report);
+            print_next_commands(commands.as_deref(), commands_file.as_deref());
+            if split.key_file.is_none() && split.role.is_none() && !split.companion {
+                output::paragraph(
+                    "A tz4 baker also needs a companion key. `--companion` creates both.\n",
+                );
+            }
         }
-        if made.is_flat {
+
+        if report.is_flat {
+            let file = report.whole_key_file.as_ref().or(split.key_file.as_ref());
             output::danger(&format!(
-                "keep the whole key apart from the shares, and never delete it. For a separate file with a generated \
-                 password, split it again with `--key {} --whole-key NEW_FILE`",
-                made.whole_key_file
-                    .iter()
-                    .chain(&split.key)
-                    .map(shell)
-                    .next()
-                    .unwrap_or_default()
+                "keep the full key apart from the shares, and never delete it. To get a separate \
+                 file with a generated password, split it again with `--key {} --whole-key \
+                 NEW_FILE`",
+                file.map(shell).unwrap_or_default()
             ));
         }
-        output::note(EXPERIMENTAL);
+        output::paragraph(EXPERIMENTAL);
         Ok(())
     }
 }
 
-fn print(split: &Split, made: &SplitReport, commands: &str) {
-    for key in [&made.key].into_iter().chain(&made.companion) {
-        let SplitKey {
-            public_key_hash: hash,
-            public_key,
-            proof_of_possession: proof,
-            signers,
-            ..
-        } = key;
-        output::line(&format!(
-            "{hash}  {public_key}\n{signers}\nproof of possession: {proof}"
-        ));
-    }
-    let shares = made.key.shares.iter().map(|it| {
-        (
-            it.file
-                .parent()
-                .filter(|_| !made.is_flat)
-                .unwrap_or(&it.file),
-            &it.password,
-        )
-    });
-    for (path, password) in shares.chain(
-        made.whole_key_file
-            .as_deref()
-            .zip(made.whole_key_password.as_ref()),
-    ) {
-        output::line(&format!("{}  password: {password}", path.display()));
-    }
-    output::note(&format!(
-        "\nWrite down these passwords. Keep the whole key offline, with a second copy: you need it to replace a node.\n\
-             Give each node only its own shares and password. There, run:\n\n    \
-             quorate key import --file node-ID{}{}\n\n{commands}",
-        if made.is_flat { ".share" } else { "" },
-        if split.key.is_none() {
-            " --authorized-key PUBLIC_KEY"
-        } else {
-            "    # on a new node, add --authorized-key PUBLIC_KEY"
-        },
-    ));
-    if split.key.is_none() && split.role.is_none() && !split.companion {
-        output::note("A tz4 baker also needs a companion key. `--companion` creates both.\n");
+fn print_keys(report: &SplitReport) {
+    for key in [&report.key].into_iter().chain(&report.companion) {
+        output::line(&format!("{}  {}", key.public_key_hash, key.public_key));
+        output::line(&key.signers.to_string());
+        output::line(&format!("proof of possession: {}", key.proof_of_possession));
     }
 }
 
+fn print_passwords(report: &SplitReport) {
+    // If a node has its own directory, one password covers all of the shares in it.
+    for share in &report.key.shares {
+        let path = match share.file.parent() {
+            Some(dir) if !report.is_flat => dir,
+            Some(_) | None => &share.file,
+        };
+        output::line(&format!("{}  password: {}", path.display(), share.password));
+    }
+
+    if let (Some(path), Some(password)) = (&report.whole_key_file, &report.whole_key_password) {
+        output::line(&format!("{}  password: {password}", path.display()));
+    }
+}
+
+fn print_import_instructions(split: &Split, report: &SplitReport) {
+    output::paragraph(
+        "\nWrite down these passwords. Keep the full key offline and make a second copy, because \
+         you need it to replace a node. Give each node only its own shares and password, and run \
+         this there:\n",
+    );
+
+    let extension = if report.is_flat { ".share" } else { "" };
+    let authorized_key = if split.key_file.is_none() {
+        " --authorized-key PUBLIC_KEY"
+    } else {
+        "    # on a new node, add --authorized-key PUBLIC_KEY"
+    };
+    output::eprint(&Text::new(
+        Style::Command,
+        format!("    quorate key import --file node-ID{extension}{authorized_key}\n"),
+    ));
+}
+
+fn print_next_commands(commands: Option<&str>, file: Option<&Path>) {
+    let Some(commands) = commands else {
+        output::paragraph(
+            "Once all nodes have their shares, run `quorate key check` to delete the old ones.\n",
+        );
+        return;
+    };
+
+    let introduction = match file {
+        Some(file) => format!(
+            "Then run these commands, which are also in {}:\n",
+            file.display()
+        ),
+        None => "Then run these commands:\n".to_owned(),
+    };
+    output::paragraph(&introduction);
+    output::eprint(&Text::new(Style::Command, commands));
+}
+
 fn node_id(text: &str) -> Result<u64, &'static str> {
-    let id = text.trim().parse();
-    id.map_err(|_other| "use the numbers of the nodes, as in `--nodes 1,2,3`; see `quorate cluster status`")
+    text.trim().parse().map_err(|_not_a_number| {
+        "expected numeric node IDs, as in `--nodes 1,2,3`; see `quorate cluster status`"
+    })
 }

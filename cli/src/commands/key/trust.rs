@@ -1,10 +1,11 @@
-//! `quorate key trust`: sets whose requests the shares on this node sign.
+//! `quorate key trust`: sets the authorized keys for this node's shares.
 
 use std::path::Path;
 
 use tezos::{PublicKey, PublicKeyHash};
 
 use crate::Result;
+use crate::commands::shared::key_change::print_done;
 use crate::commands::shared::keystore::ShareArgs;
 use crate::operations::key::keystore::{self, reload};
 use crate::operations::key::share_import::ShareImport;
@@ -14,7 +15,7 @@ use crate::ui::output;
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("authorized_key", |arg| arg.required(true)))]
 pub(in crate::commands) struct TrustArgs {
-    /// The shared keys, tz4...
+    /// Public key hashes of the threshold keys (tz4...)
     #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
     keys: Vec<PublicKeyHash>,
     #[command(flatten)]
@@ -27,9 +28,9 @@ impl TrustArgs {
         let shares = ShareImport::from(self.args);
         shares.trust_existing(&config, &self.keys)?;
 
-        let bakers = status::words::and(shares.authorized_key.iter().map(PublicKey::hash));
-        output::line(&format!("done: this node signs only for {bakers}"));
-        output::note("run the same on the other nodes, then `quorate key check`");
+        let bakers = status::words::and(shares.authorized_keys.iter().map(PublicKey::hash));
+        print_done(&format!("this node signs only for {bakers}"));
+        output::paragraph("Repeat this command on the other nodes, then run `quorate key check`.");
         reload(&config)
     }
 }

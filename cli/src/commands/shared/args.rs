@@ -1,4 +1,4 @@
-//! Options that several commands have.
+//! Options that several commands share: `--json` and the settings of a key's policy.
 
 use std::collections::BTreeSet;
 
@@ -28,60 +28,78 @@ fn variant<T: for<'de> Deserialize<'de>>(text: &str) -> Result<T, String> {
 
 /// Parses a chain and the first level to sign on it, `NetX...=LEVEL`.
 pub(in crate::commands) fn chain_and_first_level(text: &str) -> Result<(ChainId, Level), String> {
-    let parts = text.split_once('=');
-    let (chain, first_level) = parts.ok_or("expected CHAIN=LEVEL, with the first level to sign")?;
+    let (chain, first_level) = text
+        .split_once('=')
+        .ok_or("expected CHAIN=LEVEL, with the first level to sign")?;
     Ok((parse(chain)?, parse(first_level)?))
 }
 
-/// The policy of a key. What is left out stays as it is, or has its default for a new key. What is given
-/// replaces the old list.
+/// A key's policy. Omitted settings keep their current value, or get the default for a new key.
 #[derive(Args, Clone, Debug, Default)]
 pub(in crate::commands) struct PolicyArgs {
-    /// Role of the key: baker (default), consensus (default for a shared key) or companion
+    /// How the baker uses the key: baker, consensus or companion
+    ///
+    /// A new key defaults to baker, or to consensus if it is a threshold key.
     #[arg(long, value_parser = variant::<KeyRole>)]
-    pub(in crate::commands) role: Option<KeyRole>,
-    /// A chain to sign on, and the first level to sign. Repeat it for each chain, because these replace all
-    /// earlier ones
+    role: Option<KeyRole>,
+    /// Set the allowed chains, each with the first level to sign. Repeat for every chain
     #[arg(
         long = "chain",
         value_name = "CHAIN=LEVEL",
         value_parser = chain_and_first_level,
         conflicts_with = "any_chain_from"
     )]
-    pub(in crate::commands) chains: Vec<(ChainId, Level)>,
-    /// Sign on any chain, from this level on. For development only
+    chains: Vec<(ChainId, Level)>,
+    /// Allow any chain, starting at this level (for development only)
     #[arg(long, value_name = "LEVEL")]
-    pub(in crate::commands) any_chain_from: Option<Level>,
-    /// Consensus messages that the key may sign: block, preattestation, attestation. Replaces the earlier
-    /// list
+    any_chain_from: Option<Level>,
+    /// Set the allowed consensus messages: block, preattestation, attestation
     #[arg(long = "kind", value_delimiter = ',', value_name = "KIND")]
-    pub(in crate::commands) kinds: Option<Vec<Kind>>,
-    /// Operations that the key may sign, such as transaction,stake, or `none`. Replaces the earlier list
+    kinds: Option<Vec<Kind>>,
+    /// Set the allowed operations, such as `transaction,stake`, or `none`
     #[arg(long_help = operations_help())]
-    #[arg(long = "operation", value_delimiter = ',', value_name = "NAME", value_parser = item::<OperationName>)]
-    pub(in crate::commands) operations: Vec<Option<OperationName>>,
-    /// Ballots that the key may cast (yay,nay,pass), or `none`. Replaces the earlier list
-    #[arg(long = "ballot", alias = "vote", value_delimiter = ',', value_name = "BALLOT", value_parser = item::<Ballot>)]
-    pub(in crate::commands) ballots: Vec<Option<Ballot>>,
-    /// A key that must sign requests (octez-signer's authorized keys), or `none`. Repeat it for each key,
-    /// because these replace all earlier ones
-    #[arg(long = "authorized-key", alias = "authorized", value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
-    pub(in crate::commands) authorized_keys: Vec<Option<PublicKey>>,
-    /// octez-signer's file `authorized_keys`. Each key in it counts as an `--authorized-key`
+    #[arg(
+        long = "operation",
+        value_delimiter = ',',
+        value_name = "NAME",
+        value_parser = item::<OperationName>
+    )]
+    operations: Vec<Option<OperationName>>,
+    /// Set the allowed ballots: yay, nay, pass, or `none`
+    #[arg(
+        long = "ballot",
+        alias = "vote",
+        value_delimiter = ',',
+        value_name = "BALLOT",
+        value_parser = item::<Ballot>
+    )]
+    ballots: Vec<Option<Ballot>>,
+    /// Set the keys that can request signatures. Repeat for every key, or pass `none` to turn
+    /// request authentication off
+    #[arg(
+        long = "authorized-key",
+        alias = "authorized",
+        value_name = "PUBLIC_KEY",
+        value_parser = item::<PublicKey>
+    )]
+    authorized_keys: Vec<Option<PublicKey>>,
+    /// Treat each key in octez-signer's `authorized_keys` file as an `--authorized-key`
     #[arg(long, value_name = "FILE", value_parser = authorized_keys)]
-    pub(in crate::commands) authorized_keys_file: Option<Box<[PublicKey]>>,
-    /// `recorded`: commit each signature before releasing it. `deterministic`: skip that; only if
-    /// every node has the key in a key file or a sealed file (default for a shared key). `auto`:
-    /// skip it whenever the keystores allow (default for other new keys)
+    authorized_keys_file: Option<Box<[PublicKey]>>,
+    /// Whether to commit each signature to a quorum before returning it
+    ///
+    /// `recorded` always does. `deterministic` never does, which is faster, but requires a key file
+    /// or sealed file on every node. `auto` skips the commit whenever the keystores allow it. A new
+    /// key defaults to `auto`, or to `deterministic` if it is a threshold key.
     #[arg(long, alias = "release", value_parser = variant::<SignatureMode>)]
-    pub(in crate::commands) signatures: Option<SignatureMode>,
+    signatures: Option<SignatureMode>,
 }
 
 impl PolicyArgs {
-    /// Returns the settings that the options name.
-    pub(in crate::commands) fn edit(mut self) -> Edit {
+    pub(in crate::commands) fn into_edit(mut self) -> Edit {
         let from_file = self.authorized_keys_file.unwrap_or_default();
         self.authorized_keys.extend(from_file.into_iter().map(Some));
+
         let chains = match self.any_chain_from {
             Some(first_level) => Some(Chains::Any { first_level }),
             None if self.chains.is_empty() => None,
@@ -100,13 +118,20 @@ impl PolicyArgs {
 }
 
 fn operations_help() -> String {
-    let all = status::words::and(OperationName::ALL.iter().map(|it| it.name()));
+    let names: Vec<_> = OperationName::ALL
+        .iter()
+        .map(|operation| operation.name())
+        .collect();
     format!(
-        "Operations that the key may sign, with commas, or `none`. Replaces the earlier list. There are {all}"
+        "Set the allowed operations, separated by commas, or `none`.\n\nOperations: {}",
+        names.join(", ")
     )
 }
 
-/// Returns the items of a list option, or `None` if it is not given.
-fn list_option<T, C: FromIterator<T>>(list: Vec<Option<T>>) -> Option<C> {
-    (!list.is_empty()).then(|| list.into_iter().flatten().collect())
+/// Returns `None` if the option was omitted. The value `none` contributes no item.
+fn list_option<T, C: FromIterator<T>>(values: Vec<Option<T>>) -> Option<C> {
+    if values.is_empty() {
+        return None;
+    }
+    Some(values.into_iter().flatten().collect())
 }

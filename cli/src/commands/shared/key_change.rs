@@ -7,15 +7,16 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use crate::Result;
 use crate::operations::key::change::{ChangeOutput, KeyChange};
+use crate::operations::key::node_names::NodeNames;
 use crate::operations::parse::key_hash;
-use crate::ui::{Prompt, output};
+use crate::ui::{Prompt, Style, Text, output};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::commands) struct KeyArgs {
-    /// The key, tz1... to tz4...
+    /// Public key hash (tz1... to tz4...)
     #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
-    /// Fail if the key has changed since generation N
+    /// Fail unless the key is still at generation N, as shown by `quorate key list`
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// Skip the confirmation prompt
@@ -40,44 +41,52 @@ impl KeyArgs {
             return output::json(changed);
         }
         match &changed.outstanding {
-            Some(outstanding) => report(outstanding),
-            None => output::line("done"),
+            Some(outstanding) => print_outstanding(outstanding, &changed.names),
+            None => output::print(&Text::new(Style::Success, "done")),
         }
         Ok(())
     }
 }
 
-fn report(outstanding: &OutstandingGrants) {
+/// Reports success. Operators and scripts wait for a line that starts with `done`.
+pub(in crate::commands) fn print_done(result: &str) {
+    output::print(&Text::new(Style::Success, "done").then(Style::Plain, format!(": {result}")));
+}
+
+fn print_outstanding(outstanding: &OutstandingGrants, names: &NodeNames) {
     if outstanding.done() {
-        output::line("done: no earlier request can still be signed");
+        print_done("no earlier request can still be signed");
         return;
     }
+
     for (node, reason) in &outstanding.waiting {
         let reason = match reason {
-            OutstandingReason::NotHeard => "does not respond",
+            OutstandingReason::NotHeard => "is unreachable",
             OutstandingReason::Behind { .. } => "has not applied the change yet",
             OutstandingReason::Granted { .. } => "is still signing an earlier request",
         };
-        output::line(&format!("node {node} {reason}"));
+        output::line(&format!("{} {reason}", names.get(*node)));
     }
-    output::line(
-        "the change is committed, but these nodes may still sign an earlier request; do not start \
-         another signer before the same command says `done`",
-    );
+    output::print(&Text::new(
+        Style::Warning,
+        "The change is committed, but these nodes may still sign an earlier request. To avoid \
+         double signing, repeat this command until it prints `done` before you start another \
+         signer.",
+    ));
 }
 
-// Both `watermarks raise` and its earlier name, `key raise`.
+// Shared by `watermarks raise` and its former name, `key raise`.
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct RaiseArgs {
     #[command(flatten)]
     args: KeyArgs,
-    /// The chain, NetX...
+    /// Chain ID (NetX...)
     #[arg(long)]
     chain: ChainId,
-    /// The new level of the high watermark
+    /// New level of the high watermark
     #[arg(long)]
     level: Level,
-    /// Only for this kind: block, preattestation or attestation
+    /// Raise only the watermark for this kind: block, preattestation or attestation
     #[arg(long)]
     kind: Option<Kind>,
 }

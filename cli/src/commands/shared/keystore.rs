@@ -18,7 +18,7 @@ use crate::ui::output;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct KeystoreArg {
-    /// Which `[[keystore]]` of the configuration, counted from 1
+    /// Position of the `[[keystore]]` in node.toml, starting at 1
     #[arg(long, alias = "source", default_value_t = 1, value_name = "N")]
     keystore: usize,
 }
@@ -32,19 +32,19 @@ impl KeystoreArg {
 /// The name of a key in an HSM.
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::commands) struct NameArgs {
-    /// HSM only: label of the key (CKA_LABEL)
+    /// Key label in the HSM (CKA_LABEL)
     #[arg(long)]
     label: Option<String>,
-    /// HSM only: id of the key (CKA_ID) in hexadecimal; 16 random bytes by default
-    // Clap takes a vector for several values.
-    #[arg(long, value_name = "HEX", value_parser = hexadecimal)]
+    /// Key ID in the HSM (CKA_ID), in hexadecimal. Default: 16 random bytes
+    // Not a `Vec`, which clap would treat as a repeatable option.
+    #[arg(long, value_name = "HEX", value_parser = parse_key_id)]
     id: Option<Box<[u8]>>,
 }
 
-fn hexadecimal(text: &str) -> Result<Box<[u8]>, String> {
+fn parse_key_id(text: &str) -> Result<Box<[u8]>, String> {
     match hex::decode(text) {
         Ok(bytes) if !bytes.is_empty() => Ok(bytes.into()),
-        Ok(_empty) => Err("an id has at least one byte".to_owned()),
+        Ok(_empty) => Err("the ID cannot be empty".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -61,10 +61,11 @@ impl NameArgs {
 /// Where to read a secret key, and its password.
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct SecretKeyArgs {
-    /// File with the secret key, such as octez's `secret_keys`, or the directory with the shares of this node. Default: standard input
+    /// Secret key file, such as Octez's `secret_keys`, or a directory with this node's shares.
+    /// Default: standard input
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     file: Option<PathBuf>,
-    /// Which key of `secret_keys`, by its name in octez
+    /// Octez alias of the key, if `secret_keys` contains several
     #[arg(long = "name", value_name = "NAME")]
     octez_name: Option<String>,
     #[command(flatten)]
@@ -73,11 +74,11 @@ pub(in crate::commands) struct SecretKeyArgs {
 
 #[derive(Debug, clap::Args)]
 struct PasswordArgs {
-    /// File with the password of an `encrypted:` key, or with several in lines. Default: the password of the
-    /// keystore, or a prompt
+    /// File with passwords to try on an encrypted key, one per line. Default: the keystore's
+    /// password, then a prompt
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     password_file: Option<PathBuf>,
-    /// Ask for the password of an `encrypted:` key
+    /// Prompt for the password of an encrypted key
     #[arg(long, conflicts_with = "password_file")]
     ask_password: bool,
 }
@@ -106,8 +107,10 @@ impl SecretKeyArgs {
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct ShareArgs {
-    /// For shares: the public key that signs your baker's requests. Copy it from the baker's machine, not from a node.
-    /// Repeat it for each key, because these replace all earlier ones
+    /// Public key that authenticates your baker's requests (shares only)
+    ///
+    /// Copy it from the baker host, because a compromised node could give you its own key. This
+    /// option replaces the current list, so repeat it for every key.
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = copied::<PublicKey>)]
     authorized_key: Vec<PublicKey>,
 }
@@ -115,7 +118,7 @@ pub(in crate::commands) struct ShareArgs {
 impl From<ShareArgs> for ShareImport {
     fn from(args: ShareArgs) -> Self {
         Self {
-            authorized_key: args.authorized_key,
+            authorized_keys: args.authorized_key,
         }
     }
 }
@@ -133,10 +136,10 @@ pub(in crate::commands) fn report_stored(
     } else {
         for (key, note) in &stored.keys {
             output::line(&format!("{}  {}", key.public_key_hash, key.public_key));
-            output::note(note);
+            output::paragraph(note);
         }
         for note in &stored.notes {
-            output::note(note);
+            output::paragraph(note);
         }
     }
     keystore::reload(config)

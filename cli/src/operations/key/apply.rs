@@ -1,20 +1,21 @@
-//! Changes the enrolled keys to match a declaration.
+//! Changes the enrolled keys to match a keys file.
 
 use std::path::Path;
 
 use node::admin::{KeyReports, check_no_token_has, key_set_to_deterministic};
 use node::config::Config;
 use node::exit::ExitError;
-use tezos::PublicKey;
+use tezos::PublicKeyHash;
 
+use super::change::COMMITTING;
 use super::check;
-use super::silence::ObservationPeriod;
+use super::silence::{Notice, ObservationPeriod};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{DeclaredKey, warnings};
 use crate::local::{AdminClient, activated_key};
-use crate::ui::{Prompt, output};
+use crate::ui::{Progress, Prompt, Style, Text, output};
 
 pub(crate) async fn apply(
     config: &Path,
@@ -22,101 +23,143 @@ pub(crate) async fn apply(
     mut wanted: Vec<DeclaredKey>,
     prompt: Prompt,
 ) -> Result<()> {
-    let now = node.keys().await?;
-    let notes = adjust_first_levels((config, &node), &now, &mut wanted).await?;
-    notes.iter().for_each(|note| output::note(note));
-    let declared = |key: &PublicKey| {
-        wanted
-            .iter()
-            .any(|declared| declared.enrollment.public_key == *key)
-    };
-    for report in now.keys.iter().filter(|report| report.enrolled.is_some()) {
-        if !declared(&report.public_key) {
-            let key = report.public_key_hash;
-            output::line(&format!("{key} is not in the file and stays unchanged"));
-        }
+    let reports = node.keys().await?;
+    for notice in adjust_first_levels(config, &node, &reports, &mut wanted).await? {
+        notice.print();
     }
-    let steps = plan::plan(&now, &wanted);
+    print_undeclared(&reports, &wanted);
+
+    let steps = plan::plan(&reports, &wanted);
     if steps.is_empty() {
         output::line("nothing to change");
         return Ok(());
     }
-    check_plan(&node, &now, &steps).await?;
+    check_plan(&node, &reports, &steps).await?;
 
-    let confirm = async || {
-        for line in steps.iter().flat_map(|step| &step.description) {
-            output::line(line);
-        }
-        warnings::note_if_irreversible(&now, steps.iter().map(|step| &step.command));
-        let warnings = warnings::caused_by(&now, steps.iter().map(|step| &step.command));
-        prompt.confirm_despite(&warnings, "Apply these changes?")
-    };
-    let activated: Vec<_> = steps
-        .iter()
-        .filter_map(|step| activated_key(&step.command))
-        .collect();
-    let mut preflight = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, prompt)?;
-    let clearance = preflight.clear_with_prompt(&activated, confirm).await?;
+    let clearance = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, prompt)?
+        .clear_with_prompt(&activated_keys(&steps), async || {
+            confirm(&reports, &steps, prompt)
+        })
+        .await?;
 
-    // The question may have been open for longer than the silent levels take.
+    // The prompt may have been open for longer than the observation period, so plan again.
     if !prompt.assumes_yes() {
-        adjust_first_levels((config, &node), &now, &mut wanted).await?;
+        adjust_first_levels(config, &node, &reports, &mut wanted).await?;
     }
-    for step in plan::plan(&now, &wanted) {
-        // Stops at the first refusal, because the later steps assume that this one has worked.
+
+    // Stop at the first refusal, because each step builds on the ones before it.
+    for step in plan::plan(&reports, &wanted) {
+        let _progress = Progress::start(COMMITTING);
         clearance.propose(&node, step.command).await?;
         if let Some(title) = step.description.first() {
-            output::line(&format!("done: {title}"));
+            output::print(
+                &Text::new(Style::Success, "done").then(Style::Plain, format!(": {title}")),
+            );
         }
     }
-    let enabled = wanted
+
+    let enabled: Vec<_> = wanted
         .iter()
         .filter(|declared| declared.enabled)
-        .map(|declared| declared.enrollment.public_key.hash());
-    check::print_missing(&node, &enabled.collect::<Vec<_>>()).await;
+        .map(|declared| declared.enrollment.public_key.hash())
+        .collect();
+    check::print_missing(&node, &enabled).await;
     Ok(())
 }
 
-/// Raises first levels as `quorate key enable` does, so that a file neither skips nor ends the silent levels.
-/// Returns what to tell the operator.
-async fn adjust_first_levels(
-    (config, node): (&Path, &AdminClient),
-    now: &KeyReports,
-    wanted: &mut [DeclaredKey],
-) -> Result<Vec<String>> {
-    let changed = wanted.iter_mut().filter_map(|declared| {
-        let key = declared.enrollment.public_key.hash();
-        let (enrolled, chains) = (now.enrolled(key), &mut declared.enrollment.policy.chains);
-        let enables = declared.enabled && enrolled.is_none_or(|it| !it.enabled);
-        let differs = enrolled.is_some_and(|it| it.policy.chains != *chains);
-        (enables || differs).then_some((key, enables, enrolled, chains))
-    });
-    let (changed, mut notes): (Vec<_>, _) = (changed.collect(), Vec::new());
-    if !changed.is_empty() {
-        let silence = ObservationPeriod::find(config, node, None).await?;
-        for (key, enables, enrolled, chains) in changed {
-            notes.extend(match enrolled {
-                None => silence.at_head(key, chains),
-                Some(enrolled) if enables => Some(silence.begin(key, enrolled, chains)?),
-                Some(enrolled) => silence.keep(key, enrolled, chains),
-            });
-        }
-    }
-    Ok(notes)
-}
+/// Rejects a plan that the cluster would refuse partway through.
+pub(super) async fn check_plan(
+    node: &AdminClient,
+    reports: &KeyReports,
+    steps: &[Step],
+) -> Result<()> {
+    plan::check(reports, steps).map_err(nothing_changed)?;
 
-/// Refuses a plan that the cluster would refuse in the middle.
-pub(crate) async fn check_plan(node: &AdminClient, now: &KeyReports, steps: &[Step]) -> Result<()> {
-    let refused = |what: String| ExitError::failed(format!("{what}\nnothing was changed"));
-    plan::check(now, steps).map_err(refused)?;
-    let keys = steps
+    let deterministic: Vec<_> = steps
         .iter()
-        .filter_map(|step| key_set_to_deterministic(&step.command));
-    let keys: Vec<_> = keys.collect();
-    if keys.is_empty() {
+        .filter_map(|step| key_set_to_deterministic(&step.command))
+        .collect();
+    if deterministic.is_empty() {
         return Ok(());
     }
-    let statuses = node.key_status(&keys).await?;
-    keys.into_iter()
-        .try_for_each(|key| check_no_token_has(key, &statuses).map_err(refused))
+
+    let _progress = Progress::start("Checking each node's keystores");
+    let statuses = node.key_status(&deterministic).await?;
+    for key in deterministic {
+        check_no_token_has(key, &statuses).map_err(nothing_changed)?;
+    }
+    Ok(())
+}
+
+pub(super) fn activated_keys(steps: &[Step]) -> Vec<PublicKeyHash> {
+    steps
+        .iter()
+        .filter_map(|step| activated_key(&step.command))
+        .collect()
+}
+
+pub(super) fn nothing_changed(reason: String) -> ExitError {
+    ExitError::failed(format!("{reason}\nnothing was changed"))
+}
+
+/// Raises the declared first levels where necessary, so that applying a file neither skips an
+/// observation period nor cuts one short.
+async fn adjust_first_levels(
+    config: &Path,
+    node: &AdminClient,
+    reports: &KeyReports,
+    wanted: &mut [DeclaredKey],
+) -> Result<Vec<Notice>> {
+    let affected: Vec<_> = wanted
+        .iter_mut()
+        .filter(|declared| activates_or_changes_chains(reports, declared))
+        .collect();
+    if affected.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let period = ObservationPeriod::fetch(config, node, None).await?;
+    let mut notices = Vec::new();
+    for declared in affected {
+        let key = declared.enrollment.public_key.hash();
+        let chains = &mut declared.enrollment.policy.chains;
+        notices.extend(match reports.enrolled(key) {
+            None => period.raise_to_head(key, chains),
+            Some(enrolled) if declared.enabled && !enrolled.enabled => {
+                Some(period.begin(key, enrolled, chains)?)
+            }
+            Some(enrolled) => period.preserve(key, enrolled, chains),
+        });
+    }
+    Ok(notices)
+}
+
+fn activates_or_changes_chains(reports: &KeyReports, declared: &DeclaredKey) -> bool {
+    let Some(enrolled) = reports.enrolled(declared.enrollment.public_key.hash()) else {
+        return declared.enabled;
+    };
+    let activates = declared.enabled && !enrolled.enabled;
+    activates || enrolled.policy.chains != declared.enrollment.policy.chains
+}
+
+fn print_undeclared(reports: &KeyReports, wanted: &[DeclaredKey]) {
+    for report in &reports.keys {
+        let is_declared = wanted
+            .iter()
+            .any(|declared| declared.enrollment.public_key == report.public_key);
+        if report.enrolled.is_some() && !is_declared {
+            let key = report.public_key_hash;
+            output::line(&format!("{key} is not in the file and stays unchanged"));
+        }
+    }
+}
+
+fn confirm(reports: &KeyReports, steps: &[Step], prompt: Prompt) -> Result<()> {
+    for line in steps.iter().flat_map(|step| &step.description) {
+        output::print(&Text::plain(line));
+    }
+
+    warnings::note_if_irreversible(reports, steps.iter().map(|step| &step.command));
+    let warnings = warnings::caused_by(reports, steps.iter().map(|step| &step.command));
+    prompt.confirm_despite(&warnings, "Apply these changes?")
 }

@@ -1,4 +1,5 @@
-//! The password that a user chooses for `whole.key` when running `quorate key split` without `--whole-key`.
+//! The password that a user chooses for `whole.key` when running `quorate key split` without
+//! `--whole-key`.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +35,9 @@ pub(super) fn read(passwords: &Passwords) -> Result<Password> {
     }
     if is_weak(password.as_bytes()) {
         output::warning(&format!(
-            "the password has fewer than {RECOMMENDED_LENGTH} characters or too few different ones, so \
-             anyone who obtains whole.key could guess it. Use `--whole-key FILE` to get a generated password"
+            "the password has fewer than {RECOMMENDED_LENGTH} characters or too few different \
+             ones, so anyone who obtains whole.key could guess it. Use `--whole-key FILE` to get \
+             a generated password"
         ));
     }
     Ok(password)
@@ -50,20 +52,20 @@ fn prompt() -> Result<Password> {
     if !prompt::has_terminal() {
         return Err(ExitError::new(
             Exit::Password,
-            "there is no terminal to prompt for a password; use `--whole-key FILE` to store the key under a \
-             generated password, or `--password-file` to choose your own",
+            "there is no terminal to prompt for a password; use `--whole-key FILE` to store the \
+             key under a generated password, or `--password-file` to choose your own",
         ));
     }
 
     // If both answers are typed ahead, the first prompt receives them together.
-    let typed = prompt::password("new password of the whole key: ")?;
+    let typed = prompt::password("New password for the full key: ")?;
     let password = Password::first_line(typed.as_bytes(), "the password")?;
     let confirmation = match Password::all_lines(typed.as_bytes(), "the password")?
         .into_iter()
         .nth(1)
     {
         Some(confirmation) => confirmation,
-        None => prompt::password("the same again: ")?,
+        None => prompt::password("Repeat the password: ")?,
     };
 
     if confirmation.as_bytes() != password.as_bytes() {

@@ -1,4 +1,7 @@
-//! Copies a key between HSMs, encrypted for the receiving one.
+//! Copies a key from one HSM to another without exposing it.
+//!
+//! The receiving HSM creates a request that contains a wrapping key. The sending HSM encrypts the
+//! secret key with it, so only the receiver can decrypt the result.
 
 use hsm::{CopyRequest, KeyName, WrappedKey};
 use node::config::Config;
@@ -6,7 +9,7 @@ use node::exit::ExitError;
 use tezos::PublicKeyHash;
 
 use super::keystore::{KeystoreNumber, Stored};
-use super::token::{self, find, with_token};
+use super::token::{self, find_key_name, with_token};
 use crate::Result;
 
 /// Asks the receiving HSM for a key to encrypt the copy with.
@@ -23,17 +26,19 @@ pub(crate) fn send(
     request: CopyRequest,
     fingerprint: &str,
 ) -> Result<WrappedKey> {
-    // Otherwise an attacker who replaces the request would get the key. The right fingerprint is not
-    // shown, because then people would copy it from here.
-    if digits(&request.fingerprint()) != digits(fingerprint) {
+    // An attacker who substitutes their own request would receive the key. The error omits the
+    // actual fingerprint, because people would paste it instead of comparing.
+    if normalize(&request.fingerprint()) != normalize(fingerprint) {
         return Err(ExitError::failed(
-            "the request has another fingerprint, so it may have been replaced, and nothing was sent; ask for the \
-                 fingerprint that `quorate key copy request` printed on the other node, and compare it",
+            "the fingerprint does not match, so the request may have been tampered with, and \
+             nothing was sent. Check the fingerprint that `quorate key copy request` printed on \
+             the receiving node",
         ));
     }
+
     let source = keystore.token(config)?;
     with_token(config, source, async |token| {
-        let name = find(token, key).await?;
+        let name = find_key_name(token, key).await?;
         Ok(token.send(request, &name).await?)
     })
 }
@@ -49,7 +54,7 @@ pub(crate) fn receive(
     let hash = wrapped.public_key.hash();
     if hash != expected {
         return Err(ExitError::failed(format!(
-            "the input has the key {hash}, not {expected}"
+            "the input contains the key {hash}, not {expected}"
         )));
     }
 
@@ -62,11 +67,13 @@ pub(crate) fn receive(
     let key = with_token(config, source, async |token| {
         Ok(token.receive(wrapped, &name).await?)
     })?;
+
     let next = format!(
-        "when all nodes have it, run `quorate key copy lock {hash} --keystore {}` on the first one",
+        "Once all nodes have it, run `quorate key copy lock {hash} --keystore {}` on the node \
+         that generated it.",
         keystore.0
     );
-    Ok(token::stored(source, &key, &next))
+    Ok(token::describe_stored(source, &key, &next))
 }
 
 /// Prevents any further copy of a key.
@@ -77,14 +84,21 @@ pub(crate) fn lock(
 ) -> Result<Stored> {
     let source = keystore.token(config)?;
     let locked = with_token(config, source, async |token| {
-        let name = find(token, key).await?;
+        let name = find_key_name(token, key).await?;
         Ok(token.lock(&name).await?)
     })?;
-    Ok(token::stored(source, &locked, "it cannot be copied again"))
+    Ok(token::describe_stored(
+        source,
+        &locked,
+        "It cannot be copied again.",
+    ))
 }
 
-/// Returns the digits of a fingerprint, which people pass on with or without dashes, in either case.
-fn digits(fingerprint: &str) -> String {
-    let digits = fingerprint.chars().filter(char::is_ascii_alphanumeric);
-    digits.collect::<String>().to_lowercase()
+/// Strips the dashes and case, which tend to change when people pass a fingerprint on.
+fn normalize(fingerprint: &str) -> String {
+    fingerprint
+        .chars()
+        .filter(char::is_ascii_alphanumeric)
+        .collect::<String>()
+        .to_lowercase()
 }

@@ -1,104 +1,151 @@
-//! Deletes full keys from this node, if it can sign without them.
+//! Deletes full keys from this node, provided that it doesn't need them to sign.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::ExitError;
-use node::keys::whole_key_files;
 use raft_store::disk;
 use status::words::and;
 use tezos::PublicKeyHash;
 
-use super::keystore;
-use super::shares::ShareDistribution;
+use super::keystore::{self, full_key_files};
+use super::shares::{ShareDistribution, responding_nodes};
 use crate::Result;
 use crate::local::{AdminClient, with_node};
-use crate::ui::Prompt;
+use crate::ui::{Progress, Prompt};
 
 pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result<()> {
     let config = keystore::become_node_user(file)?;
     with_node(file, async |node| {
+        let _progress = Progress::start("Checking whether the keys are still needed");
         for key in keys {
-            check(&config, &node, *key).await?;
+            check_deletable(&config, &node, *key).await?;
         }
         Ok(())
     })?;
-    let paths: Vec<_> = keys.iter().flat_map(|key| files(&config, *key)).collect();
-    if !paths.is_empty() {
-        let question = format!(
-            "This may be the only copy of {}. Without another one, its funds are lost, and it can never be split \
-             again.\nDo you have a copy that is on no node, and have you seen that it opens?",
-            and(keys)
-        );
-        prompt.confirm(&question)?;
-    }
-    for path in &paths {
-        let removed =
-            disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
-        removed.map_err(ExitError::io)?;
-    }
-    with_node(file, async |node| {
-        node.reload(false).await?;
-        let reports = node.keys().await?;
-        let left = and(keys.iter().filter(|key| has_whole(&reports, **key)));
-        left.is_empty().then_some(()).ok_or_else(|| {
-            ExitError::failed(format!(
-                "no file here has {left}, but the node can still sign with it alone. If it is in an HSM, that may \
-                 have the only copy; only if you have another one, destroy it with the tools of the HSM. Then \
-                 restart the node"
-            ))
-        })
-    })?;
 
+    let paths: Vec<_> = keys
+        .iter()
+        .flat_map(|key| full_key_files(&config, *key))
+        .collect();
+    if !paths.is_empty() {
+        prompt.confirm(&format!(
+            "This may be the only copy of {}. Without a backup, you lose its funds and can never \
+             split it again.\n\
+             Do you have a backup outside the cluster, and have you checked that you can decrypt \
+             it?",
+            and(keys)
+        ))?;
+    }
+
+    for path in &paths {
+        disk::remove(path).map_err(ExitError::io)?;
+        if let Some(dir) = path.parent() {
+            disk::sync_dir(dir).map_err(ExitError::io)?;
+        }
+    }
+    with_node(file, async |node| unload(&node, keys).await)
+}
+
+async fn check_deletable(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<()> {
+    let own_id = node.status().await?.me;
+    let reports = node.keys().await?;
+    let has_file = !full_key_files(config, key).is_empty();
+
+    let is_known = reports
+        .keys
+        .iter()
+        .any(|report| report.public_key_hash == key);
+    if !has_file && !is_known {
+        return Err(refusal(
+            key,
+            "is unknown to this node; see `quorate key list`",
+        ));
+    }
+    if !has_file && config.devices().any(|device| device.keys.contains(&key)) {
+        return Err(refusal(
+            key,
+            "is in a hardware signer, so only that device's tools can delete it. To stop using \
+             the key, remove it from `keys` in node.toml",
+        ));
+    }
+
+    let has_full_key = has_file || is_full_key_loaded(&reports, key);
+    let is_enabled = reports.enrolled(key).is_some_and(|key| key.enabled);
+    if has_full_key
+        && is_enabled
+        && let Some(own_id) = own_id
+    {
+        return check_shares_can_sign(node, own_id, key).await;
+    }
     Ok(())
 }
 
-/// Returns the files with a whole key, also those of an interrupted import.
-pub(crate) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
-    whole_key_files(&config.keystores)
-        .filter(|(other, _)| *other == key)
-        .map(|(_, path)| path)
-        .collect()
+/// An enabled key can be deleted only if its shares are ready to take over.
+async fn check_shares_can_sign(node: &AdminClient, own_id: u64, key: PublicKeyHash) -> Result<()> {
+    let shares = responding_nodes(node.shares(false).await?);
+    let statuses = node.key_status(&[key]).await?;
+
+    // Any split that can sign will do, whether or not it matches the membership.
+    let members = BTreeSet::new();
+    let Some(distribution) = ShareDistribution::new(key, &shares, &members) else {
+        return Err(refusal(
+            key,
+            &format!(
+                "is enabled; if your baker no longer needs it, run `quorate key disable {key}` \
+                 first"
+            ),
+        ));
+    };
+
+    // Only a node that has a secret for the key reports `deterministic`.
+    let has_failing_holder = statuses
+        .iter()
+        .flat_map(|node| &node.keys)
+        .any(|status| status.deterministic.is_some() && status.error.is_some());
+    if has_failing_holder || distribution.can_sign(own_id) != Some(true) {
+        return Err(refusal(
+            key,
+            "is enabled, and its shares cannot sign here yet; see `quorate key check`",
+        ));
+    }
+    Ok(())
 }
 
-fn has_whole(reports: &KeyReports, key: PublicKeyHash) -> bool {
-    let report = reports
+/// Makes the running node drop the deleted keys, and verifies that it has.
+async fn unload(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<()> {
+    let _progress = Progress::start("Reloading the keystores");
+    node.reload(false).await?;
+
+    let reports = node.keys().await?;
+    let remaining = and(keys
+        .iter()
+        .filter(|key| is_full_key_loaded(&reports, **key)));
+    if remaining.is_empty() {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "this node has no key file for {remaining}, but can still sign with the full key. If the \
+         key is in an HSM, that may be the only copy. Make sure that you have another one before \
+         you destroy it with the HSM's tools, then restart the node"
+    )))
+}
+
+fn is_full_key_loaded(reports: &KeyReports, key: PublicKeyHash) -> bool {
+    reports
         .keys
         .iter()
-        .find(|report| report.public_key_hash == key);
-    report.is_some_and(|it| it.loaded && it.shared.as_ref().is_none_or(|it| it.has_whole_key))
+        .filter(|report| report.public_key_hash == key && report.loaded)
+        .any(|report| {
+            report
+                .shared
+                .as_ref()
+                .is_none_or(|holding| holding.has_whole_key)
+        })
 }
 
-/// Checks that this node signs as well without a whole key.
-async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<()> {
-    let (me, reports) = (node.status().await?.me, node.keys().await?);
-    let has_it = has_whole(&reports, key) || !files(config, key).is_empty();
-    let what = match (has_it, me) {
-        (false, _) if reports.keys.iter().all(|it| it.public_key_hash != key) => {
-            "is not known here; see `quorate key list`".to_owned()
-        }
-        _ if files(config, key).is_empty() && config.devices().any(|device| device.keys.contains(&key)) => {
-            "is in a device, and only its tools can delete it there; to stop using it, remove it from `keys` in node.toml".to_owned()
-        }
-        (true, Some(me)) if reports.enrolled(key).is_some_and(|it| it.enabled) => {
-            let shares = node.shares(false).await?.into_iter().filter_map(|(id, it)| Some((id, it.ok()?)));
-            let (shares, members): (BTreeMap<_, _>, _) = (shares.collect(), [].into());
-            let statuses = node.key_status(&[key]).await?;
-            let errors = statuses
-                .iter()
-                .flat_map(|status| &status.keys)
-                .filter(|it| it.deterministic.is_some() && it.error.is_some());
-            match ShareDistribution::new(key, &shares, &members) {
-                Some(shared) if shared.can_sign(me) == Some(true) && errors.count() == 0 => return Ok(()),
-                Some(_) => "is enabled, and its shares cannot sign here yet; see `quorate key check`".to_owned(),
-                None => format!("is enabled; if your baker no longer needs it, run `quorate key disable {key}` first"),
-            }
-        }
-        _ => return Ok(()),
-    };
-    Err(ExitError::failed(format!(
-        "{key} {what}. Nothing was deleted"
-    )))
+fn refusal(key: PublicKeyHash, reason: &str) -> ExitError {
+    ExitError::failed(format!("{key} {reason}. Nothing was deleted"))
 }

@@ -6,35 +6,40 @@ use tezos::PublicKeyHash;
 
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::ui::Progress;
+
+/// A level takes six seconds on Mainnet.
+const LEVELS_PER_MINUTE: u32 = 10;
 
 /// Returns the enabled keys, and their roles.
 pub(crate) async fn enabled(machine: &Machine) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>)> {
-    let keys = machine
-        .node()?
-        .watermarks()
-        .await?
+    let _progress = Progress::start("Waiting for a quorum to confirm the enrolled keys");
+    let export = machine.node()?.watermarks().await?;
+    Ok(export
         .keys
         .into_iter()
-        .filter(|key| key.enrolled.enabled);
-    Ok(keys
+        .filter(|key| key.enrolled.enabled)
         .map(|key| (key.public_key_hash, key.enrolled.policy.role))
         .unzip())
 }
 
-/// Returns the first level of these keys and the minutes until then, unless the chain is there.
+/// Returns the level from which all of these keys sign, and roughly how many minutes away it is.
+/// Returns `None` if that level has passed or is unknown.
 pub(crate) async fn first_level(
     machine: &Machine,
-    chain: &OctezNode,
+    octez_node: &OctezNode,
     keys: &[PublicKeyHash],
 ) -> Option<(u32, u32)> {
-    let ((id, head), reports) = (
-        chain.head().await.ok()?,
-        machine.node().ok()?.keys().await.ok()?,
-    );
+    let _progress = Progress::start("Reading the chain head from octez-node");
+    let (chain, head) = octez_node.head().await.ok()?;
+    let reports = machine.node().ok()?.keys().await.ok()?;
+
     let first = keys
         .iter()
-        .filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(id))
+        .filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(chain))
         .max()?
         .get();
-    Some((first, first.checked_sub(head.get())?.saturating_add(5) / 10))
+    let levels_left = first.checked_sub(head.get())?;
+    let minutes = levels_left.saturating_add(LEVELS_PER_MINUTE / 2) / LEVELS_PER_MINUTE;
+    Some((first, minutes))
 }

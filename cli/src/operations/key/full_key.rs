@@ -1,4 +1,6 @@
-//! The file with the whole keys of a split. Only `quorate key split` reads its JSON format.
+//! The offline file that holds the full key behind a threshold key, and counts its splits.
+//!
+//! Only `quorate key split` reads this format, so the file can't be imported on a node by mistake.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +17,7 @@ use crate::Result;
 use crate::ui::output;
 
 const FORMAT: u32 = 1;
-/// It has less than 1,000 bytes.
+/// A real file is under 1,000 bytes.
 const BYTES_MAX: usize = 16_384;
 
 #[derive(Deserialize, Serialize)]
@@ -23,9 +25,10 @@ pub(crate) struct FullKeyFile {
     whole_key_format: u32,
     /// The number of the last split.
     pub(crate) splits: u64,
-    /// Whether it was created without `--whole-key`. Scripts that do so expect all shares in one directory.
+    /// Whether it was created without `--whole-key`. Scripts that do so expect all shares in one
+    /// directory.
     pub(crate) chosen_password: bool,
-    /// The consensus key first.
+    /// The consensus key, followed by its companion key if there is one.
     keys: Vec<Key>,
 }
 
@@ -42,13 +45,14 @@ impl FullKeyFile {
         chosen_password: bool,
         splits: u64,
     ) -> Result<Self> {
-        let password = SecretKind::FullKey.with(password);
+        let password = SecretKind::FullKey.cipher_password(password);
         let keys = keys.iter().map(|key| {
             Ok(Key {
                 public_key: key.public_key().clone(),
                 locked: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
             })
         });
+
         Ok(Self {
             whole_key_format: FORMAT,
             splits,
@@ -57,22 +61,25 @@ impl FullKeyFile {
         })
     }
 
-    /// Returns whether a text is such a file, or a piece of one.
-    pub(crate) fn is_in(text: &str) -> bool {
+    /// Returns whether the text looks like this format, even if it is truncated.
+    pub(crate) fn is_recognized(text: &str) -> bool {
         text.contains("whole_key_format") || text.contains("\"locked\":")
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let file = input::json(text)
+        input::json(text)
             .ok()
-            .and_then(|json| serde_json::from_str::<Self>(json).ok());
-        let what =
-            "the file with the whole key is damaged, or of a later version; use another copy";
-        file.filter(|it| it.whole_key_format == FORMAT && !it.keys.is_empty())
-            .ok_or_else(|| ExitError::failed(what))
+            .and_then(|json| serde_json::from_str::<Self>(json).ok())
+            .filter(|file| file.whole_key_format == FORMAT && !file.keys.is_empty())
+            .ok_or_else(|| {
+                ExitError::failed(
+                    "the full key file is damaged or was written by a newer version; use another \
+                     copy",
+                )
+            })
     }
 
-    pub(crate) fn open(&self, passwords: &Passwords) -> Result<Vec<SecretKey>> {
+    pub(crate) fn decrypt(&self, passwords: &Passwords) -> Result<Vec<SecretKey>> {
         self.keys
             .iter()
             .map(|key| passwords.decrypt(&key.locked, None, SecretKind::FullKey))
@@ -84,43 +91,49 @@ impl FullKeyFile {
         disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
     }
 
-    /// Stores the number of the last split. A pipe or a read-only medium cannot take it.
-    pub(crate) fn write_again(&self, path: &Path) {
-        if path
-            .canonicalize()
-            .ok()
-            .filter(|path| path.is_file())
-            .is_none_or(|path| self.write(&path).is_err())
-        {
-            let (path, next) = (path.display(), self.splits.saturating_add(1));
+    /// Saves the split counter. Failure is only a warning, because the key may have come from a
+    /// pipe or a read-only medium.
+    pub(crate) fn save_counter(&self, path: &Path) {
+        let is_saved = match path.canonicalize() {
+            Ok(target) if target.is_file() => self.write(&target).is_ok(),
+            Ok(_) | Err(_) => false,
+        };
+        if !is_saved {
             output::warning(&format!(
-                "{path} cannot count this split; next time, add `--number {next}`"
+                "cannot record this split in {}; next time, add `--number {}`",
+                path.display(),
+                self.splits.saturating_add(1)
             ));
         }
     }
 }
 
-/// Warns of a whole key that has come to this machine.
+/// Warns if the full key was brought to this machine along with the shares. Searches the imported
+/// path and the two directories above it.
 pub(crate) fn warn_if_nearby(imported: &Path) {
     let imported = std::path::absolute(imported).unwrap_or_default();
-    let near = imported
-        .ancestors()
-        .take(3)
-        .flat_map(fs::read_dir)
-        .flatten()
-        .flatten();
-    let keys = near
-        .filter(|file| file.file_type().is_ok_and(|it| it.is_file()))
-        .map(|file| file.path());
-    for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key")) {
-        if path.ends_with(FULL_KEY_FILE)
-            || input::file(&path, BYTES_MAX).is_ok_and(|text| FullKeyFile::is_in(&text))
-        {
-            output::danger(&format!(
-                "{} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
-                 the only copy",
-                path.display()
-            ));
+    for dir in imported.ancestors().take(3) {
+        let Ok(entries) = fs::read_dir(dir) else {
+            continue;
+        };
+
+        for entry in entries.flatten() {
+            let path = entry.path();
+            if entry.file_type().is_ok_and(|kind| kind.is_file()) && contains_full_key(&path) {
+                output::danger(&format!(
+                    "{} contains a full key, and this machine can read it. Move it to your \
+                     offline computer rather than deleting it, because it may be the only copy",
+                    path.display()
+                ));
+            }
         }
     }
+}
+
+fn contains_full_key(path: &Path) -> bool {
+    if path.extension().is_none_or(|extension| extension != "key") {
+        return false;
+    }
+    path.ends_with(FULL_KEY_FILE)
+        || input::file(path, BYTES_MAX).is_ok_and(|text| FullKeyFile::is_recognized(&text))
 }

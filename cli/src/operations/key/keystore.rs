@@ -5,22 +5,25 @@ use std::path::{Path, PathBuf};
 use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, TokenSource};
 use node::exit::{Exit, ExitError};
-use node::keys::credential;
+use node::keys::{credential, whole_key_files};
 use node::run::harden;
 use serde::Serialize;
+use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
 use crate::Result;
 use crate::local::{AdminClient, runtime, user};
-use crate::ui::output;
+use crate::ui::{Progress, output};
 
 /// Permanently becomes the node's user, so that the node can read what this process stores. Returns
 /// the configuration as that user reads it.
 pub(crate) fn become_node_user(file: &Path) -> Result<Config> {
     let config = Config::load(file)?;
-    // No core dump may contain a credential.
+
+    // Load the credentials while we still have the privileges, but only once core dumps are off.
     harden()?;
     credential::load(&config.keystores);
+
     user::become_owner(&config)?;
     Config::load(file)
 }
@@ -30,18 +33,20 @@ pub(crate) fn become_node_user(file: &Path) -> Result<Config> {
 pub(crate) struct KeystoreNumber(pub(crate) usize);
 
 impl KeystoreNumber {
-    /// Returns the keystore.
     pub(crate) fn find<'a>(&self, config: &'a Config) -> Result<&'a KeystoreConfig> {
-        let index = self.0.checked_sub(1);
-        let keystore = index.and_then(|index| config.keystores.get(index));
-        keystore.ok_or_else(|| {
-            let what = format!(
-                "the configuration has no [[keystore]] number {}; add it, or choose another one with \
-                 `--keystore`",
-                self.0
-            );
-            ExitError::new(Exit::Config, what)
-        })
+        self.0
+            .checked_sub(1)
+            .and_then(|index| config.keystores.get(index))
+            .ok_or_else(|| {
+                ExitError::new(
+                    Exit::Config,
+                    format!(
+                        "the configuration has no [[keystore]] number {}; add it, or choose \
+                         another one with `--keystore`",
+                        self.0
+                    ),
+                )
+            })
     }
 
     /// Returns the keystore, which must be an HSM.
@@ -53,8 +58,8 @@ impl KeystoreNumber {
             | KeystoreConfig::Signer(_) => Err(ExitError::new(
                 Exit::Config,
                 format!(
-                    "[[keystore]] number {} is not an HSM (backend = \"pkcs11\"); choose another one \
-                     with `--keystore`",
+                    "[[keystore]] number {} is not an HSM (backend = \"pkcs11\"); choose another \
+                     one with `--keystore`",
                     self.0
                 ),
             )),
@@ -70,7 +75,7 @@ pub(crate) struct Stored {
     pub(crate) notes: Vec<&'static str>,
 }
 
-/// A key that a command has stored.
+/// A stored key, as `--json` prints it.
 #[derive(Debug, Serialize)]
 pub(crate) struct StoredKey {
     curve: Curve,
@@ -105,22 +110,50 @@ impl StoredKey {
     }
 }
 
-/// Makes the node read its keystores again, if it runs.
+/// Makes the node reload its keystores, if it is running. The keys are already stored by now, so a
+/// failed reload is only a warning.
 pub(crate) fn reload(config: &Config) -> Result<()> {
     let socket = config.admin_socket();
     if !socket.exists() {
         return Ok(());
     }
+
+    let _progress = Progress::start("Reloading the keystores");
     let node = AdminClient::new(&socket, config.times.operator_deadline)?;
     match runtime()?.block_on(node.reload(false)) {
         Ok(loaded) => {
             for problem in loaded.errors.iter().chain(&loaded.warnings) {
-                output::note(&format!("warning of the running node: {problem}"));
+                output::warning(&format!("the running node reports: {problem}"));
             }
         }
-        Err(error) => output::note(&format!(
-            "the files are changed, but the running node did not load them: {error}"
+        Err(error) => output::warning(&format!(
+            "the files were updated, but the running node did not load them: {error}"
         )),
     }
     Ok(())
+}
+
+/// Returns the running node's view of the cluster, which is empty if the node is unreachable.
+pub(super) fn node_facts(config: &Config) -> Result<Facts> {
+    let _progress = Progress::start("Contacting the local node");
+    let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)
+}
+
+/// Returns the files that contain the full key, including any left by an interrupted import.
+pub(super) fn full_key_files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
+    whole_key_files(&config.keystores)
+        .filter(|(stored, _)| *stored == key)
+        .map(|(_, path)| path)
+        .collect()
+}
+
+pub(super) fn check_dir_exists(dir: &Path) -> Result<()> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    Err(ExitError::new(
+        Exit::Identity,
+        format!("{} does not exist; run `quorate init`", dir.display()),
+    ))
 }

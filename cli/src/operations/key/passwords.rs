@@ -1,4 +1,4 @@
-//! Finds the password of an encrypted secret: in a file, in the keystore, or by a question.
+//! Decrypts a secret with a password from a file, from the keystore or from a prompt.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -16,8 +16,7 @@ use crate::Result;
 use crate::local::user;
 use crate::ui::{output, prompt};
 
-/// How often to ask for a password.
-const TRIES: u32 = 3;
+const PROMPT_ATTEMPTS: u32 = 3;
 
 #[derive(Default)]
 pub(crate) struct Passwords {
@@ -26,29 +25,38 @@ pub(crate) struct Passwords {
     ask_password: bool,
     /// The password file, until it has been read. It can be a pipe.
     file: RefCell<Option<File>>,
-    /// The passwords from the file or the terminal, kept because the next share may use the same one.
+    /// The passwords from the file or the terminal, kept because the next share may use the same
+    /// one.
     known: RefCell<Vec<Password>>,
 }
 
-/// What is encrypted.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum SecretKind {
     Key,
     Share,
     FullKey,
-    /// A `whole.key` from version 0.6.0, in Octez's format. Its owner may have chosen a password that looks generated.
+    /// A `whole.key` from version 0.6.0, in Octez's format. Its owner may have chosen a password
+    /// that looks generated.
     LegacyFullKey,
 }
 
 impl SecretKind {
-    /// Returns the password for the cipher. That of a whole key opens nothing in octez, or in `quorate key import`.
-    pub(crate) fn with(self, password: &[u8]) -> Password {
-        let start = if self == Self::FullKey {
+    /// Derives the password that the cipher uses. A full key's gets a prefix, so that neither Octez
+    /// nor `quorate key import` can decrypt that key by mistake.
+    pub(crate) fn cipher_password(self, password: &[u8]) -> Password {
+        let prefix = if self == Self::FullKey {
             "whole key:"
         } else {
             ""
         };
-        Password::new(&Zeroizing::new([start.as_bytes(), password].concat()))
+        Password::new(&Zeroizing::new([prefix.as_bytes(), password].concat()))
+    }
+
+    const fn noun(self) -> &'static str {
+        match self {
+            Self::Share => "this share",
+            Self::Key | Self::FullKey | Self::LegacyFullKey => "the key",
+        }
     }
 }
 
@@ -64,13 +72,13 @@ impl Passwords {
         })
     }
 
-    /// Returns the passwords in the file.
+    /// Consumes the password file and returns its passwords. Later calls return none.
     pub(crate) fn read(&self) -> Result<Vec<Password>> {
-        let file = self.password_file.as_ref().zip(self.file.take());
-        file.map_or_else(
-            || Ok(Vec::new()),
-            |(path, file)| read_passwords(path, &file),
-        )
+        let file = self.file.take();
+        match (&self.password_file, file) {
+            (Some(path), Some(file)) => read_passwords(path, &file),
+            _ => Ok(Vec::new()),
+        }
     }
 
     /// Adds passwords to try before prompting for one.
@@ -83,70 +91,119 @@ impl Passwords {
             .extend(candidates.map(|candidate| Password::new(candidate.as_bytes())));
     }
 
-    /// Decrypts a secret. `own` is the password of the keystore, if it has one.
+    /// Decrypts a secret, and prompts only if none of the available passwords works.
     pub(crate) fn decrypt(
         &self,
         encrypted: &EncryptedSecretKey,
-        own: Option<&PasswordSource>,
-        locked: SecretKind,
+        keystore_password: Option<&PasswordSource>,
+        kind: SecretKind,
     ) -> Result<SecretKey> {
-        let name = if locked == SecretKind::Share {
-            "this share"
-        } else {
-            "the key"
-        };
         let mut known = self.known.borrow_mut();
         known.extend(self.read()?);
-        let own = match own.filter(|_| !self.ask_password).map(PasswordSource::read) {
-            // A change of the password may have been interrupted after this key.
-            Some(own) if self.password_file.is_some() => own.ok(),
-            own => own.transpose()?,
-        };
-        // octez encrypts a key also if the password is empty.
-        for password in known.iter().chain(&own).chain([&Password::new(b"")]) {
-            if let Some(secret) = open(encrypted, password, locked)? {
+        let keystore_password = self.read_keystore_password(keystore_password)?;
+
+        // Octez encrypts a key even if the password is empty.
+        let empty = Password::new(b"");
+        for password in known.iter().chain(&keystore_password).chain([&empty]) {
+            if let Some(secret) = try_password(encrypted, password, kind)? {
                 return Ok(secret);
             }
         }
-        let wrong =
-            |password: &Password| format!("wrong password for {name}{}", why(password, locked));
-        let what = match (&self.password_file, known.first()) {
-            (Some(path), Some(first)) => {
-                let odd = known.iter().find(|it| it.unseen().is_some());
+
+        if let Some(path) = &self.password_file
+            && let Some(first) = known.first()
+        {
+            let suspect = known
+                .iter()
+                .find(|password| password.unseen().is_some())
+                .unwrap_or(first);
+            return Err(ExitError::new(
+                Exit::Password,
                 format!(
-                    "{}; correct it in {}, and save it as UTF-8",
-                    wrong(odd.unwrap_or(first)),
+                    "{}; correct it in {}, and save the file as UTF-8",
+                    describe_wrong_password(suspect, kind),
                     path.display()
-                )
-            }
-            _ if self.ask_password || prompt::has_terminal() => {
-                for _ in 0..TRIES {
-                    let typed = prompt::password(&format!("password of {name}: "))?;
-                    if let Some(secret) = open(encrypted, &typed, locked)? {
-                        known.push(typed);
-                        return Ok(secret);
-                    }
-                    output::note(&wrong(&typed));
-                }
-                format!("run the command again, with the password of {name}")
-            }
-            _ => match own.as_ref().and_then(Password::unseen) {
-                Some(what) => {
-                    format!(
-                        "the password of the keystore does not open {name}, and has {what}; use `--password-file`"
-                    )
-                }
-                None => format!(
-                    "{name} is encrypted, and needs its own password; use `--password-file` or `--ask-password`"
                 ),
-            },
+            ));
+        }
+        if !self.ask_password && !prompt::has_terminal() {
+            return Err(password_required(keystore_password.as_ref(), kind));
+        }
+
+        let noun = kind.noun();
+        for _ in 0..PROMPT_ATTEMPTS {
+            let typed = prompt::password(&format!("Password for {noun}: "))?;
+            if let Some(secret) = try_password(encrypted, &typed, kind)? {
+                known.push(typed);
+                return Ok(secret);
+            }
+            output::paragraph(&describe_wrong_password(&typed, kind));
+        }
+        Err(ExitError::new(
+            Exit::Password,
+            format!("too many wrong passwords for {noun}; run the command again to retry"),
+        ))
+    }
+
+    fn read_keystore_password(&self, source: Option<&PasswordSource>) -> Result<Option<Password>> {
+        let Some(source) = source else {
+            return Ok(None);
         };
-        Err(ExitError::new(Exit::Password, what))
+        if self.ask_password {
+            return Ok(None);
+        }
+
+        // With a password file, this is just a fallback: an interrupted password change may already
+        // have re-encrypted the key.
+        if self.password_file.is_some() {
+            return Ok(source.read().ok());
+        }
+        Ok(Some(source.read()?))
     }
 }
 
-/// Reads a generated password. It is copied by hand, so its label, case and dashes do not matter.
-fn code(password: &Password) -> Result<Code, CodeError> {
+/// Returns `None` if the password is wrong.
+fn try_password(
+    encrypted: &EncryptedSecretKey,
+    password: &Password,
+    kind: SecretKind,
+) -> Result<Option<SecretKey>> {
+    if let Some(secret) = try_as_generated(encrypted, password, kind) {
+        // A share's secret looks like any other key, so only its generated password gives it away.
+        if kind == SecretKind::Key && encrypted.curve() == Curve::Bls12_381 {
+            return Err(ExitError::failed(format!(
+                "{UNEXPECTED_SHARE}. If it really is a full key, name its file {FULL_KEY_FILE}"
+            )));
+        }
+        return Ok(Some(secret));
+    }
+
+    let decrypted = if kind == SecretKind::FullKey {
+        kind.cipher_password(password.as_bytes()).open(encrypted)
+    } else {
+        password.open(encrypted)
+    };
+    match decrypted {
+        Ok(secret) => Ok(Some(secret)),
+        Err(DecryptError::Password(_)) => Ok(None),
+        Err(error) => Err(ExitError::new(Exit::Password, error)),
+    }
+}
+
+fn try_as_generated(
+    encrypted: &EncryptedSecretKey,
+    password: &Password,
+    kind: SecretKind,
+) -> Option<SecretKey> {
+    let canonical = Zeroizing::new(parse_generated(password).ok()?.to_string());
+    kind.cipher_password(canonical.as_bytes())
+        .open(encrypted)
+        .ok()
+}
+
+/// Parses a password that `quorate key split` generated. People copy these from paper, so case,
+/// dashes and a leading label are ignored.
+fn parse_generated(password: &Password) -> Result<Code, CodeError> {
     str::from_utf8(password.as_bytes())
         .unwrap_or_default()
         .rsplit(':')
@@ -155,55 +212,42 @@ fn code(password: &Password) -> Result<Code, CodeError> {
         .parse()
 }
 
-/// Returns `None` if the password is wrong.
-fn open(
-    encrypted: &EncryptedSecretKey,
-    typed: &Password,
-    locked: SecretKind,
-) -> Result<Option<SecretKey>> {
-    let generated =
-        code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
-    let opened = match generated
-        .ok()
-        .and_then(|password| password.open(encrypted).ok())
-    {
-        // A share's secret looks like any other key, so only its generated password gives it away.
-        Some(_) if locked == SecretKind::Key && encrypted.curve() == Curve::Bls12_381 => {
-            return Err(ExitError::failed(format!(
-                "{UNEXPECTED_SHARE}. If it really is a full key, name its file {FULL_KEY_FILE}"
-            )));
-        }
-        Some(secret) => Ok(secret),
-        None if locked == SecretKind::FullKey => locked.with(typed.as_bytes()).open(encrypted),
-        None => typed.open(encrypted),
-    };
-    match opened {
-        Err(DecryptError::Password(_)) => Ok(None),
-        opened => opened
-            .map(Some)
-            .map_err(|error| ExitError::new(Exit::Password, error)),
-    }
-}
-
-/// Says what is wrong with a password, as far as it shows that.
-fn why(password: &Password, locked: SecretKind) -> String {
+/// Reports a wrong password, along with the likely cause if the password itself suggests one.
+fn describe_wrong_password(password: &Password, kind: SecretKind) -> String {
     let dashes = password
         .as_bytes()
         .iter()
         .filter(|byte| **byte == b'-')
         .count();
-    match code(password) {
-        Ok(_) if locked != SecretKind::Key => {
-            ": it has no typing error, so it is that of another node or split".to_owned()
+    let should_be_generated =
+        kind == SecretKind::Share || (kind == SecretKind::FullKey && dashes >= 2);
+
+    let message = format!("wrong password for {}", kind.noun());
+    match parse_generated(password) {
+        Ok(_) if kind != SecretKind::Key => {
+            format!("{message}: it has no typos, so it belongs to another node or split")
         }
-        Err(error)
-            if locked == SecretKind::Share || locked == SecretKind::FullKey && dashes >= 2 =>
-        {
-            format!(": it {error}")
-        }
-        Ok(_) | Err(_) => password
-            .unseen()
-            .map(|what| format!(": it has {what}"))
-            .unwrap_or_default(),
+        Err(error) if should_be_generated => format!("{message}: it {error}"),
+        Ok(_) | Err(_) => match password.unseen() {
+            Some(oddity) => format!("{message}: it has {oddity}"),
+            None => message,
+        },
     }
+}
+
+fn password_required(keystore_password: Option<&Password>, kind: SecretKind) -> ExitError {
+    let noun = kind.noun();
+    let message = match keystore_password.and_then(Password::unseen) {
+        Some(oddity) => {
+            format!(
+                "cannot decrypt {noun} with the keystore's password, which has {oddity}; use \
+                 `--password-file`"
+            )
+        }
+        None => format!(
+            "{noun} is encrypted, and needs its own password; use `--password-file` or \
+             `--ask-password`"
+        ),
+    };
+    ExitError::new(Exit::Password, message)
 }

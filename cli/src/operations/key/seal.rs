@@ -10,8 +10,7 @@ use node::keys::sealed::{self, Sealed};
 use node::keys::share_file::{self, Locked};
 use tezos::SecretKey;
 
-use super::keystore::{KeystoreNumber, Stored, StoredKey};
-use super::secret::check_exists;
+use super::keystore::{KeystoreNumber, Stored, StoredKey, check_dir_exists};
 use super::secret_input::{Input, SecretInput};
 use super::share_import::ShareImport;
 use super::token::with_token;
@@ -29,10 +28,10 @@ impl Seal {
     pub(crate) fn run(self, config: &Config) -> Result<Stored> {
         let keystore = match self.keystore {
             Some(keystore) => Some(KeystoreNumber(keystore).find(config)?),
-            None => {
-                let mut keystores = config.keystores.iter();
-                keystores.find(|keystore| matches!(keystore, KeystoreConfig::Sealed { .. }))
-            }
+            None => config
+                .keystores
+                .iter()
+                .find(|keystore| matches!(keystore, KeystoreConfig::Sealed { .. })),
         };
         let Some(KeystoreConfig::Sealed {
             dir,
@@ -40,11 +39,14 @@ impl Seal {
             sealing_key,
         }) = keystore
         else {
-            let what =
-                "the configuration has no such [[keystore]] with backend = \"sealed\"; add one";
-            return Err(ExitError::new(Exit::Config, what));
+            return Err(ExitError::new(
+                Exit::Config,
+                "sealing requires a [[keystore]] with backend = \"sealed\"; add one to the \
+                 configuration, or select it with `--keystore`",
+            ));
         };
-        check_exists(dir)?;
+        check_dir_exists(dir)?;
+
         let secret = match self.secret.read(None)? {
             Input::Key(secret) => secret,
             Input::Shares(shares) => {
@@ -57,23 +59,25 @@ impl Seal {
                 });
             }
         };
+
         self.shares.check_full_key(config, &secret)?;
         with_token(config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;
+
         let public_key = secret.public_key();
         let path = sealed::path(dir, &public_key.hash());
-        let next = format!(
-            "the secret key is in {}, encrypted by this node's HSM; seal it on the other nodes too, \
-             then run `quorate key enroll`",
+        let note = format!(
+            "Saved the secret key to {}, encrypted by this node's HSM. Seal it on the other nodes \
+             too, then run `quorate key enroll`.",
             path.display()
         );
-        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(next))
+        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(note))
     }
 }
 
-/// Writes the sealed file only after the HSM has opened it. It replaces an older file of the same
-/// key only if that opens too.
+/// Seals a key and writes its file. An existing file is replaced only if this HSM can unseal it,
+/// because it might otherwise be the only copy for another HSM.
 async fn store(
     dir: &Path,
     token: &mut Ceremony,
@@ -88,25 +92,28 @@ async fn store(
                 return error.into();
             }
             ExitError::failed(format!(
-                "{} already exists and was not opened ({}); to replace it, move it away first",
+                "{} already exists and cannot be unsealed ({}); to replace it, move it away first",
                 path.display(),
                 error.what
             ))
         })?;
     }
+
     let sealed = seal(dir, token, sealing_key, secret).await?;
-    let write_error =
-        |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
     sealed
         .write(dir)
-        .map_err(|error| write_error(error.to_string()))?;
-    match Sealed::read(&path)? == sealed {
-        true => Ok(()),
-        false => Err(write_error("the file has other content".to_owned())),
+        .map_err(|error| ExitError::io(format!("cannot write to {}: {error}", dir.display())))?;
+
+    if Sealed::read(&path)? != sealed {
+        return Err(ExitError::io(format!(
+            "cannot write to {}: the file differs when it is read back",
+            dir.display()
+        )));
     }
+    Ok(())
 }
 
-/// Seals a secret, and checks that the HSM can open it again.
+/// Seals a secret, and checks that the HSM can unseal it again.
 async fn seal(
     dir: &Path,
     token: &mut Ceremony,
@@ -115,31 +122,37 @@ async fn seal(
 ) -> Result<Sealed> {
     prepare_sealing_key(dir, token, sealing_key).await?;
     let sealed = Sealed::seal(token, sealing_key, secret).await?;
-    let opened = sealed.unseal(token).await;
-    opened.map_err(|error| {
-        let ExitError { exit, what } = error.into();
-        let what =
-            format!("the HSM did not open what it has just sealed ({what}); nothing was written");
-        ExitError::new(exit, what)
-    })?;
+
+    if let Err(error) = sealed.unseal(token).await {
+        let error = ExitError::from(error);
+        return Err(ExitError::new(
+            error.exit,
+            format!(
+                "the HSM cannot unseal the key that it just sealed ({}); nothing was written",
+                error.what
+            ),
+        ));
+    }
     Ok(sealed)
 }
 
-/// Creates the sealing key at its first use. If files exist that it has sealed, this is not the
-/// first use: the HSM is the wrong one, or was wiped.
+/// Creates the sealing key on first use.
 async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> Result<()> {
     let name = token.token().label.clone();
     if token.sealing_mechanism(label).await?.is_some() {
         return Ok(());
     }
+
+    // If files were already sealed with the missing key, this is the wrong HSM or it was wiped.
     let keys = sealed::list(dir)?
         .into_iter()
         .filter_map(|path| Some((Sealed::read(&path).ok()?, path)));
-    let shares = share_file::read_all(dir)?.into_iter();
-    let shares = shares.filter_map(|(path, share)| match share.secret {
-        Locked::Sealed(sealed) => Some((sealed, path)),
-        Locked::Encrypted(_) => None,
-    });
+    let shares = share_file::read_all(dir)?
+        .into_iter()
+        .filter_map(|(path, share)| match share.secret {
+            Locked::Sealed(sealed) => Some((sealed, path)),
+            Locked::Encrypted(_) => None,
+        });
     for (sealed, path) in keys.chain(shares) {
         if sealed.sealing_key == label {
             return Err(ExitError::failed(format!(
@@ -149,9 +162,11 @@ async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> R
             )));
         }
     }
+
     let kind = token.make_sealing_key(label).await?;
-    output::note(&format!(
-        "created the sealing key {label:?} in the token {name:?}; it cannot leave the HSM, and is {kind}"
+    output::paragraph(&format!(
+        "Created the sealing key {label:?} in the token {name:?}. It cannot leave the HSM, and is \
+         {kind}."
     ));
     Ok(())
 }

@@ -1,31 +1,19 @@
-//! Generates and imports secret keys, in key files or in an HSM.
-
-use std::path::Path;
+//! Imports a secret key into a key file or an HSM, or this node's shares into key files.
 
 use hsm::KeyName;
-use node::config::{Config, KeystoreConfig, PasswordSource};
-use node::exit::{Exit, ExitError};
-use node::keys::file;
-use node::keys::share_file::Locked;
-use tezos::{Curve, SecretKey};
+use node::config::{Config, KeystoreConfig, TokenSource};
+use node::exit::ExitError;
+use node::keys::share_file::{Locked, ShareFile};
+use tezos::SecretKey;
 
-use super::keystore::{KeystoreNumber, Stored, StoredKey};
+use super::key_files::KeyFiles;
+use super::keystore::{KeystoreNumber, Stored, StoredKey, check_dir_exists, node_facts};
 use super::secret_input::{Input, SecretInput};
-use super::share_import::{self, ShareImport};
+use super::share_import::ShareImport;
 use super::shares::UNEXPECTED_SHARE;
 use super::token::{self, with_token};
 use crate::Result;
-use crate::ui::output;
 
-/// Which key to generate, and where.
-pub(crate) struct Generate {
-    pub(crate) curve: Curve,
-    pub(crate) keystore: KeystoreNumber,
-    pub(crate) name: KeyName,
-    pub(crate) copyable: bool,
-}
-
-/// Which secret to import, and where.
 pub(crate) struct Import {
     pub(crate) secret: SecretInput,
     pub(crate) shares: ShareImport,
@@ -33,138 +21,77 @@ pub(crate) struct Import {
     pub(crate) name: KeyName,
 }
 
-impl Generate {
-    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
-        let keystore = self.keystore.find(config)?;
-        if let KeystoreConfig::Pkcs11(source) = keystore {
-            let key = with_token(config, source, async |token| {
-                Ok(token
-                    .generate(self.curve, &self.name, self.copyable)
-                    .await?)
-            })?;
-            let next = match self.copyable {
-                true => "copy it to the other nodes with `quorate key copy`",
-                false => "it cannot leave this HSM, so only this node can use it",
-            };
-            return Ok(token::stored(source, &key, next));
-        }
-        let (dir, password) = key_files(keystore, &self.name, self.copyable)?;
-        let secret = SecretKey::generate(self.curve).map_err(ExitError::io)?;
-        write(config, (dir, password), &secret, true)
-    }
-}
-
 impl Import {
     pub(crate) fn run(self, config: &Config) -> Result<Stored> {
         let keystore = self.keystore.find(config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
-            let Input::Key(secret) = self.secret.read(None)? else {
-                return Err(ExitError::failed(UNEXPECTED_SHARE));
-            };
-            self.shares.check_full_key(config, &secret)?;
-            let key = with_token(config, source, async |token| {
-                Ok(token.import(&secret, &self.name).await?)
-            })?;
-            let next = "import it on the other nodes too, then destroy the file";
-            return Ok(token::stored(source, &key, next));
+            return self.import_into_hsm(config, source);
         }
-        let (dir, password) = key_files(keystore, &self.name, false)?;
-        match self.secret.read(Some(password))? {
-            Input::Key(secret) => {
-                self.shares.check_full_key(config, &secret)?;
-                write(config, (dir, password), &secret, false)
-            }
-            Input::Shares(shares) => {
-                check_exists(dir)?;
-                self.shares
-                    .store(config, dir, shares, self.secret.file(), |share| {
-                        let secret = self.secret.decrypt_share(share, Some(password))?;
-                        secret
-                            .encrypt(password.read()?.as_bytes())
-                            .map(Locked::Encrypted)
-                            .map_err(ExitError::io)
-                    })
-            }
+
+        let files = KeyFiles::new(keystore, !self.name.is_empty())?;
+        match self.secret.read(Some(files.password))? {
+            Input::Key(secret) => self.import_key(config, &files, &secret),
+            Input::Shares(shares) => self.import_shares(config, &files, shares),
         }
     }
-}
 
-/// Returns the directory and the password of a keystore of key files, which has no use for the
-/// options of an HSM.
-fn key_files<'a>(
-    keystore: &'a KeystoreConfig,
-    name: &KeyName,
-    copyable: bool,
-) -> Result<(&'a Path, &'a PasswordSource)> {
-    let what = match keystore {
-        KeystoreConfig::File { dir, password } if name.is_empty() && !copyable => {
-            return Ok((dir, password));
-        }
-        KeystoreConfig::Signer(_) => {
-            "this [[keystore]] asks another signer, and stores nothing; use the tools of its device"
-        }
-        KeystoreConfig::Sealed { .. } => {
-            "this [[keystore]] is for sealed files; run `quorate key seal` on each node"
-        }
-        KeystoreConfig::File { .. } | KeystoreConfig::Pkcs11(_) => {
-            "--label, --id and --copyable are for HSMs; choose one with `--keystore`"
-        }
-    };
-    Err(ExitError::new(Exit::Config, what))
-}
+    fn import_into_hsm(&self, config: &Config, source: &TokenSource) -> Result<Stored> {
+        let Input::Key(secret) = self.secret.read(None)? else {
+            return Err(ExitError::failed(UNEXPECTED_SHARE));
+        };
+        self.shares.check_full_key(config, &secret)?;
 
-/// Writes a key file, encrypted with the password of the configuration. `generated` means that there is no other
-/// copy.
-fn write(
-    config: &Config,
-    (dir, password): (&Path, &PasswordSource),
-    secret: &SecretKey,
-    generated: bool,
-) -> Result<Stored> {
-    check_exists(dir)?;
-    let password = password.read()?;
-    if let Some(what) = password.unseen() {
-        output::warning(&format!(
-            "the password of this keystore has {what}; it opens the key only with that"
-        ));
+        let key = with_token(config, source, async |token| {
+            Ok(token.import(&secret, &self.name).await?)
+        })?;
+        let next_step = "Import it on the other nodes too, then securely delete the file.";
+        Ok(token::describe_stored(source, &key, next_step))
     }
-    let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
-    let public_key = secret.public_key();
-    let path = file::write(dir, public_key, &encrypted)
-        .map_err(|error| ExitError::io(format!("cannot write to {}: {error}", dir.display())))?;
-    let (file, key) = (path.display(), public_key.hash());
-    let next = match generated {
-        // The other nodes have other passwords.
-        true => format!(
-            "the secret key is in {file}, encrypted with the password of this node. Copy that file and the \
-             password to the other nodes, and run `quorate key import --file FILE --password-file PASSWORD` \
-             there. Then run `quorate key enroll {key}`"
-        ),
-        false
-            if share_import::facts(config)?
-                .nodes
-                .iter()
-                .any(|node| node.can_sign.contains_key(&key)) =>
-        {
+
+    fn import_key(
+        &self,
+        config: &Config,
+        files: &KeyFiles<'_>,
+        secret: &SecretKey,
+    ) -> Result<Stored> {
+        self.shares.check_full_key(config, secret)?;
+        let path = files.write(secret)?;
+
+        let key = secret.public_key().hash();
+        let is_enrolled = node_facts(config)?
+            .nodes
+            .iter()
+            .any(|node| node.can_sign.contains_key(&key));
+        let next_step = if is_enrolled {
+            "The key is already enrolled. To copy it to nodes that lack it, run `quorate key \
+             send`."
+                .to_owned()
+        } else {
             format!(
-                "the secret key is in {file}. It is enrolled; `quorate key send` gives it to the nodes that lack it"
+                "Import it on the other nodes too, then run `quorate key enroll {key}`. If the \
+                 key comes from a lost cluster, run `quorate cluster recover` instead."
             )
-        }
-        false => format!(
-            "the secret key is in {file}; import it on the other nodes too, then run `quorate key enroll \
-             {key}`, or `quorate cluster recover` if it signed on a lost cluster"
-        ),
-    };
-    Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(next))
-}
+        };
 
-/// Checks that the directory of a keystore exists.
-pub(crate) fn check_exists(dir: &Path) -> Result<()> {
-    match dir.is_dir() {
-        true => Ok(()),
-        false => Err(ExitError::new(
-            Exit::Identity,
-            format!("{} does not exist; run `quorate init`", dir.display()),
-        )),
+        let note = format!("Saved the secret key to {}. {next_step}", path.display());
+        Ok(StoredKey::new(secret.public_key(), Some(path), &KeyName::default()).with_note(note))
+    }
+
+    /// Re-encrypts each share with the keystore's password.
+    fn import_shares(
+        &self,
+        config: &Config,
+        files: &KeyFiles<'_>,
+        shares: Vec<ShareFile>,
+    ) -> Result<Stored> {
+        check_dir_exists(files.dir)?;
+        self.shares
+            .store(config, files.dir, shares, self.secret.file(), |share| {
+                let secret = self.secret.decrypt_share(share, Some(files.password))?;
+                secret
+                    .encrypt(files.password.read()?.as_bytes())
+                    .map(Locked::Encrypted)
+                    .map_err(ExitError::io)
+            })
     }
 }

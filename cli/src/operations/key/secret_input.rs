@@ -1,5 +1,7 @@
-//! Reads a secret key in octez's format from standard input or a file, never from an argument.
+//! Reads a secret key in Octez's format, or a node's shares, from a file or standard input. Secrets
+//! never come from arguments, which other users can see.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,10 +31,9 @@ pub(crate) struct SecretInput {
     opened: Vec<(PathBuf, File)>,
 }
 
-/// What a command has read.
 pub(crate) enum Input {
     Key(SecretKey),
-    /// They are not decrypted yet.
+    /// Still encrypted, so that they can be checked before anyone is asked for a password.
     Shares(Vec<ShareFile>),
 }
 
@@ -47,27 +48,16 @@ impl SecretInput {
         octez_name: Option<String>,
         passwords: Passwords,
     ) -> Result<Self> {
-        let mut paths = Vec::from_iter(file.clone());
-        if let Some(dir) = file.as_ref().filter(|path| path.is_dir()) {
-            paths = fs::read_dir(dir)
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|file| file.path())
-                .collect();
-            paths.retain(|path| {
-                path.extension()
-                    .is_some_and(|it| it == share_file::EXTENSION)
-            });
-            paths.sort();
-            if paths.is_empty() {
-                paths.push(dir.join("secret_keys"));
-            }
-        }
+        let paths = match &file {
+            Some(dir) if dir.is_dir() => secret_files_in(dir),
+            Some(path) => vec![path.clone()],
+            None => Vec::new(),
+        };
         let opened = paths
             .into_iter()
             .map(|path| open(&path).map(|file| (path, file)))
             .collect::<Result<_, _>>()?;
+
         Ok(Self {
             file,
             octez_name,
@@ -76,68 +66,80 @@ impl SecretInput {
         })
     }
 
-    /// Reads a secret key or shares. `own` is the password of the keystore, if it has one.
-    ///
-    /// # Errors
-    /// Returns an error if it is neither, or the password is wrong. The error never contains the input.
-    pub(crate) fn read(&self, own: Option<&PasswordSource>) -> Result<Input> {
-        match self.texts()?.as_slice() {
-            [text] if !ShareFile::is_in(text) => self.key_in(text, own).map(Input::Key),
-            texts => texts
-                .iter()
-                .map(|it| ShareFile::parse(it).map_err(damaged_share))
-                .collect::<Result<_, _>>()
-                .map(Input::Shares),
+    /// Reads a secret key or shares. Errors never quote the input.
+    pub(crate) fn read(&self, keystore_password: Option<&PasswordSource>) -> Result<Input> {
+        let texts = self.read_texts()?;
+        if let [text] = texts.as_slice()
+            && !ShareFile::is_in(text)
+        {
+            return self.parse_key(text, keystore_password).map(Input::Key);
         }
+
+        texts
+            .iter()
+            .map(|text| ShareFile::parse(text).map_err(damaged_share))
+            .collect::<Result<_>>()
+            .map(Input::Shares)
     }
 
-    /// Decrypts a share, and checks that it fits its key.
+    /// Decrypts a share, and verifies it against the public data of its split.
     pub(crate) fn decrypt_share(
         &self,
         share: &ShareFile,
-        own: Option<&PasswordSource>,
+        keystore_password: Option<&PasswordSource>,
     ) -> Result<SecretKey> {
         let share_file::Locked::Encrypted(encrypted) = &share.secret else {
-            let what =
-                "this share is sealed by an HSM; use the file that `quorate key split` has written";
-            return Err(ExitError::failed(what));
+            return Err(ExitError::failed(
+                "this share is sealed by an HSM; use the original file from `quorate key split`",
+            ));
         };
-        let secret = self.passwords.decrypt(encrypted, own, SecretKind::Share)?;
+
+        let secret = self
+            .passwords
+            .decrypt(encrypted, keystore_password, SecretKind::Share)?;
         share.check(&secret).map_err(damaged_share)?;
         Ok(secret)
     }
 
-    pub(crate) fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey> {
-        let (mut name, names) = (self.octez_name.clone(), secret_text::names(text));
-        if name.is_none() && names.len() > 1 && prompt::has_terminal() {
-            let answer = typed_ahead(text)
-                .find(|answer| self.file.is_none() && names.contains(&(*answer).into()));
-            name = Some(match answer {
-                Some(answer) => answer.to_owned(),
-                None => prompt::read_line(&format!("Which key ({})? ", line(&names.join(", "))))?,
-            });
-        }
-        let secret = secret_text::find(text, name.as_deref());
-        match secret
-            .map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))?
+    /// Extracts one secret key from the text, and decrypts it if necessary.
+    pub(crate) fn parse_key(
+        &self,
+        text: &str,
+        keystore_password: Option<&PasswordSource>,
+    ) -> Result<SecretKey> {
+        let name = self.choose_name(text)?;
+        let secret = secret_text::find(text, name.as_deref())
+            .map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))?;
+
+        let kind = if self
+            .file()
+            .is_some_and(|file| file.ends_with(FULL_KEY_FILE))
         {
+            SecretKind::LegacyFullKey
+        } else {
+            SecretKind::Key
+        };
+        match secret {
             Secret::Plain(secret) => Ok(secret),
             Secret::Encrypted(encrypted) => {
-                let is_whole_key = self
-                    .file
-                    .as_ref()
-                    .is_some_and(|file| file.ends_with(FULL_KEY_FILE));
-                self.passwords.decrypt(
-                    &encrypted,
-                    own,
-                    if is_whole_key {
-                        SecretKind::LegacyFullKey
-                    } else {
-                        SecretKind::Key
-                    },
-                )
+                self.passwords.decrypt(&encrypted, keystore_password, kind)
             }
         }
+    }
+
+    /// Returns the value of `--name`, or asks for one if the text contains several keys.
+    fn choose_name(&self, text: &str) -> Result<Option<String>> {
+        let names = secret_text::names(text);
+        if self.octez_name.is_some() || names.len() < 2 || !prompt::has_terminal() {
+            return Ok(self.octez_name.clone());
+        }
+
+        if self.file.is_none()
+            && let Some(answer) = typed_ahead(text).find(|answer| names.contains(&(*answer).into()))
+        {
+            return Ok(Some(answer.to_owned()));
+        }
+        prompt::read_line(&format!("Which key ({})? ", line(&names.join(", ")))).map(Some)
     }
 
     /// Returns the key with this name in a `secret_keys` file, if there is one.
@@ -149,90 +151,134 @@ impl SecretInput {
         if !secret_text::names(text).contains(&name.into()) {
             return Ok(None);
         }
-        output::note(&format!("Reading the {name} key."));
+
+        output::paragraph(&format!("Reading the {name} key."));
         let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
         let input = Self::open(None, Some(name.to_owned()), passwords)?;
-        input.key_in(text, None).map(Some)
+        input.parse_key(text, None).map(Some)
     }
 
-    /// Finds one key in a text that may have several. With its `name`, no password of another one is asked for.
-    /// `next` ends the error for a wrong key.
+    /// Finds the secret of `key` in a text that may contain several. Passing its `name` avoids
+    /// prompts for the other keys' passwords. `advice` is appended to the error if the key isn't
+    /// there.
     pub(crate) fn find(
         text: &str,
         name: Option<&str>,
         key: PublicKeyHash,
         password_file: Option<&Path>,
-        next: &str,
+        advice: &str,
     ) -> Result<SecretKey> {
-        let open = |secret: Result<Secret, String>| {
-            let secret = match secret.map_err(ExitError::failed)? {
-                Secret::Plain(secret) => secret,
-                Secret::Encrypted(encrypted) => {
-                    let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
-                    passwords.decrypt(&encrypted, None, SecretKind::Key)?
-                }
-            };
-            match secret.public_key().hash() {
-                found if found == key => Ok(secret),
-                other => Err(ExitError::failed(format!(
-                    "This is the key of {other}.\nYour baker signs with {key}.{next}"
-                ))),
-            }
-        };
         let names = secret_text::names(text);
         if name.is_some() || names.len() < 2 {
-            return open(secret_text::find(text, name));
+            let secret = secret_text::find(text, name).map_err(ExitError::failed)?;
+            return decrypt_expected(secret, key, password_file, advice);
         }
-        let mut all: Vec<_> = names
+
+        // Try the unencrypted keys first, since they need no prompt.
+        let mut candidates: Vec<_> = names
             .iter()
-            .map(|name| (name, secret_text::find(text, Some(name))))
+            .filter_map(|name| Some((name, secret_text::find(text, Some(name)).ok()?)))
             .collect();
-        all.sort_by_key(|(_, secret)| matches!(secret, Ok(Secret::Encrypted(_))));
-        let mut error = ExitError::failed(format!(
-            "It is none of these keys.\nYour baker signs with {key}.{next}"
+        candidates.sort_by_key(|(_, secret)| matches!(secret, Secret::Encrypted(_)));
+
+        let mut failure = ExitError::failed(format!(
+            "None of these keys matches. Your baker signs with {key}.{advice}"
         ));
-        for (name, secret) in all {
-            match &secret {
-                Ok(Secret::Encrypted(other)) if other.curve() != key.curve() => continue,
-                Ok(Secret::Encrypted(_)) => {
-                    output::note(&format!("  The key {name:?} is encrypted."))
+        for (name, secret) in candidates {
+            if let Secret::Encrypted(encrypted) = &secret {
+                if encrypted.curve() != key.curve() {
+                    continue;
                 }
-                Ok(Secret::Plain(_)) | Err(_) => {}
+                output::paragraph(&format!("  The key {name:?} is encrypted."));
             }
-            match open(secret) {
+
+            match decrypt_expected(secret, key, password_file, advice) {
                 Ok(secret) => return Ok(secret),
-                Err(locked) if locked.exit != Exit::Failed => error = locked,
-                Err(_other) => {}
+                // A key that we couldn't decrypt may be the right one, so report that error
+                // instead.
+                Err(error) if error.exit != Exit::Failed => failure = error,
+                Err(_mismatch) => {}
             }
         }
-        Err(error)
+        Err(failure)
     }
 
-    /// Returns the text of each file, or that of standard input.
-    pub(crate) fn texts(&self) -> Result<Vec<Zeroizing<String>>> {
-        let read = |place: &dyn std::fmt::Display, from: &mut dyn io::Read| {
-            let text = input::bytes(from, SECRET_BYTES_MAX).and_then(|bytes| input::text(&bytes));
-            text.map_err(|error| ExitError::io(format!("{place} {error}")))
-        };
-        match self.opened.as_slice() {
-            [] if prompt::has_terminal() => {
-                let prompt = "paste the secret key (it stays hidden), then press Enter: ";
-                let text = prompt::pasted(prompt, secret_text::continues)?;
-                self.passwords.add_candidates(typed_ahead(&text));
-                Ok(vec![text])
-            }
-            [] => Ok(vec![read(&"standard input", &mut io::stdin())?]),
-            files => files
+    /// Reads every opened file or, if there are none, standard input.
+    pub(crate) fn read_texts(&self) -> Result<Vec<Zeroizing<String>>> {
+        if !self.opened.is_empty() {
+            return self
+                .opened
                 .iter()
-                .map(|(path, file)| read(&path.display(), &mut &*file))
-                .collect(),
+                .map(|(path, file)| read_text(path.display(), file))
+                .collect();
         }
+        if !prompt::has_terminal() {
+            return Ok(vec![read_text("standard input", io::stdin())?]);
+        }
+
+        let text = prompt::pasted(
+            "Paste the secret key (input is hidden), then press Enter: ",
+            secret_text::continues,
+        )?;
+        self.passwords.add_candidates(typed_ahead(&text));
+        Ok(vec![text])
     }
+}
+
+/// Returns the share files in a directory. If there are none, assumes that it is an Octez wallet.
+fn secret_files_in(dir: &Path) -> Vec<PathBuf> {
+    let mut shares: Vec<_> = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == share_file::EXTENSION)
+        })
+        .collect();
+    if shares.is_empty() {
+        return vec![dir.join("secret_keys")];
+    }
+
+    shares.sort();
+    shares
+}
+
+fn read_text(source: impl Display, reader: impl io::Read) -> Result<Zeroizing<String>> {
+    input::bytes(reader, SECRET_BYTES_MAX)
+        .and_then(|bytes| input::text(&bytes))
+        .map_err(|error| ExitError::io(format!("{source} {error}")))
+}
+
+/// Decrypts a secret if necessary, and checks that it belongs to `expected`.
+fn decrypt_expected(
+    secret: Secret,
+    expected: PublicKeyHash,
+    password_file: Option<&Path>,
+    advice: &str,
+) -> Result<SecretKey> {
+    let secret = match secret {
+        Secret::Plain(secret) => secret,
+        Secret::Encrypted(encrypted) => {
+            let passwords = Passwords::open(password_file.map(Path::to_owned), false)?;
+            passwords.decrypt(&encrypted, None, SecretKind::Key)?
+        }
+    };
+
+    let actual = secret.public_key().hash();
+    if actual != expected {
+        return Err(ExitError::failed(format!(
+            "This secret key belongs to {actual}. Your baker signs with {expected}.{advice}"
+        )));
+    }
+    Ok(secret)
 }
 
 /// Returns the lines that may answer the next two prompts, for the key's name and its password.
 ///
-/// We read a paste to its end so that none of it reaches the shell, which also consumes answers that were typed ahead.
+/// We read a paste to its end so that none of it reaches the shell, which also consumes answers
+/// that were typed ahead.
 fn typed_ahead(pasted: &str) -> impl Iterator<Item = &str> {
     pasted
         .lines()
@@ -241,8 +287,8 @@ fn typed_ahead(pasted: &str) -> impl Iterator<Item = &str> {
         .take(2)
 }
 
-fn damaged_share(what: impl std::fmt::Display) -> ExitError {
+fn damaged_share(reason: impl Display) -> ExitError {
     ExitError::failed(format!(
-        "this share is damaged: {what}; copy its file again"
+        "this share is damaged: {reason}; copy its file again"
     ))
 }

@@ -1,6 +1,9 @@
-//! Stores the shares of this node, for `quorate key import` and `quorate key seal`, and whose requests they sign.
+//! Stores this node's shares of threshold keys, along with the authorized keys that they sign for.
+//!
+//! The checks here keep a node from collecting enough material to sign alone: another node's share,
+//! a share of a retired split, or the full key.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hsm::KeyName;
 use node::config::Config;
@@ -8,240 +11,291 @@ use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
 use node::keys::share_file::{self, Locked, ShareFile};
 use node::keys::shared_keys::SharedKeys;
-use rules::state::{KeyRole, Policy};
+use rules::state::KeyRole;
 use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
-use super::delete::files;
-use super::keystore::{Stored, StoredKey};
+use super::keystore::{Stored, StoredKey, full_key_files, node_facts};
 use super::shares::{EXPERIMENTAL, UNEXPECTED_SHARE};
 use crate::Result;
 use crate::local::{AdminClient, runtime};
 use crate::ui::output;
 
-/// The keys whose requests a share signs. If there are none, the earlier ones stay.
 #[derive(Default)]
 pub(crate) struct ShareImport {
-    pub(crate) authorized_key: Vec<PublicKey>,
+    /// The keys whose requests the shares will sign. If this is empty, the current ones are kept.
+    pub(crate) authorized_keys: Vec<PublicKey>,
 }
 
 impl ShareImport {
-    /// Stores shares, each with the secret that `lock` returns.
-    pub(crate) fn store(
+    /// Stores shares that were read from `source` in `dir`, using `encrypt` to protect each secret.
+    pub(super) fn store(
         &self,
         config: &Config,
         dir: &Path,
-        shares: Vec<ShareFile>,
+        mut shares: Vec<ShareFile>,
         source: Option<&Path>,
-        lock: impl Fn(&ShareFile) -> Result<Locked>,
+        encrypt: impl Fn(&ShareFile) -> Result<Locked>,
     ) -> Result<Stored> {
-        let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();
-        if shares.iter().any(|share| {
-            shares
-                .first()
-                .is_some_and(|first| first.holder != share.holder)
-        }) {
+        if let Some(first) = shares.first()
+            && shares.iter().any(|share| share.holder != first.holder)
+        {
             return Err(ExitError::failed(
-                "this directory has the shares of several nodes; name the file of this node",
+                "this directory contains the shares of several nodes; pass only this node's file",
             ));
         }
-        let is_stored = source
-            .and_then(|it| it.canonicalize().ok())
-            .is_some_and(|it| it.parent() == dir.canonicalize().ok().as_deref());
-        // Before the password is asked for.
-        shares
-            .iter()
-            .try_for_each(|share| self.check(config, dir, share, is_stored))?;
-        let locked = shares.into_iter().map(|share| {
-            Ok(ShareFile {
-                secret: lock(&share)?,
-                ..share
-            })
-        });
+
+        // Importing a file from the keystore itself is how an operator changes its password.
+        let is_reimport = source
+            .and_then(|path| path.canonicalize().ok())
+            .is_some_and(|path| path.parent() == dir.canonicalize().ok().as_deref());
+
+        // Check every share before prompting for a password, and decrypt them all before writing
+        // any.
+        for share in &shares {
+            self.check_share(config, dir, share, is_reimport)?;
+            warn_about_consequences(config, share.key())?;
+        }
+        for share in &mut shares {
+            share.secret = encrypt(share)?;
+        }
 
         let mut stored = Stored::default();
-        for share in locked.collect::<Result<Vec<_>>>()? {
+        for share in &shares {
             let path = share.store(dir, source)?;
-            let (holder, report) = (share.holder, ShareReport::new(&share.sharing, share.holder));
-            let what = format!(
-                "the share of node {holder} is in {}; {report}",
+            let signers = ShareReport::new(&share.sharing, share.holder);
+            let note = format!(
+                "Saved the share of node {} to {}; {signers}.",
+                share.holder,
                 path.display()
             );
             let key = StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default());
-            stored.keys.push((key, what));
+            stored.keys.push((key, note));
         }
+        let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();
         self.trust(config, &keys)?;
-        stored.notes.push(match is_stored {
-                true => "it now has the password of this keystore",
-                false => {
-                    "when the other nodes have their shares, run `quorate key enroll`, or `quorate key check` if that is done"
-                }
-            });
-        stored.notes.push(EXPERIMENTAL);
+
+        let next_step = if is_reimport {
+            "The share is now encrypted with this keystore's password."
+        } else {
+            "Once the other nodes have their shares, run `quorate key enroll`, or `quorate key \
+             check` if the key is already enrolled."
+        };
+        stored.notes = vec![next_step, EXPERIMENTAL];
         Ok(stored)
     }
 
-    /// Checks a secret that is no share.
-    pub(crate) fn check_full_key(&self, config: &Config, secret: &SecretKey) -> Result<()> {
-        if !self.authorized_key.is_empty() {
-            let what = "`--authorized-key` is for shares here; for a whole key, give it to `quorate key enroll`";
-            return Err(ExitError::new(Exit::Config, what));
+    /// Checks that a secret that didn't come in a share file can be stored as a full key.
+    pub(super) fn check_full_key(&self, config: &Config, secret: &SecretKey) -> Result<()> {
+        if !self.authorized_keys.is_empty() {
+            return Err(ExitError::new(
+                Exit::Config,
+                "this command accepts `--authorized-key` only for shares; for a full key, pass it \
+                 to `quorate key enroll`",
+            ));
         }
-        check_not_shared(config, secret)
+        check_not_threshold_key(config, secret.public_key())
     }
 
     /// Changes the authorized keys of shares that are already stored.
     pub(crate) fn trust_existing(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
-        let has_share = |key: &&PublicKeyHash| {
-            share_file::stored(&config.keystores).any(|(_, it)| it.key() == **key)
-        };
-        if let Some(key) = keys.iter().find(|key| !has_share(key)) {
-            return Err(ExitError::failed(format!(
-                "this node has no share of {key}; see `quorate key list`"
-            )));
+        for key in keys {
+            if stored_shares(config, *key).is_empty() {
+                return Err(ExitError::failed(format!(
+                    "this node has no share of {key}; see `quorate key list`"
+                )));
+            }
         }
         self.trust(config, keys)
     }
 
     fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<()> {
-        let trust = |records: &mut SharedKeys| {
-            for key in keys.iter().filter(|_| !self.authorized_key.is_empty()) {
-                records
-                    .0
-                    .entry(*key)
-                    .or_default()
-                    .trust(self.authorized_key.clone());
+        SharedKeys::update(config, |records| {
+            if self.authorized_keys.is_empty() {
+                return;
             }
-        };
-        SharedKeys::update(config, trust).map(drop)
+            for key in keys {
+                let record = records.0.entry(*key).or_default();
+                record.trust(self.authorized_keys.clone());
+            }
+        })?;
+        Ok(())
     }
 
-    /// Checks that this node may have a share in `dir`.
-    fn check(&self, config: &Config, dir: &Path, share: &ShareFile, is_stored: bool) -> Result<()> {
-        let (holder, key, records) = (share.holder, share.key(), SharedKeys::load(config)?);
-        if self.authorized_key.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty()
+    fn check_share(
+        &self,
+        config: &Config,
+        dir: &Path,
+        share: &ShareFile,
+        is_reimport: bool,
+    ) -> Result<()> {
+        let key = share.key();
+        let records = SharedKeys::load(config)?;
+        if self.authorized_keys.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty()
         {
-            let what = "a share signs only what your baker has asked for; copy the public key that signs its requests \
-                        from the baker's machine, and add `--authorized-key PUBLIC_KEY`";
-            return Err(ExitError::new(Exit::Config, what));
+            return Err(ExitError::new(
+                Exit::Config,
+                "a share signs only authenticated requests; copy your baker's authorized key from \
+                 the baker host, and add `--authorized-key PUBLIC_KEY`",
+            ));
         }
-        // A node that is off notices a wrong share when it starts.
-        let Facts { me, nodes, .. } = facts(config)?;
-        if let Some(me) = me.filter(|me| *me != holder) {
-            let next = match share.sharing.holders().contains(&me) {
-                true => format!("import that of node-{me} here"),
-                false => format!("split the key again, with {me} in `--nodes`"),
-            };
-            return Err(ExitError::failed(format!(
-                "this is the share of node {holder}, and this is node {me}; delete the file from this machine, and {next}"
-            )));
-        }
-        let stored: Vec<_> = share_file::stored(&config.keystores)
-            .filter(|(_, it)| it.key() == key)
-            .collect();
-        // No id is used twice, and a higher one may be that of the next node.
-        let is_removed = |id: &&u64| {
-            nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id)
-        };
-        let is_new = stored.iter().all(|(_, it)| it.sharing != share.sharing);
-        if let Some(removed) = share
-            .sharing
-            .holders()
+
+        // A stopped node provides no facts, but it notices a wrong share when it starts.
+        let facts = node_facts(config)?;
+        check_holder(share, &facts)?;
+
+        let existing = stored_shares(config, key);
+        if existing
             .iter()
-            .find(is_removed)
-            .filter(|_| is_new)
+            .all(|(_, stored)| stored.sharing != share.sharing)
         {
-            return Err(ExitError::failed(format!(
-                "this is an old share: it fits that of node {removed}, which was removed; import the newest one"
-            )));
+            check_no_holder_was_removed(share, &facts)?;
         }
-        if let Some(splits) = records
-            .0
-            .get(&key)
-            .map(|it| &it.splits)
-            .filter(|it| it.retires(share) && !is_stored)
-        {
-            let next = splits
-                .newest
-                .as_ref()
-                .map_or(1, |newest| newest.number.saturating_add(1));
-            return Err(ExitError::failed(format!(
-                "this share is of a retired split of {key}; import the newest one. If you have just made it from an older \
-                 copy of the whole key, split that again with `--number {next}`"
-            )));
+        if !is_reimport {
+            check_not_retired(share, &records)?;
         }
-        for (path, stored) in &stored {
-            let (is_same_split, shown) = (stored.sharing == share.sharing, path.display());
-            return Err(ExitError::failed(match is_same_split {
-                // Two shares on one machine are the whole key.
-                true if stored.holder != holder => format!(
-                    "this is the share of node {holder}, and {shown} is that of node {}; no machine may have two",
-                    stored.holder
-                ),
-                // Nothing may say which of them is the newer one.
-                false if path.parent() != Some(dir) => {
-                    format!(
-                        "{shown} is an earlier share of this key; store the new one in the same keystore"
-                    )
-                }
-                true | false => continue,
-            }));
-        }
-        warn_of_operations(config, key)
+        check_compatible(share, dir, &existing)
     }
 }
 
-fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<()> {
+fn stored_shares(config: &Config, key: PublicKeyHash) -> Vec<(PathBuf, ShareFile)> {
+    share_file::stored(&config.keystores)
+        .filter(|(_, share)| share.key() == key)
+        .collect()
+}
+
+fn check_holder(share: &ShareFile, facts: &Facts) -> Result<()> {
+    let holder = share.holder;
+    let Some(own_id) = facts.me.filter(|id| *id != holder) else {
+        return Ok(());
+    };
+
+    let fix = if share.sharing.holders().contains(&own_id) {
+        format!("import node-{own_id} instead")
+    } else {
+        format!("split the key again, with {own_id} in `--nodes`")
+    };
+    Err(ExitError::failed(format!(
+        "this share belongs to node {holder}, but {} is node {own_id}; delete the file from this \
+         machine, and {fix}",
+        facts.own_name()
+    )))
+}
+
+fn check_no_holder_was_removed(share: &ShareFile, facts: &Facts) -> Result<()> {
+    // IDs are never reused, so a gap is a removed node. A higher ID may be a node that has yet to
+    // join.
+    for holder in share.sharing.holders().iter() {
+        let is_member = facts.nodes.iter().any(|node| node.id == *holder);
+        if !is_member && facts.nodes.iter().any(|node| node.id > *holder) {
+            return Err(ExitError::failed(format!(
+                "this is an old share: its split includes node {holder}, which was removed; \
+                 import the newest share"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn check_not_retired(share: &ShareFile, records: &SharedKeys) -> Result<()> {
+    let key = share.key();
+    let Some(record) = records.0.get(&key) else {
+        return Ok(());
+    };
+    if !record.splits.retires(share) {
+        return Ok(());
+    }
+
+    let next_number = match &record.splits.newest {
+        Some(newest) => newest.number.saturating_add(1),
+        None => 1,
+    };
+    Err(ExitError::failed(format!(
+        "this share belongs to a retired split of {key}; import the newest share. If you just \
+         created it from an older copy of the full key, split that again with `--number \
+         {next_number}`"
+    )))
+}
+
+/// Checks that `share` can be stored in `dir`, given the existing shares of the same key.
+fn check_compatible(
+    share: &ShareFile,
+    dir: &Path,
+    existing: &[(PathBuf, ShareFile)],
+) -> Result<()> {
+    for (path, stored) in existing {
+        let is_same_split = stored.sharing == share.sharing;
+
+        // Two shares of one split can be enough to reconstruct the key.
+        if is_same_split && stored.holder != share.holder {
+            return Err(ExitError::failed(format!(
+                "this share belongs to node {}, but {} belongs to node {}; a machine must never \
+                 hold two shares of the same split",
+                share.holder,
+                path.display(),
+                stored.holder
+            )));
+        }
+
+        // Across keystores, there may be no way to tell which share is newer.
+        if !is_same_split && path.parent() != Some(dir) {
+            return Err(ExitError::failed(format!(
+                "{} is an earlier share of this key; store the new one in the same keystore",
+                path.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Explains what the operator gives up by turning an existing key into a threshold key.
+fn warn_about_consequences(config: &Config, key: PublicKeyHash) -> Result<()> {
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
-    let reports = runtime()?.block_on(node.keys()).ok();
-    let signs_more =
-        |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
-    if !files(config, key).is_empty() {
+    let reports = runtime()?.block_on(node.keys()).unwrap_or_default();
+
+    if !full_key_files(config, key).is_empty() {
         output::danger(&format!(
-            "from now on {key} is shared, and no node will accept its whole key again"
+            "this makes {key} a threshold key, and no node will accept its full key again"
         ));
     }
-    if reports.is_some_and(|reports| {
-        reports
-            .enrolled(key)
-            .is_some_and(|enrolled| signs_more(&enrolled.policy))
-    }) {
+    if let Some(enrolled) = reports.enrolled(key)
+        && (enrolled.policy.role == KeyRole::Baker || !enrolled.policy.operations.is_empty())
+    {
         output::danger(&format!(
-            "a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or sign a text"
+            "shares cannot sign operations. Once the full key is deleted, {key} cannot vote, \
+             stake, transfer funds or sign messages"
         ));
     }
     Ok(())
 }
 
-/// Returns what the node knows, or nothing if it is off.
-pub(crate) fn facts(config: &Config) -> Result<Facts> {
-    let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
-    Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)
-}
-
-/// Checks that a secret is neither the whole key of a shared one, nor a share.
-fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<()> {
-    let (public_key, key) = (secret.public_key(), secret.public_key().hash());
-    // A key that is here already only gets a new password.
-    if key.curve() != Curve::Bls12_381 || !files(config, key).is_empty() {
+/// Rejects the full key of a threshold key, and the secret of a share that was taken out of its
+/// file.
+fn check_not_threshold_key(config: &Config, public_key: &PublicKey) -> Result<()> {
+    // Importing a key that is already here only changes its password.
+    let key = public_key.hash();
+    if key.curve() != Curve::Bls12_381 || !full_key_files(config, key).is_empty() {
         return Ok(());
     }
+
     for (_, ShareFile { sharing, .. }) in share_file::stored(&config.keystores) {
-        if sharing
+        let is_share = sharing
             .holders()
             .iter()
-            .any(|holder| sharing.public_share(*holder).as_ref() == Some(public_key))
-        {
+            .any(|holder| sharing.public_share(*holder).as_ref() == Some(public_key));
+        if is_share {
             return Err(ExitError::failed(UNEXPECTED_SHARE));
         }
     }
-    match SharedKeys::load(config)?.0.contains_key(&key)
-        || facts(config)?.shared_keys.contains(&key)
+
+    if SharedKeys::load(config)?.0.contains_key(&key)
+        || node_facts(config)?.shared_keys.contains(&key)
     {
-        true => Err(ExitError::failed(format!(
-            "{key} is shared, and this is its whole key, which no online machine should have; nothing was stored. Move \
-             it to your offline computer, and register a new key if a thief may have read it here"
-        ))),
-        false => Ok(()),
+        return Err(ExitError::failed(format!(
+            "this is the full key of the threshold key {key}, which must stay offline; nothing \
+             was stored. Move it to your offline computer, and register a new key if an attacker \
+             could have read it here"
+        )));
     }
+    Ok(())
 }

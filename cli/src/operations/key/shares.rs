@@ -1,4 +1,7 @@
-//! Compares the shares of all nodes, and says what is left to do on each.
+//! Compares the nodes' shares of a threshold key, and works out what each node still needs.
+//!
+//! A key can be split several times, for example to replace a node. Only shares from the same split
+//! can sign together, so a node keeps its old share until every node has the new one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,15 +10,19 @@ use node::cluster::NodeShares;
 use node::keys::share::{Holding, ShareReport, split_again};
 use tezos::PublicKeyHash;
 
-/// What the commands say that create, store and enroll a shared key.
-pub(crate) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
+use super::node_names::NodeNames;
+
+/// Printed by the commands that create, store, enroll or list a threshold key.
+pub(crate) const EXPERIMENTAL: &str = "Threshold keys are experimental: no cryptographer outside \
+     the project has reviewed them. See shared-key.md.";
 
 /// The name of the full key's file if `--whole-key` doesn't give one.
 pub(super) const FULL_KEY_FILE: &str = "whole.key";
 
-pub(super) const UNEXPECTED_SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
+pub(super) const UNEXPECTED_SHARE: &str = "this is one node's share, not a full key; pass the \
+     entire share file to `quorate key import` or `quorate key seal` on that node";
 
-/// The shares of one key, on the nodes that have responded.
+/// The shares of one key, on the nodes that responded.
 pub(super) struct ShareDistribution<'a> {
     key: PublicKeyHash,
     nodes: &'a BTreeMap<u64, NodeShares>,
@@ -32,17 +39,27 @@ impl<'a> ShareDistribution<'a> {
         nodes: &'a BTreeMap<u64, NodeShares>,
         members: &'a BTreeSet<u64>,
     ) -> Option<Self> {
-        let holdings = || {
-            nodes
-                .values()
-                .filter_map(move |node| node.holdings.get(&key))
-        };
-        let lasts = || holdings().filter_map(|holding| holding.shares.last());
-        // Each node has sorted its shares by their numbers, or without those by the order of the imports.
-        let newest = lasts().min_by_key(|share| {
-            let is_old = holdings().any(|holding| holding.old().contains(&share.id));
-            let count = lasts().filter(|other| other.id == share.id).count();
-            (is_old, share.holders != *members, Reverse(count))
+        let holdings: Vec<_> = nodes
+            .values()
+            .filter_map(|node| node.holdings.get(&key))
+            .collect();
+        // Each node sorts its shares by split number or, for unnumbered splits, by import order.
+        let candidates: Vec<_> = holdings
+            .iter()
+            .filter_map(|holding| holding.shares.last())
+            .collect();
+
+        // The nodes can disagree. Prefer a split that none of them has superseded, then one that
+        // matches the membership, and then the most common one.
+        let newest = candidates.iter().copied().min_by_key(|share| {
+            let is_superseded = holdings
+                .iter()
+                .any(|holding| holding.old().contains(&share.id));
+            let count = candidates
+                .iter()
+                .filter(|other| other.id == share.id)
+                .count();
+            (is_superseded, share.holders != *members, Reverse(count))
         })?;
         Some(Self {
             key,
@@ -52,78 +69,114 @@ impl<'a> ShareDistribution<'a> {
         })
     }
 
-    fn holding(&self, node: u64) -> Option<&Holding> {
-        self.nodes.get(&node)?.holdings.get(&self.key)
-    }
-
-    /// Returns whether a node has a share that fits those of enough others.
+    /// Returns whether enough nodes have shares from the same split as one of this node's, or
+    /// `None` if the node has no share.
     pub(super) fn can_sign(&self, node: u64) -> Option<bool> {
-        let holding = self.holding(node)?;
-        let signs = |share: &ShareReport| {
-            let has = |id| self.holding(id).is_some_and(|it| it.has(id, share.id));
-            share.holder == node && share.spare(has).is_some()
-        };
-        Some(holding.shares.iter().any(signs))
+        let shares = &self.holding(node)?.shares;
+        Some(shares.iter().any(|share| {
+            share.holder == node && share.spare(|id| self.has_share_from(id, share)).is_some()
+        }))
     }
 
-    pub(super) fn has_whole_key(&self, node: u64) -> bool {
-        self.holding(node).is_some_and(|it| it.has_whole_key)
+    pub(super) fn has_full_key(&self, node: u64) -> bool {
+        self.holding(node)
+            .is_some_and(|holding| holding.has_whole_key)
     }
 
     pub(super) fn has_own_share(&self, node: u64) -> bool {
-        let holding = self.holding(node);
-        holding.is_some_and(|it| it.shares.iter().any(|share| share.holder == node))
+        self.holding(node)
+            .is_some_and(|holding| holding.shares.iter().any(|share| share.holder == node))
     }
 
-    /// Returns what is left to do on a node.
-    pub(super) fn problem(&self, node: u64) -> Option<String> {
-        let error = self
-            .nodes
-            .get(&node)
-            .filter(|_| self.members.contains(&node))?
-            .error
-            .clone();
+    /// Describes the next thing to fix on a node.
+    pub(super) fn problem(&self, node: u64, names: &NodeNames) -> Option<String> {
+        let report = self.nodes.get(&node)?;
+        if !self.members.contains(&node) {
+            return None;
+        }
+
+        let newest = self.newest;
+        if !newest.holders.contains(&node) {
+            return Some(format!(
+                "the key was not split for this node; {}",
+                self.split_advice()
+            ));
+        }
+
+        let name = names.get(node);
         let holding = self.holding(node).cloned().unwrap_or_default();
-        let (key, newest) = (self.key, self.newest);
-        let last = holding.shares.last().map(|share| (share.id, share.holder));
-        let has_newest = |id: &u64| self.holding(*id).is_some_and(|it| it.has(*id, newest.id));
-        let split = || {
-            let split = split_again(self.members.iter().copied());
-            format!(
-                "on the offline computer, run `{split}`, and import the new shares on all nodes"
-            )
-        };
-        Some(if !newest.holders.contains(&node) {
-            format!("the key is not split for this node; {}", split())
-        } else if last != Some((newest.id, node)) {
-            let others = self
+        let is_current = holding
+            .shares
+            .last()
+            .is_some_and(|share| share.id == newest.id && share.holder == node);
+        if !is_current {
+            let peer = self
                 .nodes
                 .keys()
-                .filter(|id| has_newest(id) && **id != node);
-            let others: Vec<_> = others.map(|id| format!("node {id}")).collect();
-            format!(
-                "it lacks the newest share, of the split that {} has; run `quorate key import --file DIR/node-{node}` there",
-                others.first().map_or("another node", String::as_str)
-            )
-        } else if !newest.holders.is_subset(self.members) {
-            format!(
-                "the key is split for a node that is not in the cluster; {}",
-                split()
-            )
-        } else if !newest.holders.iter().all(has_newest) {
-            // The error is that of another node.
+                .find(|id| **id != node && self.has_share_from(**id, newest));
+            let peer = match peer {
+                Some(id) => names.get(*id),
+                None => "another node".to_owned(),
+            };
+            return Some(format!(
+                "needs its share of the newest split, which {peer} already uses; run `quorate key \
+                 import --file DIR/node-{node}` on {name}"
+            ));
+        }
+        if !newest.holders.is_subset(self.members) {
+            return Some(format!(
+                "the key was split for a node that is not in the cluster; {}",
+                self.split_advice()
+            ));
+        }
+
+        // Don't suggest deleting anything while another node is still waiting for its share.
+        if !newest
+            .holders
+            .iter()
+            .all(|id| self.has_share_from(*id, newest))
+        {
             return None;
-        } else if holding.has_whole_key {
-            format!(
-                "it still has the whole key; keep a copy offline, then run `quorate key delete {key}` there"
-            )
-        } else if holding.old().is_empty() {
+        }
+        if holding.has_whole_key {
+            return Some(format!(
+                "still has the full key; keep a copy offline, then run `quorate key delete {}` on \
+                 {name}",
+                self.key
+            ));
+        }
+        if holding.old().is_empty() {
             return None;
-        } else {
-            match error {
-                Some(error) => format!("it cannot delete its old share: {error}"),
-                None => "it still has an old share; `quorate key check` deletes it when all nodes respond".to_owned(),
-            }
+        }
+        Some(match &report.error {
+            Some(error) => format!("cannot delete its old share: {error}"),
+            None => "still has an old share; `quorate key check` deletes it once all nodes are \
+                 reachable"
+                .to_owned(),
         })
     }
+
+    fn split_advice(&self) -> String {
+        let command = split_again(self.members.iter().copied());
+        format!("on the offline computer, run `{command}`, and import the new shares on all nodes")
+    }
+
+    fn has_share_from(&self, node: u64, split: &ShareReport) -> bool {
+        self.holding(node)
+            .is_some_and(|holding| holding.has(node, split.id))
+    }
+
+    fn holding(&self, node: u64) -> Option<&Holding> {
+        self.nodes.get(&node)?.holdings.get(&self.key)
+    }
+}
+
+/// Drops the nodes that failed to report their shares.
+pub(super) fn responding_nodes(
+    responses: BTreeMap<u64, Result<NodeShares, String>>,
+) -> BTreeMap<u64, NodeShares> {
+    responses
+        .into_iter()
+        .filter_map(|(id, response)| Some((id, response.ok()?)))
+        .collect()
 }

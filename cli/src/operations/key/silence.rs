@@ -1,5 +1,8 @@
-//! Keeps a key silent for some levels when it is enabled again. Another signer may have signed while it was
-//! disabled, and one that still runs is found in these levels.
+//! The observation period: the levels that a key sits out before it starts signing.
+//!
+//! Another signer may have used the key while it wasn't enabled here. Setting the key's first level
+//! above the chain head skips anything that signer has signed, and gives the chain monitor time to
+//! notice if it is still running.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,157 +16,203 @@ use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::Result;
 use crate::local::AdminClient;
+use crate::ui::{Progress, output};
 
-/// What is known for the silent levels.
+/// The old signer may have signed two levels ahead, and the reported head can be 90 seconds old,
+/// which is 15 levels on Mainnet. Roughly doubling that costs three minutes.
+pub(super) const OBSERVATION_LEVELS: u32 = 30;
+
+/// An observation period that starts at the current chain head.
 #[derive(Debug)]
-pub(crate) struct ObservationPeriod {
-    /// The chain of the octez-node.
+pub(super) struct ObservationPeriod {
+    /// The chain that the octez-node follows.
     chain: Option<ChainId>,
-    /// The first level after the silent ones, or why it is unknown.
-    first: Result<Level, String>,
-    /// Why the octez-node of the configuration cannot watch them.
-    unwatched: Option<String>,
-    /// The keys that another signer has used, and where.
-    stopped: BTreeMap<PublicKeyHash, ChainId>,
+    /// The first level after the period, or the reason why it is unknown.
+    end: Result<Level, String>,
+    /// Why the chain monitor can't work. It always uses the octez-node in `node.toml`.
+    monitor_error: Option<String>,
+    /// The keys that the chain monitor has caught another signer using, and on which chain.
+    used_elsewhere: BTreeMap<PublicKeyHash, ChainId>,
 }
 
 impl ObservationPeriod {
-    /// Asks the octez-node of `--head`, or that of the configuration.
-    pub(crate) async fn find(
+    /// Reads the chain head from `head` or, by default, from the configured octez-node.
+    pub(super) async fn fetch(
         file: &Path,
         node: &AdminClient,
         head: Option<&OctezNode>,
     ) -> Result<Self> {
-        let ask = async |octez_node| {
-            let answer = first_level(octez_node).await;
-            answer.map(|(_, first)| first).map_err(|it| it.what)
-        };
         let configured = Config::load(file)?.octez_node;
-        let mut first = match &configured {
-            Some(octez_node) => ask(octez_node).await,
+        let mut end = match &configured {
+            Some(octez_node) => end_of_period(octez_node).await,
             None => Err("there is no `octez_node` in node.toml".to_owned()),
         };
-        let unwatched = first.clone().err();
+        let monitor_error = end.clone().err();
         if let Some(head) = head {
-            first = Ok(ask(head).await.map_err(ExitError::failed)?);
+            end = Ok(end_of_period(head).await.map_err(ExitError::failed)?);
         }
-        let keys = node.status().await?.keys.into_iter();
-        let stopped = keys.filter_map(|key| Some((key.key, key.other_signer?.chain)));
+
+        let status = node.status().await?;
+        let used_elsewhere = status
+            .keys
+            .into_iter()
+            .filter_map(|key| Some((key.key, key.other_signer?.chain)))
+            .collect();
         Ok(Self {
             chain: head.or(configured.as_ref()).map(OctezNode::chain),
-            stopped: stopped.collect(),
-            first,
-            unwatched,
+            end,
+            monitor_error,
+            used_elsewhere,
         })
     }
 
-    /// Raises the first level of a key that is about to be enabled. Returns what to tell the operator.
+    /// Raises the first level in `chains` for a key that is about to be enabled again.
     ///
-    /// # Errors
-    /// Returns an error if another signer has used the key, and it would sign immediately. Without a finding, a
-    /// baker can sign again while the octez-node is down.
-    pub(crate) fn begin(
+    /// If that isn't possible, the key is normally enabled with a warning, so that an unavailable
+    /// octez-node doesn't block the operator. It is an error if another signer is known to have
+    /// used the key.
+    pub(super) fn begin(
         &self,
         key: PublicKeyHash,
-        now: &KeyPolicyReport,
+        enrolled: &KeyPolicyReport,
         chains: &mut Chains,
-    ) -> Result<String> {
-        let silent = self.first.clone().and_then(|first| {
-            let level = self
-                .level(now, chains)
-                .ok_or("the key is not only for the chain of the octez-node")?;
-            *level = first.max(*level);
-            Ok(*level)
-        });
-        let stopped = self.stopped.get(&key);
-        if let Some(chain) = stopped.filter(|it| silent.is_err() || self.chain != Some(**it)) {
-            let why = silent
+    ) -> Result<Notice> {
+        let raised = self.raise_to_end(enrolled, chains);
+
+        if let Some(chain) = self.used_elsewhere.get(&key)
+            && (raised.is_err() || self.chain != Some(*chain))
+        {
+            let reason = raised
                 .err()
                 .unwrap_or_else(|| "the octez-node is on another chain".to_owned());
             return Err(ExitError::failed(format!(
-                "another signer has used {key}, so it must first stay silent on {chain}, but {why}. Start the \
-                 octez-node, or run `quorate key enable {key} --head {chain}=URL` with another one\nnothing was changed"
+                "another signer has used {key}, so it needs an observation period on {chain}, but \
+                 {reason}. Start the octez-node, or use a different one: `quorate key enable \
+                 {key} --head {chain}=URL`\n\
+                 nothing was changed"
             )));
         }
-        Ok(match (silent, &self.unwatched) {
-            (Ok(first), None) => {
-                format!(
-                    "{key} stays silent until level {first}. If another signer still uses it, it is disabled again"
-                )
-            }
-            (Ok(first), Some(why)) => {
-                format!(
-                    "warning: {key} stays silent until level {first}, but another signer would not be seen: {why}"
-                )
-            }
-            (Err(why), _) => {
-                format!(
-                    "warning: {key} signs immediately, without first looking for another signer: {why}"
-                )
-            }
+
+        Ok(match (raised, &self.monitor_error) {
+            (Ok(level), None) => Notice::Info(format!(
+                "{key} starts signing at level {level}. If another signer is still using the key, \
+                 Quorate will disable it again."
+            )),
+            (Ok(level), Some(reason)) => Notice::Warning(format!(
+                "{key} starts signing at level {level}, but Quorate cannot detect other signers: \
+                 {reason}"
+            )),
+            (Err(reason), _) => Notice::Warning(format!(
+                "{key} starts signing immediately, without an observation period to detect other \
+                 signers: {reason}"
+            )),
         })
     }
 
-    /// Raises the first level of a new key to the head: an old file does not know what was signed since. Returns what
-    /// to tell the operator.
-    pub(crate) fn at_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
-        let head = Level::new(
-            self.first
-                .as_ref()
-                .ok()?
-                .get()
-                .checked_sub(OBSERVATION_LEVELS)?,
-        )?;
+    /// Raises the first level of a new key to the chain head, because a keys file can't account for
+    /// what was signed after it was written.
+    pub(super) fn raise_to_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<Notice> {
+        let end = self.end.as_ref().ok()?;
+        let head = Level::new(end.get().checked_sub(OBSERVATION_LEVELS)?)?;
         let Chains::Listed(levels) = chains else {
             return None;
         };
-        *levels
-            .get_mut(&self.chain?)
-            .filter(|level| **level < head)? = head;
-        Some(format!(
-            "{key} gets the first level {head}, because the chain has passed the one in the file. Another signer may \
-             already have signed that level, so if one was running in the last minute, put a higher level in the file"
-        ))
+        let level = levels.get_mut(&self.chain?)?;
+        if *level >= head {
+            return None;
+        }
+
+        *level = head;
+        Some(Notice::Info(format!(
+            "Using first level {head} for {key}, because the chain has passed the level in the \
+             file. If another signer was running in the last minute, it may already have signed \
+             that level, so put a higher one in the file."
+        )))
     }
 
-    /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns
-    /// what to tell the operator.
-    pub(crate) fn keep(
+    /// Keeps `chains` from cutting an observation period short. The key's first level can drop, but
+    /// only as far as the end of a period that starts now.
+    pub(super) fn preserve(
         &self,
         key: PublicKeyHash,
-        now: &KeyPolicyReport,
+        enrolled: &KeyPolicyReport,
         chains: &mut Chains,
-    ) -> Option<String> {
-        let has = now.policy.chains.first_level(self.chain?)?;
-        let lowest = self.first.as_ref().map_or(has, |first| has.min(*first));
-        let level = self.level(now, chains).filter(|level| **level < lowest)?;
-        *level = lowest;
-        Some(format!(
-            "{key} gets or keeps the first level {lowest}; `quorate key edit` can lower it further"
-        ))
+    ) -> Option<Notice> {
+        let current = enrolled.policy.chains.first_level(self.chain?)?;
+        let floor = match self.end {
+            Ok(end) => current.min(end),
+            Err(_) => current,
+        };
+        let level = self.first_level_mut(enrolled, chains)?;
+        if *level >= floor {
+            return None;
+        }
+
+        *level = floor;
+        Some(Notice::Info(format!(
+            "Using first level {floor} for {key} instead of the lower one in the file. To lower \
+             it further, use `quorate key edit`."
+        )))
     }
 
-    /// Returns the first level on the chain of the octez-node.
-    fn level<'a>(&self, now: &KeyPolicyReport, chains: &'a mut Chains) -> Option<&'a mut Level> {
+    fn raise_to_end(
+        &self,
+        enrolled: &KeyPolicyReport,
+        chains: &mut Chains,
+    ) -> Result<Level, String> {
+        let end = self.end.clone()?;
+        let level = self
+            .first_level_mut(enrolled, chains)
+            .ok_or("the key has no separate first level for the octez-node's chain")?;
+        *level = end.max(*level);
+        Ok(*level)
+    }
+
+    /// Returns the entry in `chains` that applies to the octez-node's chain.
+    fn first_level_mut<'a>(
+        &self,
+        enrolled: &KeyPolicyReport,
+        chains: &'a mut Chains,
+    ) -> Option<&'a mut Level> {
         let chain = self.chain?;
+        let uses_other_chains = enrolled
+            .watermarks
+            .iter()
+            .any(|watermark| watermark.chain != chain);
+
         match chains {
             Chains::Listed(levels) => levels.get_mut(&chain),
-            // One level is for all chains, so it would stop the others.
-            Chains::Any { .. } if now.watermarks.iter().any(|it| it.chain != chain) => None,
+            // This level applies to every chain, so raising it could stop signing on the others.
+            Chains::Any { .. } if uses_other_chains => None,
             Chains::Any { first_level } => Some(first_level),
         }
     }
 }
 
-/// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
-/// levels on Mainnet. Twice that costs three minutes.
-pub(crate) const OBSERVATION_LEVELS: u32 = 30;
+/// Tells the operator when a key will start signing.
+pub(super) enum Notice {
+    Info(String),
+    Warning(String),
+}
 
-/// Returns a level that the old signer cannot have signed.
+impl Notice {
+    pub(super) fn print(&self) {
+        match self {
+            Self::Info(text) => output::paragraph(text),
+            Self::Warning(text) => output::warning(text),
+        }
+    }
+}
+
+/// Returns the octez-node's chain, and a level on it that the old signer cannot have signed.
 pub(crate) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
+    let _progress = Progress::start("Reading the chain head from octez-node");
     let (chain, head) = node.head().await?;
-    Ok((
-        chain,
-        Level::new(head.get().saturating_add(OBSERVATION_LEVELS)).unwrap_or(Level::MAX),
-    ))
+    let level = Level::new(head.get().saturating_add(OBSERVATION_LEVELS)).unwrap_or(Level::MAX);
+    Ok((chain, level))
+}
+
+async fn end_of_period(node: &OctezNode) -> Result<Level, String> {
+    let (_, level) = first_level(node).await.map_err(|error| error.what)?;
+    Ok(level)
 }

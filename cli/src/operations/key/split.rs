@@ -1,4 +1,6 @@
-//! Splits tz4 keys into one share for each node, and stores the full key.
+//! Splits tz4 keys into one share per node, and stores the full key for later splits.
+//!
+//! This runs on an offline computer. Splits are numbered so that nodes can reject retired shares.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,18 +24,23 @@ use super::passwords::Passwords;
 use super::secret_input::SecretInput;
 use super::shares::FULL_KEY_FILE;
 use crate::Result;
-use crate::ui::output;
+use crate::ui::{Progress, output};
 
 /// Which key to split, for which nodes, and where to write the files.
 pub(crate) struct Split {
     pub(crate) nodes: Vec<u64>,
     pub(crate) threshold: Option<usize>,
     pub(crate) out: PathBuf,
-    pub(crate) whole_key: Option<PathBuf>,
+    /// A new file for the full key.
+    pub(crate) full_key_file: Option<PathBuf>,
+    /// Whether to generate a companion key too.
     pub(crate) companion: bool,
-    pub(crate) key: Option<PathBuf>,
+    /// The file with an existing key to split. Without one, a new key is generated.
+    pub(crate) key_file: Option<PathBuf>,
+    /// The key's alias, if `key_file` is an Octez wallet.
     pub(crate) name: Option<String>,
     pub(crate) password_file: Option<PathBuf>,
+    /// The lowest number that this split can have.
     pub(crate) number: Option<u32>,
     pub(crate) role: Option<String>,
 }
@@ -45,18 +52,19 @@ struct Storage {
     generated_password: Option<String>,
     /// A key in Octez's format has no split counter, so only `--number` can number its splits.
     number: Option<u64>,
-    /// Whether all shares go directly into `--out`, as in version 0.6.0, instead of one directory per node.
+    /// Whether all shares go directly into `--out`, as in version 0.6.0, instead of one directory
+    /// per node.
     is_flat: bool,
 }
 
-/// What the command has made.
+/// The result of a split, as `--json` prints it.
 #[derive(Serialize)]
 pub(crate) struct SplitReport {
     #[serde(flatten)]
     pub(crate) key: SplitKey,
     pub(crate) companion: Option<SplitKey>,
     pub(crate) threshold: usize,
-    /// Only if it is new.
+    /// Set only if this command created the file.
     pub(crate) whole_key_file: Option<PathBuf>,
     pub(crate) whole_key_password: Option<String>,
     pub(crate) experimental: bool,
@@ -74,7 +82,8 @@ pub(crate) struct SplitKey {
     pub(crate) signers: ShareReport,
 }
 
-/// Each node has a separate password, so one that sees the medium with all files still gets only its shares.
+/// Each node has its own password, so it can't decrypt the other nodes' shares even if they all
+/// travel on one medium.
 #[derive(Serialize)]
 pub(crate) struct WrittenShare {
     pub(crate) node: u64,
@@ -84,47 +93,49 @@ pub(crate) struct WrittenShare {
 
 impl Split {
     pub(crate) fn run(&self) -> Result<SplitReport> {
-        let (holders, threshold) = self.holders()?;
+        self.check_nodes()?;
         check_empty(&self.out)?;
-        self.check_place()?;
+        self.check_full_key_file()?;
+
         let passwords = Passwords::open(self.password_file.clone(), false)?;
-        let input = SecretInput::open(self.key.clone(), self.name.clone(), passwords)?;
-        let (keys, source) = self.keys(&input)?;
+        let input = SecretInput::open(self.key_file.clone(), self.name.clone(), passwords)?;
+        let (keys, source) = self.read_or_generate_keys(&input)?;
 
-        // Store the full key first: without it the shares could never be replaced, and no number may be used twice.
-        let Storage {
-            new_file,
-            generated_password: whole_key_password,
-            number,
-            is_flat,
-        } = self.store_full_key(&keys, source, &input)?;
+        // Store the full key first: without it the shares could never be replaced, and a split
+        // number must never be reused.
+        let storage = self.store_full_key(&keys, source, &input)?;
 
-        let passwords = holders
+        let _progress = Progress::start("Writing and verifying the shares");
+        let passwords = self
+            .nodes
             .iter()
-            .map(|node| Ok((*node, password()?)))
+            .map(|node| Ok((*node, generate_password()?)))
             .collect::<Result<_>>()?;
-        let made = keys
+        let written: Result<Vec<_>> = keys
             .iter()
-            .map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
-        // Nobody has seen the password of a new file.
-        let made = made
-            .collect::<Result<Vec<_>, _>>()
-            .inspect_err(|_| drop(new_file.as_deref().map(disk::remove)));
-        let mut made = made?.into_iter();
-        let (key, companion) = (
-            made.next().ok_or_else(|| invalid(SharingError::Curve))?,
-            made.next(),
-        );
-        let made = SplitReport {
-            key,
-            companion,
-            threshold,
-            whole_key_file: new_file,
-            whole_key_password,
+            .map(|key| self.write_shares(key, &storage, &passwords))
+            .collect();
+
+        // After a failure, a generated password is never shown, and the new file would only block a
+        // retry.
+        if written.is_err()
+            && let Some(file) = &storage.new_file
+        {
+            disk::remove(file).ok();
+        }
+
+        let mut written = written?.into_iter();
+        Ok(SplitReport {
+            key: written
+                .next()
+                .ok_or_else(|| sharing_error(SharingError::Curve))?,
+            companion: written.next(),
+            threshold: self.threshold(),
+            whole_key_file: storage.new_file,
+            whole_key_password: storage.generated_password,
             experimental: true,
-            is_flat,
-        };
-        Ok(made)
+            is_flat: storage.is_flat,
+        })
     }
 
     /// Creates `--out`, then writes the full key to a new file or counts this split in `source`.
@@ -134,15 +145,15 @@ impl Split {
         source: Option<FullKeyFile>,
         input: &SecretInput,
     ) -> Result<Storage> {
-        if self.key.is_none() && self.whole_key.is_none() {
+        if self.key_file.is_none() && self.full_key_file.is_none() {
             return self.store_next_to_shares(keys, &chosen_password::read(&input.passwords)?);
         }
 
         disk::create_dir(&self.out).map_err(ExitError::io)?;
         let number = self.number_after(source.as_ref().map_or(0, |source| source.splits));
 
-        if let Some(path) = &self.whole_key {
-            let password = password()?;
+        if let Some(path) = &self.full_key_file {
+            let password = generate_password()?;
             FullKeyFile::new(keys, password.as_bytes(), false, number)?.write(path)?;
             return Ok(Storage {
                 new_file: Some(path.clone()),
@@ -152,9 +163,9 @@ impl Split {
             });
         }
 
-        if let (Some(mut source), Some(path)) = (source, &self.key) {
+        if let (Some(mut source), Some(path)) = (source, &self.key_file) {
             source.splits = number;
-            source.write_again(path);
+            source.save_counter(path);
             let is_flat = source.chosen_password;
             return Ok(Storage {
                 new_file: None,
@@ -168,7 +179,7 @@ impl Split {
         if let Some(number) = number {
             let next = number.saturating_add(1);
             output::warning(&format!(
-                "this key file cannot count its splits; next time, add `--number {next}`"
+                "this key file has no split counter; next time, add `--number {next}`"
             ));
         }
         Ok(Storage {
@@ -179,8 +190,9 @@ impl Split {
         })
     }
 
-    /// Writes `whole.key` into `--out`, where scripts for version 0.6.0 expect it. That version used Octez's format, but
-    /// without a split counter the nodes couldn't tell retired shares from current ones.
+    /// Writes `whole.key` into `--out`, where scripts for version 0.6.0 expect it. That version
+    /// used Octez's format, but without a split counter the nodes couldn't tell retired shares from
+    /// current ones.
     fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage> {
         disk::create_dir(&self.out).map_err(ExitError::io)?;
         let path = self.out.join(FULL_KEY_FILE);
@@ -201,181 +213,180 @@ impl Split {
             .max(self.number.unwrap_or_default().into())
     }
 
-    fn holders(&self) -> Result<(BTreeSet<u64>, usize)> {
-        let holders = BTreeSet::from_iter(self.nodes.iter().copied());
-        let threshold = self.threshold.unwrap_or_else(|| holders.len().div_ceil(2));
-        let what = match (holders.len(), threshold) {
-            (count, _) if count < self.nodes.len() => "a node is named twice; name each one once",
-            _ if holders.contains(&0) => {
-                "the ids of nodes start with 1; see `quorate cluster status`"
-            }
-            (3, 2) | (5, 3 | 4) => return Ok((holders, threshold)),
-            (3 | 5, _) => {
-                "the threshold must be a majority that lets one node fail; use 2 of three nodes, or 3 or 4 of five"
-            }
-            _ => "a key is split for three or five nodes; name all of them, as in `--nodes 1,2,3`",
-        };
-        Err(ExitError::new(Exit::Config, what))
+    fn threshold(&self) -> usize {
+        self.threshold
+            .unwrap_or_else(|| self.nodes.len().div_ceil(2))
     }
 
-    /// Checks that the whole key gets a separate place, and replaces no other one.
-    fn check_place(&self) -> Result<()> {
-        let real = |path: &Path| {
-            let whole = path::absolute(path).unwrap_or_default();
-            let known = whole
-                .ancestors()
-                .find_map(|dir| Some(dir.canonicalize().ok()?.join(whole.strip_prefix(dir).ok()?)));
-            known.unwrap_or_default()
-        };
-        let what = match (&self.whole_key, &self.key, &self.password_file) {
-            (Some(file), ..) if file.symlink_metadata().is_ok() => {
-                "the file of `--whole-key` exists already; to split its key again, use `--key` instead"
-            }
-            (Some(file), ..) if real(file).starts_with(real(&self.out)) => {
-                "the whole key must not travel with the shares; choose a file outside `--out`"
-            }
-            (Some(_), None, Some(_)) => {
-                "the password of `--whole-key` is generated; leave out `--password-file`"
-            }
-            _ => return Ok(()),
-        };
-        Err(ExitError::new(Exit::Config, what))
-    }
-
-    /// Returns the keys to split, and their file if it is ours.
-    fn keys(&self, input: &SecretInput) -> Result<(Vec<SecretKey>, Option<FullKeyFile>)> {
-        if self.key.is_none() {
-            let new = (0..=u8::from(self.companion)).map(|_| SecretKey::generate(Curve::Bls12_381));
-            return Ok((new.collect::<Result<_, _>>().map_err(ExitError::io)?, None));
+    fn check_nodes(&self) -> Result<()> {
+        if BTreeSet::from_iter(&self.nodes).len() < self.nodes.len() {
+            return Err(usage_error("a node is listed twice; remove the duplicate"));
         }
-        let text = input.texts()?.swap_remove(0);
-        if FullKeyFile::is_in(&text) {
-            let whole = FullKeyFile::parse(&text)?;
-            return Ok((whole.open(&input.passwords)?, Some(whole)));
+        if self.nodes.contains(&0) {
+            return Err(usage_error(
+                "node IDs start at 1; see `quorate cluster status`",
+            ));
         }
-        let key = Some(input.key_in(&text, None)?)
-            .filter(|key| key.public_key().curve() == Curve::Bls12_381);
-        Ok((vec![key.ok_or_else(|| invalid(SharingError::Curve))?], None))
+
+        match (self.nodes.len(), self.threshold()) {
+            (3, 2) | (5, 3 | 4) => Ok(()),
+            (3 | 5, _) => Err(usage_error(
+                "the threshold must be a majority and tolerate a node failure; use 2 for three \
+                 nodes, and 3 or 4 for five",
+            )),
+            _ => Err(usage_error(
+                "a key can only be split for three or five nodes; list all of them, as in \
+                 `--nodes 1,2,3`",
+            )),
+        }
     }
 
-    /// Writes the file of each node, and opens it again as that node will.
+    /// Checks that the full key will be stored apart from the shares, and won't overwrite anything.
+    fn check_full_key_file(&self) -> Result<()> {
+        let Some(file) = &self.full_key_file else {
+            return Ok(());
+        };
+
+        if file.symlink_metadata().is_ok() {
+            return Err(usage_error(
+                "the `--whole-key` file already exists; to split its key again, use `--key` \
+                 instead",
+            ));
+        }
+        if resolve(file).starts_with(resolve(&self.out)) {
+            return Err(usage_error(
+                "the full key must not travel with the shares; choose a file outside `--out`",
+            ));
+        }
+        if self.key_file.is_none() && self.password_file.is_some() {
+            return Err(usage_error(
+                "the password for `--whole-key` is generated; omit `--password-file`",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the keys to split, and the full key file if they came from one.
+    fn read_or_generate_keys(
+        &self,
+        input: &SecretInput,
+    ) -> Result<(Vec<SecretKey>, Option<FullKeyFile>)> {
+        if self.key_file.is_none() {
+            let count = if self.companion { 2 } else { 1 };
+            let keys = (0..count)
+                .map(|_| SecretKey::generate(Curve::Bls12_381))
+                .collect::<Result<_, _>>()
+                .map_err(ExitError::io)?;
+            return Ok((keys, None));
+        }
+
+        let text = input.read_texts()?.swap_remove(0);
+        if FullKeyFile::is_recognized(&text) {
+            let file = FullKeyFile::parse(&text)?;
+            return Ok((file.decrypt(&input.passwords)?, Some(file)));
+        }
+
+        let key = input.parse_key(&text, None)?;
+        if key.public_key().curve() != Curve::Bls12_381 {
+            return Err(sharing_error(SharingError::Curve));
+        }
+        Ok((vec![key], None))
+    }
+
+    /// Splits one key, and writes a share for each node in `passwords`.
     fn write_shares(
         &self,
         key: &SecretKey,
-        (threshold, number): (usize, Option<u64>),
+        storage: &Storage,
         passwords: &BTreeMap<u64, String>,
-        is_flat: bool,
     ) -> Result<SplitKey> {
+        let holders = passwords.keys().copied().collect();
         let (sharing, secrets) =
-            Sharing::split(key, threshold, &passwords.keys().copied().collect())
-                .map_err(invalid)?;
-        let (public_key, hash) = (key.public_key().clone(), key.public_key().hash());
+            Sharing::split(key, self.threshold(), &holders).map_err(sharing_error)?;
+        let public_key = key.public_key().clone();
+        let hash = public_key.hash();
         let possession = key
             .prove_possession(public_key.as_raw())
-            .ok_or_else(|| invalid(SharingError::Curve))?;
-        let split = number.map(|number| SplitNumber::new(key, sharing.id(), number));
+            .ok_or_else(|| sharing_error(SharingError::Curve))?;
+        let split = storage
+            .number
+            .map(|number| SplitNumber::new(key, sharing.id(), number));
+
+        // Both maps are keyed by node ID, so they iterate in step.
         let mut shares = Vec::new();
-        for ((node, password), secret) in passwords.clone().into_iter().zip(secrets.values()) {
-            let file = self.out.join(if is_flat {
-                format!("node-{node}.share")
+        for ((&node, password), secret) in passwords.iter().zip(secrets.values()) {
+            let file = if storage.is_flat {
+                self.out.join(format!("node-{node}.share"))
             } else {
-                format!("node-{node}/{hash}.share")
-            });
-            file.parent()
-                .map_or(Ok(()), disk::create_dir)
-                .map_err(ExitError::io)?;
-            let secret =
-                Locked::Encrypted(secret.encrypt(password.as_bytes()).map_err(ExitError::io)?);
-            let (sharing, possession, split) = (sharing.clone(), possession.clone(), split.clone());
-            ShareFile {
-                sharing,
+                self.out.join(format!("node-{node}/{hash}.share"))
+            };
+            let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+            let share = ShareFile {
+                sharing: sharing.clone(),
                 holder: node,
-                possession,
-                split,
-                secret,
-            }
-            .write(&file)?;
-            let read =
-                input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
-            read.map_err(ExitError::io)?
-                .decrypt(&file, &Password::new(password.as_bytes()))?;
+                possession: possession.clone(),
+                split: split.clone(),
+                secret: Locked::Encrypted(encrypted),
+            };
+
+            write_and_verify(&share, &file, password)?;
             shares.push(WrittenShare {
                 node,
                 file,
-                password,
+                password: password.clone(),
             });
         }
-        let signers = ShareReport::new(&sharing, 0);
+
         Ok(SplitKey {
             public_key_hash: hash,
             public_key,
             proof_of_possession: possession,
             shares,
-            signers,
+            signers: ShareReport::new(&sharing, 0),
         })
-    }
-
-    /// Returns the commands that put new keys to use, and writes them beside the whole key. On the medium of the
-    /// shares, a hacked node could put its own key into them.
-    pub(crate) fn commands(&self, made: &SplitReport) -> String {
-        let Some(role) = self
-            .role
-            .as_deref()
-            .or_else(|| self.key.is_none().then_some("consensus"))
-        else {
-            return "When all nodes have their shares, run `quorate key check`. It deletes old shares.\n".to_owned();
-        };
-        let (mut imports, mut registers) = (String::new(), String::new());
-        for (role, key) in [(role, &made.key)]
-            .into_iter()
-            .chain(made.companion.iter().map(|key| ("companion", key)))
-        {
-            let SplitKey {
-                public_key_hash: hash,
-                public_key,
-                proof_of_possession: proof,
-                ..
-            } = key;
-            imports += &format!(" --key {hash}");
-            // Not a name in the wallet: for a remote key, octez stores whichever public key a node sends.
-            registers += &format!(
-                "octez-client --base-dir WALLET --endpoint OCTEZ_NODE set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
-            );
-        }
-        let more = made.companion.as_ref().map_or_else(
-            || format!("--role {role}"),
-            |it| format!("--companion {}", it.public_key_hash),
-        );
-        let commands = format!(
-            "# On one node, when all have their shares:\nquorate key enroll {} {more} --head OCTEZ_NODE\n\n\
-             # On the machine of your baker:\nquorate connect{imports}\n\n# With your manager key:\n{registers}",
-            made.key.public_key_hash
-        );
-        let file = self
-            .whole_key
-            .as_ref()
-            .map(|file| file.with_added_extension("txt"));
-        let file = file.filter(|file| {
-            !file.exists() && disk::write_atomically(file, &[commands.as_bytes()]).is_ok()
-        });
-        let also = file
-            .map(|file| format!(", which are also in {}", file.display()))
-            .unwrap_or_default();
-        format!("Then these commands{also}:\n\n{commands}")
     }
 }
 
-fn invalid(error: SharingError) -> ExitError {
+/// Writes a share, then reads it back and decrypts it the way that its node will.
+fn write_and_verify(share: &ShareFile, file: &Path, password: &str) -> Result<()> {
+    if let Some(dir) = file.parent() {
+        disk::create_dir(dir).map_err(ExitError::io)?;
+    }
+    share.write(file)?;
+
+    let text = input::file(file, WRITTEN_BYTES_MAX).map_err(ExitError::io)?;
+    let written = ShareFile::parse(&text).map_err(ExitError::io)?;
+    written.decrypt(file, &Password::new(password.as_bytes()))?;
+    Ok(())
+}
+
+/// Canonicalizes a path whose last components may not exist yet.
+fn resolve(path: &Path) -> PathBuf {
+    let absolute = path::absolute(path).unwrap_or_default();
+    absolute
+        .ancestors()
+        .find_map(|ancestor| {
+            let remainder = absolute.strip_prefix(ancestor).ok()?;
+            Some(ancestor.canonicalize().ok()?.join(remainder))
+        })
+        .unwrap_or_default()
+}
+
+fn usage_error(message: &str) -> ExitError {
+    ExitError::new(Exit::Config, message)
+}
+
+fn sharing_error(error: SharingError) -> ExitError {
     match error {
         SharingError::Randomness(_) => ExitError::io(error),
         SharingError::Curve | SharingError::Holders | SharingError::Threshold => ExitError::new(
             Exit::Config,
-            format!("{error}; leave out `--key` to create one"),
+            format!("{error}; omit `--key` to generate a new key"),
         ),
     }
 }
 
-/// Checks that nothing would be replaced: the directory of an earlier split may have the only whole key.
+/// Refuses to reuse a directory, because an earlier split may have left the only full key in it.
 fn check_empty(dir: &Path) -> Result<()> {
     match std::fs::read_dir(dir).map(|mut names| names.next()) {
         Ok(None) => Ok(()),
@@ -384,13 +395,13 @@ fn check_empty(dir: &Path) -> Result<()> {
         Ok(Some(_)) => Err(ExitError::new(
             Exit::Config,
             format!(
-                "{} is not empty; name a new directory with `--out`",
+                "{} is not empty; choose a new directory with `--out`",
                 dir.display()
             ),
         )),
     }
 }
 
-fn password() -> Result<String> {
+fn generate_password() -> Result<String> {
     Ok(Code::random().map_err(ExitError::io)?.to_string())
 }

@@ -1,4 +1,4 @@
-//! Opens an HSM for a command, with the same module, PIN and rules as the node.
+//! Opens an HSM (a PKCS#11 token) for a command, using the same module and PIN as the node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,73 +11,86 @@ use node::keys::file_lock::FileLock;
 use node::keys::pin::PinSource;
 use node::keys::token;
 use raft_store::data_dir::DataDir;
-use tezos::{PublicKey, PublicKeyHash};
+use tezos::PublicKeyHash;
 
 use super::keystore::{Stored, StoredKey};
 use crate::Result;
 use crate::local::runtime;
-use crate::ui::output;
+use crate::ui::{Progress, output};
 
-/// The lock file in the data directory. Two commands that both find a name free would both use it.
-const LOCK: &str = "token.lock";
+/// Serializes HSM commands. Otherwise, two of them could both find a key name unused and take it.
+const LOCK_FILE: &str = "token.lock";
 
-/// How long to wait for the lock. Most keys take seconds, but some HSMs take minutes.
+/// Long enough for most key operations, although some HSMs take minutes.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps other commands of this node from using an HSM until the lock is dropped.
 fn lock_tokens(config: &Config) -> Result<LoginLock> {
     if DataDir::owner(&config.data_dir).is_none() {
-        let what = format!(
-            "{}: no node here; run `quorate init` first",
-            config.data_dir.display()
-        );
-        return Err(ExitError::new(Exit::Identity, what));
+        return Err(ExitError::new(
+            Exit::Identity,
+            format!(
+                "{} does not contain a node; run `quorate init` first",
+                config.data_dir.display()
+            ),
+        ));
     }
-    let path = config.data_dir.join(LOCK);
+
+    let _progress = Progress::countdown(
+        "Waiting for another command to release the HSM",
+        LOCK_TIMEOUT,
+    );
+    let path = config.data_dir.join(LOCK_FILE);
     match FileLock::wait(&path, LOCK_TIMEOUT)? {
         lock @ LoginLock::Acquired(_) => Ok(lock),
         LoginLock::HeldBy(process) => Err(ExitError::failed(format!(
-            "{process} is using an HSM of this node and has locked {}; wait for it or stop it, then \
-             try again",
+            "{process} is using this node's HSM and has locked {}; wait for it to finish or stop \
+             it, then try again",
             path.display()
         ))),
     }
 }
 
-/// Opens an HSM and runs `work` with it. It does not try a PIN that was rejected before.
+/// Logs in to an HSM and runs `work`. A PIN that was rejected earlier is not retried, because that
+/// could lock the token.
 pub(crate) fn with_token<T>(
     config: &Config,
     source: &TokenSource,
     work: impl AsyncFnOnce(&mut Ceremony) -> Result<T>,
 ) -> Result<T> {
     let _lock = lock_tokens(config)?;
-    let place = token::token_config(source, &config.keystores, config.times.sign_timeout);
+    let token_config = token::token_config(source, &config.keystores, config.times.sign_timeout);
     let pin = PinSource::new(source.pin.clone(), &config.data_dir);
+
+    let _progress = Progress::start("Waiting for the HSM");
     runtime()?.block_on(async {
-        let mut token = Ceremony::open(place, Arc::new(pin)).await?;
+        let mut token = Ceremony::open(token_config, Arc::new(pin)).await?;
         work(&mut token).await
     })
 }
 
-/// Describes a key in an HSM, and what to do next.
-pub(crate) fn stored(source: &TokenSource, key: &NewKey, next: &str) -> Stored {
-    let listed = source.keys.iter().any(|wanted| wanted.name == key.name);
-    if !source.keys.is_empty() && !listed {
-        output::note("add this key to the list `key` of its [[keystore]], then restart the node");
+/// Describes a key that is now in an HSM, and warns if the configuration hides it from the node.
+pub(crate) fn describe_stored(source: &TokenSource, key: &NewKey, next_step: &str) -> Stored {
+    let is_listed = source.keys.iter().any(|listed| listed.name == key.name);
+    if !source.keys.is_empty() && !is_listed {
+        output::warning(
+            "this [[keystore]] uses only the keys in its `key` list; add this key there, then \
+             restart the node",
+        );
     }
-    let next = format!("the HSM has it as the {}; {next}", key.name);
-    StoredKey::new(&key.public_key, None, &key.name).with_note(next)
+
+    let note = format!("Stored in the HSM as the {}. {next_step}", key.name);
+    StoredKey::new(&key.public_key, None, &key.name).with_note(note)
 }
 
-/// Finds the name of a key in an HSM.
-pub(crate) async fn find(token: &Ceremony, key: &PublicKeyHash) -> Result<KeyName> {
-    let mut keys = token.keys().await?.into_iter();
-    let found = keys.find(|found| {
-        let public_key = found.key.as_ref().map(PublicKey::hash);
-        public_key.is_ok_and(|hash| hash == *key)
-    });
-    found.map(|found| found.name).ok_or_else(|| {
-        let what = format!("the token {:?} does not have {key}", token.token().label);
-        ExitError::failed(what)
-    })
+pub(crate) async fn find_key_name(token: &Ceremony, key: &PublicKeyHash) -> Result<KeyName> {
+    for entry in token.keys().await? {
+        if entry.key.is_ok_and(|public_key| public_key.hash() == *key) {
+            return Ok(entry.name);
+        }
+    }
+    Err(ExitError::failed(format!(
+        "the token {:?} does not have {key}",
+        token.token().label
+    )))
 }

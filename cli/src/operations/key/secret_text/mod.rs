@@ -1,7 +1,7 @@
-//! Finds secret keys in what octez-client and octez-signer write and print: the file `secret_keys`, one of its
-//! values, or the output of `octez-client show address ALIAS -S`.
+//! Extracts secret keys from Octez's output: a `secret_keys` file, one of its values, or the output
+//! of `octez-client show address ALIAS -S`.
 //!
-//! **Invariant:** no error repeats the text.
+//! **Invariant:** errors never quote the input, apart from the names of its keys.
 
 use std::borrow::Cow;
 
@@ -13,15 +13,15 @@ use zeroize::Zeroizing;
 
 use super::full_key::FullKeyFile;
 use super::shares::UNEXPECTED_SHARE;
+use crate::operations::parse::PUBLIC_KEY_PREFIXES;
 
-/// A secret key, as octez has it.
 #[derive(Debug)]
 pub(super) enum Secret {
     Plain(SecretKey),
     Encrypted(EncryptedSecretKey),
 }
 
-/// An entry of `secret_keys`. Its texts are not copied, because they may be secret.
+/// An entry of `secret_keys`. It borrows from the input to avoid copies that would not be zeroized.
 #[derive(Deserialize)]
 struct Entry<'a> {
     #[serde(borrow)]
@@ -30,112 +30,139 @@ struct Entry<'a> {
     value: Cow<'a, str>,
 }
 
-const DAMAGED: &str = "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
+const DAMAGED_WALLET: &str = "this secret_keys file is incomplete or damaged; copy the entire \
+     file, or a single value without `--name`";
 
-const WHOLE: &str = "this is the file with the whole key, which only `quorate key split` reads; nothing was stored. No online machine should have it, so move it to your offline computer";
+const UNEXPECTED_FULL_KEY: &str = "this is a full key file, which only `quorate key split` reads; \
+     nothing was stored. It must stay offline, so move it to your offline computer";
 
-/// More lines than any console makes of one key.
-const PIECES_MAX: usize = 8;
+/// No console wraps a key onto more lines than this.
+const FRAGMENTS_MAX: usize = 8;
 
-/// Returns the secret key in a text. If it has several, `name` says which.
+/// Returns the secret key in a text. If there are several, `name` must select one.
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
     if ShareFile::is_in(text) {
         return Err(UNEXPECTED_SHARE.to_owned());
     }
-    if FullKeyFile::is_in(text) {
-        return Err(WHOLE.to_owned());
+    if FullKeyFile::is_recognized(text) {
+        return Err(UNEXPECTED_FULL_KEY.to_owned());
     }
+
     let entries = entries(text);
-    let names = || names(text).join(", ");
-    match (entries.as_slice(), name) {
-        // Without all names, the one key that is left may be another one.
-        ([], _) if text.matches("value").count() > 1 => Err(DAMAGED.to_owned()),
-        ([], Some(_)) if text.contains("value") => Err(DAMAGED.to_owned()),
-        ([], _) => one_in(text),
-        ([one], None) => one_in(&one.value),
-        (several, None) => Err(format!(
-            "there are {} keys; choose one with `--name`: {}",
-            several.len(),
-            names()
-        )),
-        (some, Some(name)) => {
-            let mut found = some.iter().filter(|entry| entry.name == name);
-            match (found.next(), found.next()) {
-                (Some(found), None) => one_in(&found.value),
-                _ => Err(format!(
-                    "exactly one key must have this name; there are: {}",
-                    names()
-                )),
-            }
+    if entries.is_empty() {
+        // In a damaged wallet, the only readable key might not be the one that the operator wants.
+        let values = text.matches("value").count();
+        if values > 1 || (values == 1 && name.is_some()) {
+            return Err(DAMAGED_WALLET.to_owned());
         }
+        return single_key(text);
     }
+
+    let selected: Vec<_> = entries
+        .iter()
+        .filter(|entry| name.is_none_or(|name| entry.name == name))
+        .collect();
+    if let [entry] = selected.as_slice() {
+        return single_key(&entry.value);
+    }
+
+    let available = names(text).join(", ");
+    Err(match name {
+        Some(_) => format!("the name must match exactly one key; available names: {available}"),
+        None => format!(
+            "there are {} keys; choose one with `--name`: {available}",
+            entries.len()
+        ),
+    })
 }
 
-/// Reads a `secret_keys`, also with the lines of a terminal around it.
-fn entries(text: &str) -> Vec<Entry<'_>> {
-    serde_json::from_str(input::json(text).unwrap_or_default()).unwrap_or_default()
-}
-
-/// Returns the names of the keys, if the text is a `secret_keys`.
+/// Returns the names of the keys, if the text is a `secret_keys` file.
 pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
     entries(text).into_iter().map(|entry| entry.name).collect()
 }
 
-/// Returns whether these may be only the first lines of a text with a secret key.
+/// Returns whether a paste looks unfinished, so that more lines may follow.
 pub(crate) fn continues(text: &str) -> bool {
-    let is_open = |start, end| text.matches(start).count() > text.matches(end).count();
-    is_open('[', ']') || is_open('{', '}') || !text.contains('}') && keys_in(text).0.is_empty()
-}
-
-/// Returns the one secret key in a text without names.
-fn one_in(text: &str) -> Result<Secret, String> {
-    let (mut found, wrong) = keys_in(text);
-    match (found.pop(), wrong) {
-        (Some(secret), None) if found.is_empty() => Ok(secret),
-        (Some(_), _) => Err(
-            "there are several secret keys, or parts of them; use a text with only one".to_owned(),
-        ),
-        (None, Some(error)) => Err(error.to_string()),
-        (None, None) => Err(without_key(text)),
+    if has_unclosed(text, '[', ']') || has_unclosed(text, '{', '}') {
+        return true;
     }
+    !text.contains('}') && scan(text).keys.is_empty()
 }
 
-/// Returns the secret keys in a text, and what is wrong with one that it has only begun.
-fn keys_in(text: &str) -> (Vec<Secret>, Option<ParseError>) {
-    let is_letter = |c: char| c.is_ascii_alphanumeric();
-    let words = text.split(|c: char| !is_letter(c) && !c.is_whitespace());
-    let mut found = Vec::new();
-    let mut wrong = None;
-    for part in words {
-        let mut pieces = part.split_whitespace();
-        while let Some(piece) = pieces.next() {
-            if !starts_secret_key(piece) {
+fn has_unclosed(text: &str, opening: char, closing: char) -> bool {
+    text.matches(opening).count() > text.matches(closing).count()
+}
+
+/// Parses a `secret_keys` file, ignoring any shell prompts that were copied along with it.
+fn entries(text: &str) -> Vec<Entry<'_>> {
+    serde_json::from_str(input::json(text).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Returns the only secret key in free-form text.
+fn single_key(text: &str) -> Result<Secret, String> {
+    let Scan { mut keys, error } = scan(text);
+    let Some(secret) = keys.pop() else {
+        return Err(match error {
+            Some(error) => error.to_string(),
+            None => explain_missing_key(text).to_owned(),
+        });
+    };
+
+    if !keys.is_empty() || error.is_some() {
+        return Err("found several secret keys, or parts of them; provide only one".to_owned());
+    }
+    Ok(secret)
+}
+
+#[derive(Default)]
+struct Scan {
+    keys: Vec<Secret>,
+    /// The error for the last word that starts like a secret key but isn't one.
+    error: Option<ParseError>,
+}
+
+fn scan(text: &str) -> Scan {
+    let mut scan = Scan::default();
+
+    // Punctuation always ends a key, whereas white space may be a line break inside one.
+    for section in text.split(|c: char| !c.is_ascii_alphanumeric() && !c.is_whitespace()) {
+        let mut words = section.split_whitespace();
+        while let Some(word) = words.next() {
+            if !starts_secret_key(word) {
                 continue;
             }
-            match read(piece, pieces.clone()) {
-                Ok(secret) => found.push(secret),
-                Err(error) => wrong = Some(error),
+            match parse_wrapped(word, words.clone()) {
+                Ok(secret) => scan.keys.push(secret),
+                Err(error) => scan.error = Some(error),
             }
         }
     }
-    (found, wrong)
+    scan
 }
 
-/// Reads a key whose text a console or a mail program may have broken into lines.
-fn read<'a>(first: &str, others: impl Iterator<Item = &'a str>) -> Result<Secret, ParseError> {
-    let mut text = Zeroizing::new(String::with_capacity(1_024));
-    text.push_str(first);
-    let whole = parse(&text);
-    for piece in others.take(PIECES_MAX) {
-        if whole.is_ok() || text.len().saturating_add(piece.len()) > text.capacity() {
+/// Parses a key that a console or a mail client may have wrapped onto several lines.
+fn parse_wrapped<'a>(
+    first: &str,
+    following: impl Iterator<Item = &'a str>,
+) -> Result<Secret, ParseError> {
+    let error = match parse(first) {
+        Ok(secret) => return Ok(secret),
+        Err(error) => error,
+    };
+
+    let mut joined = Zeroizing::new(String::with_capacity(1_024));
+    joined.push_str(first);
+    for fragment in following.take(FRAGMENTS_MAX) {
+        // Growing the buffer would leave a copy of the secret behind.
+        if joined.len().saturating_add(fragment.len()) > joined.capacity() {
             break;
         }
-        text.push_str(piece);
-        if let Ok(secret) = parse(&text) {
+        joined.push_str(fragment);
+        if let Ok(secret) = parse(&joined) {
             return Ok(secret);
         }
     }
-    whole
+    Err(error)
 }
 
 fn parse(text: &str) -> Result<Secret, ParseError> {
@@ -145,37 +172,34 @@ fn parse(text: &str) -> Result<Secret, ParseError> {
     }
 }
 
-/// Says what a text without a secret key is, and where the key may be.
-fn without_key(text: &str) -> String {
-    let has = |part: &str| text.contains(part);
-    let device = "this key is in a device, and cannot leave it; your baker gets new keys instead: see \
-                  docs/new-keys.md";
-    let what = match () {
-        () if text.trim().is_empty() => "the input is empty; copy the secret key again",
-        () if has("ledger:") => device,
-        () if ["http:", "https:", "tcp:", "unix:", "remote:"]
-            .into_iter()
-            .any(has) =>
-        {
-            "this is the address of another signer, which has the key. Import it from the file secret_keys on that \
-             machine. If it is a TezSign or another device, the key cannot leave it: see docs/new-keys.md"
-        }
-        () if ["edpk", "sppk", "p2pk", "BLpk"].into_iter().any(has) => {
-            "this is a public key; use octez's file secret_keys, or `octez-client show address ALIAS -S`"
-        }
-        () if ["tz1", "tz2", "tz3", "tz4"].into_iter().any(has) => {
-            "this is the hash of a public key; use octez's file secret_keys, or `octez-client show address ALIAS -S`"
-        }
-        () if has("-----BEGIN") => {
-            "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk"
-        }
-        () if (12..=24).contains(&text.split_whitespace().count()) => {
-            "these are the words of a wallet; run `octez-client import keys from mnemonic ALIAS` first, then \
-             `octez-client show address ALIAS -S`"
-        }
-        () => "this is not a secret key of Tezos, which starts with edsk, spsk, p2sk or BLsk",
-    };
-    what.to_owned()
+/// Guesses what the operator provided instead of a secret key, and says where to find the key.
+fn explain_missing_key(text: &str) -> &'static str {
+    if text.trim().is_empty() {
+        "the input is empty; copy the secret key again"
+    } else if text.contains("ledger:") {
+        "this key is in a device and cannot be exported; to give your baker new keys instead, see \
+         docs/new-keys.md"
+    } else if contains_any(text, &["http:", "https:", "tcp:", "unix:", "remote:"]) {
+        "this is the address of another signer. Import the key from the secret_keys file on that \
+         machine. A TezSign or other hardware signer cannot export its key; see docs/new-keys.md"
+    } else if contains_any(text, &PUBLIC_KEY_PREFIXES) {
+        "this is a public key; use Octez's secret_keys file, or `octez-client show address ALIAS \
+         -S`"
+    } else if contains_any(text, &["tz1", "tz2", "tz3", "tz4"]) {
+        "this is the hash of a public key; use Octez's secret_keys file, or `octez-client show \
+         address ALIAS -S`"
+    } else if text.contains("-----BEGIN") {
+        "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk"
+    } else if (12..=24).contains(&text.split_whitespace().count()) {
+        "this looks like a seed phrase; run `octez-client import keys from mnemonic ALIAS` first, \
+         then `octez-client show address ALIAS -S`"
+    } else {
+        "this is not a secret key; Tezos keys start with edsk, spsk, p2sk or BLsk"
+    }
+}
+
+fn contains_any(text: &str, patterns: &[&str]) -> bool {
+    patterns.iter().any(|pattern| text.contains(pattern))
 }
 
 #[cfg(test)]

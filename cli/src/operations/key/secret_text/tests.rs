@@ -2,8 +2,7 @@ use tezos::Curve;
 
 use super::*;
 
-/// Returns the hash of the one key that was found.
-fn found(text: &str, name: Option<&str>) -> Result<String, String> {
+fn find_hash(text: &str, name: Option<&str>) -> Result<String, String> {
     let secret = match find(text, name)? {
         Secret::Plain(secret) => secret,
         Secret::Encrypted(encrypted) => encrypted.decrypt(b"p").unwrap(),
@@ -12,14 +11,16 @@ fn found(text: &str, name: Option<&str>) -> Result<String, String> {
 }
 
 #[test]
-fn a_secret_key_is_found_in_every_text_of_octez() {
+fn a_secret_key_is_found_in_every_octez_output_format() {
     for curve in Curve::ALL {
         let secret = SecretKey::generate(*curve).unwrap();
-        let (hash, public) = (secret.public_key().hash(), secret.public_key());
+        let public = secret.public_key();
+        let hash = public.hash();
         let encrypted = secret.encrypt(b"p").unwrap().to_string();
         let bare = encrypted.trim_start_matches("encrypted:");
         let plain = secret.reveal();
         let (start, end) = plain.split_at(40);
+
         for text in [
             plain.to_string(),
             encrypted.clone(),
@@ -30,7 +31,7 @@ fn a_secret_key_is_found_in_every_text_of_octez() {
             format!("{start}\n{end}\n"),
             format!("[ {{ \"name\": \"baker\",\n    \"value\": \"{encrypted}\" }} ]"),
         ] {
-            assert_eq!(found(&text, None), Ok(hash.to_string()));
+            assert_eq!(find_hash(&text, None), Ok(hash.to_string()));
         }
     }
 }
@@ -38,25 +39,27 @@ fn a_secret_key_is_found_in_every_text_of_octez() {
 #[test]
 fn one_of_several_keys_is_chosen_by_name() {
     let keys = [(); 2].map(|()| SecretKey::generate(Curve::P256).unwrap());
-    let [one, other] = keys.each_ref().map(SecretKey::reveal);
+    let [alice_secret, bob_secret] = keys.each_ref().map(SecretKey::reveal);
     let text = format!(
         r#"[{{"name":"alice","value":"{}"}},{{"name":"bob","value":"{}"}}]"#,
-        *one, *other
+        *alice_secret, *bob_secret
     );
+
     let [_, bob] = keys.map(|key| key.public_key().hash().to_string());
-    assert_eq!(found(&text, Some("bob")), Ok(bob));
+    assert_eq!(find_hash(&text, Some("bob")), Ok(bob));
+
     for (name, expected) in [
         (None, "`--name`: alice, bob"),
-        (Some("eve"), "there are: alice, bob"),
+        (Some("eve"), "available names: alice, bob"),
     ] {
-        let error = found(&text, name).unwrap_err();
+        let error = find_hash(&text, name).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
-    assert!(found(&format!("{}\n{}", *one, *other), None).is_err());
+    assert!(find_hash(&format!("{}\n{}", *alice_secret, *bob_secret), None).is_err());
 }
 
 #[test]
-fn a_text_without_a_secret_key_says_where_the_key_is() {
+fn input_without_a_secret_key_is_diagnosed_but_not_quoted() {
     let hash = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
     let words = "abandon ".repeat(24);
     for (text, expected) in [
@@ -65,14 +68,14 @@ fn a_text_without_a_secret_key_says_where_the_key_is() {
         (&format!("http://127.0.0.1:6732/{hash}"), "another signer"),
         (&format!("remote:{hash}"), "another signer"),
         (hash, "hash of a public key"),
-        (&words, "words of a wallet"),
+        (&words, "seed phrase"),
         (
             "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsi",
             "checksum",
         ),
         ("{\"a\":1}", "not a secret key"),
     ] {
-        let error = found(text, None).unwrap_err();
+        let error = find_hash(text, None).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
         assert!(text.is_empty() || !error.contains(text), "{error}");
     }
@@ -95,7 +98,7 @@ fn a_name_never_selects_another_key() {
         (format!("[ {payout}, {{ \"name\": \"baker\","), "damaged"),
         (format!("[ {baker}, {baker} ]"), "exactly one"),
     ] {
-        let error = found(&text, Some("baker")).unwrap_err();
+        let error = find_hash(&text, Some("baker")).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -1,6 +1,7 @@
-//! `--watermarks`: high watermarks of another signer, from its files or entered by hand.
+//! Collects the previous signer's high watermarks for `quorate key enroll --watermarks`, from its
+//! files or from values that the operator types.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::SystemTime;
@@ -15,7 +16,7 @@ use crate::local::signer_files::{self, SignerFile};
 use crate::migrate::{self, Content, ForeignWatermark, Gathered};
 use crate::ui::output;
 
-/// The age from which on the file of a baker is probably the wrong one.
+/// A baker's file that is older than this is probably a copy, or from the wrong wallet.
 const STALE_S: u64 = 3600;
 
 /// The value of one `--watermarks`.
@@ -27,7 +28,6 @@ pub(crate) enum WatermarkSource {
     Files(SignerFormat, PathBuf),
 }
 
-/// The format of the files of another signer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum SignerFormat {
     Octez,
@@ -45,16 +45,16 @@ impl FromStr for WatermarkSource {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((name, path)) = text.split_once(':')
-            && let Some(layout) = SignerFormat::named(name)
+            && let Some(format) = SignerFormat::from_name(name)
         {
-            return input::argument(path).map(|path| Self::Files(layout, path));
+            return input::argument(path).map(|path| Self::Files(format, path));
         }
-        typed(text).map(Self::Manual)
+        parse_manual(text).map(Self::Manual)
     }
 }
 
 impl WatermarkSource {
-    /// Returns the file with the authorized keys of the same signer, if it has one.
+    /// Returns the path of the signer's `authorized_keys` file, if it has one.
     pub(crate) fn authorized_keys(&self) -> Option<PathBuf> {
         let Self::Files(SignerFormat::Octez, dir) = self else {
             return None;
@@ -63,123 +63,135 @@ impl WatermarkSource {
     }
 }
 
-fn typed(text: &str) -> Result<ImportedWatermark, String> {
-    fn part<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
-        text.parse().map_err(|error| format!("{text:?}: {error}"))
-    }
-    let expected = || {
-        "expected [KIND:]CHAIN=LEVEL[/ROUND], or octez:PATH, octez-baker:PATH, signatory:PATH, tacoinfra:PATH, \
-         dynamodb:PATH, quorate:FILE"
-            .to_owned()
-    };
-    let (place, level) = text.split_once('=').ok_or_else(expected)?;
-    let (kind, chain) = match place.split_once(':') {
-        Some((kind, chain)) => (Some(part::<Kind>(kind)?), chain),
-        None => (None, place),
+fn parse_manual(text: &str) -> Result<ImportedWatermark, String> {
+    let (scope, level) = text.split_once('=').ok_or(
+        "expected [KIND:]CHAIN=LEVEL[/ROUND], or octez:PATH, octez-baker:PATH, signatory:PATH, \
+         tacoinfra:PATH, dynamodb:PATH, quorate:FILE",
+    )?;
+    let (kind, chain) = match scope.split_once(':') {
+        Some((kind, chain)) => (Some(parse_field::<Kind>(kind)?), chain),
+        None => (None, scope),
     };
     let (level, round) = match level.split_once('/') {
-        Some((level, round)) => (level, Some(part::<Round>(round)?)),
+        Some((level, round)) => (level, Some(parse_field::<Round>(round)?)),
         None => (level, None),
     };
+
     Ok(ImportedWatermark {
-        chain: part::<ChainId>(chain)?,
+        chain: parse_field::<ChainId>(chain)?,
         kind,
-        level: part::<Level>(level)?,
+        level: parse_field::<Level>(level)?,
         round,
     })
 }
 
-/// Reads every source, and gathers the watermarks of `keys`. `chains` are those to sign on, if given.
+fn parse_field<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error| format!("{text:?}: {error}"))
+}
+
+/// Reads every source and merges the watermarks of `keys`. `chains` are the chains to sign on, if
+/// the operator has named them.
 ///
-/// # Errors
-/// Returns an error for each file that is invalid, or that changed in the last minute before `now`, because
-/// its signer still runs. Then one for each watermark that cannot be used.
+/// The error has a line for each file that is invalid, or so recent that its signer may still be
+/// running. If all files are readable, it has a line for each unusable watermark.
 pub(crate) fn gather(
     sources: &[WatermarkSource],
     keys: &[PublicKeyHash],
     chains: Option<&Chains>,
     now: SystemTime,
 ) -> Result<Gathered, String> {
-    let (mut by_hand, mut found) = (Vec::new(), Vec::new());
-    let (mut reminders, mut not_exported, mut errors) = (Vec::new(), Vec::new(), Vec::new());
-    let mut tables = Vec::new();
+    let mut manual = Vec::new();
+    let mut found = Vec::new();
+    let mut table_rows = Vec::new();
+    let mut reminders = Vec::new();
+    let mut not_exported = Vec::new();
+    let mut errors = Vec::new();
+
     for source in sources {
-        let (layout, path) = match source {
+        let (format, path) = match source {
             WatermarkSource::Manual(import) => {
-                by_hand.push(import.clone());
+                manual.push(import.clone());
                 continue;
             }
-            WatermarkSource::Files(layout, path) => (*layout, path),
+            WatermarkSource::Files(format, path) => (*format, path),
         };
+
         let name = path.display().to_string();
-        match layout.read(path, keys, chains, now) {
+        match format.read(path, keys, chains, now) {
             Ok(Content::Rows(watermarks)) => {
-                // An operator exports these files, so their age says nothing.
-                if matches!(layout, SignerFormat::DynamoDb | SignerFormat::Quorate) {
+                // An operator exports these files, so their age doesn't show whether the signer has
+                // stopped.
+                if matches!(format, SignerFormat::DynamoDb | SignerFormat::Quorate) {
                     reminders.push(format!(
-                        "{name}: make sure that the key has signed nothing elsewhere since this was exported"
+                        "{name}: make sure that the key has signed nothing elsewhere since this \
+                         was exported"
                     ));
                 }
-                if layout == SignerFormat::DynamoDb {
-                    tables.extend(watermarks.clone());
+                if format == SignerFormat::DynamoDb {
+                    table_rows.extend(watermarks.clone());
                 }
                 found.push((name, watermarks));
             }
             Ok(Content::Table { export }) => not_exported.push(format!(
-                "{name}: the high watermarks are in a DynamoDB table; stop that signer, run `{export}`, and add \
-                 `--watermarks dynamodb:watermarks.json`"
+                "{name}: the high watermarks are in a DynamoDB table; stop that signer, run \
+                 `{export}`, and add `--watermarks dynamodb:watermarks.json`"
             )),
             Err(error) => errors.push(error),
         }
     }
-    match tables.is_empty() {
-        true => errors.extend(not_exported),
-        false => errors.extend(
-            keys.iter()
-                .flat_map(|key| missing_rows(&tables, *key, &by_hand)),
-        ),
+
+    if table_rows.is_empty() {
+        errors.extend(not_exported);
+    } else {
+        for key in keys {
+            errors.extend(missing_rows(&table_rows, *key, &manual));
+        }
     }
     if !errors.is_empty() {
         return Err(errors.join("\n"));
     }
-    let mut gathered = migrate::gather(&found, keys, &by_hand, chains)?;
+
+    let mut gathered = migrate::gather(&found, keys, &manual, chains)?;
     gathered.lines.extend(reminders);
     Ok(gathered)
 }
 
-/// Returns an error for each kind of message without a row. A table has one for each kind that was signed, but its
-/// export can be in several files.
+/// Returns an error for each kind of message that has no watermark. A DynamoDB export can span
+/// several files, so a missing row may mean that one of them was forgotten.
 fn missing_rows(
-    tables: &[ForeignWatermark],
+    table_rows: &[ForeignWatermark],
     key: PublicKeyHash,
-    by_hand: &[ImportedWatermark],
+    manual: &[ImportedWatermark],
 ) -> Vec<String> {
-    let is_own = |row: &&ForeignWatermark| row.key == key.to_string();
-    let own: Vec<_> = tables.iter().filter(is_own).collect();
-    let chains: BTreeSet<&str> = own.iter().map(|row| row.chain.as_str()).collect();
-    let all = chains
-        .iter()
-        .flat_map(|chain| Kind::ALL.iter().map(move |kind| (*chain, *kind)));
-    let missing = all.filter(|(chain, kind)| {
-        let has = |row: &&ForeignWatermark| row.chain == *chain && row.kind == Ok(*kind);
-        let typed = |typed: &ImportedWatermark| {
-            typed.chain.to_string() == *chain && typed.kind.is_none_or(|one| one == *kind)
-        };
-        !own.iter().any(has) && !by_hand.iter().any(typed)
-    });
-    let errors = missing.map(|(chain, kind)| {
-        let levels = own.iter().filter(|row| row.chain == chain);
-        let level = levels.map(|row| row.level).max().unwrap_or_default();
-        format!(
-            "the table has no {kind} watermark of {key} on {chain}. If it was exported into several files, name all of them, or \
-             their directory. If there never was one, add `--watermarks {kind}:{chain}={level}`"
-        )
-    });
-    errors.collect()
+    let key = key.to_string();
+    let mut rows_by_chain: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for row in table_rows.iter().filter(|row| row.key == key) {
+        rows_by_chain.entry(&row.chain).or_default().push(row);
+    }
+
+    let mut errors = Vec::new();
+    for (chain, rows) in rows_by_chain {
+        let level = rows.iter().map(|row| row.level).max().unwrap_or_default();
+        for &kind in Kind::ALL {
+            let is_exported = rows.iter().any(|row| row.kind == Ok(kind));
+            let is_manual = manual.iter().any(|import| {
+                import.chain.to_string() == chain && import.kind.is_none_or(|only| only == kind)
+            });
+
+            if !is_exported && !is_manual {
+                errors.push(format!(
+                    "the table has no {kind} watermark for {key} on {chain}. If the export spans \
+                     several files, pass all of them or their directory. If the key has never \
+                     signed this kind of message, add `--watermarks {kind}:{chain}={level}`"
+                ));
+            }
+        }
+    }
+    errors
 }
 
 impl SignerFormat {
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         match name {
             "octez" => Some(Self::Octez),
             "octez-baker" => Some(Self::OctezBaker),
@@ -220,16 +232,7 @@ impl SignerFormat {
                 }
                 Self::DynamoDb if path.is_dir() => {
                     let files = signer_files::of_table(path)?;
-                    let contents = files.iter().map(|file| {
-                        match migrate::content(&file.name, &file.text, keys)? {
-                            Content::Rows(rows) => Ok(rows),
-                            Content::Table { export } => Err(format!(
-                                "{}: the high watermarks are in a table; run `{export}`",
-                                file.name
-                            )),
-                        }
-                    });
-                    migrate::all(contents)
+                    migrate::all(files.iter().map(|file| exported_rows(file, keys)))
                 }
                 Self::DynamoDb => {
                     let file = SignerFile::read(path)?;
@@ -244,17 +247,31 @@ impl SignerFormat {
     }
 }
 
-/// Warns of each chain whose files are old. A newer file of another chain says nothing about it.
+fn exported_rows(
+    file: &SignerFile,
+    keys: &[PublicKeyHash],
+) -> Result<Vec<ForeignWatermark>, String> {
+    match migrate::content(&file.name, &file.text, keys)? {
+        Content::Rows(rows) => Ok(rows),
+        Content::Table { export } => Err(format!(
+            "{}: the high watermarks are in a table; run `{export}`",
+            file.name
+        )),
+    }
+}
+
+/// Warns about each chain whose files are all old, however recent those of other chains are.
 fn warn_if_stale(path: &Path, files: &[(ChainId, SignerFile)], now: SystemTime) {
     let mut newest = BTreeMap::new();
     for (chain, file) in files {
         let age_s = newest.entry(chain).or_insert(u64::MAX);
         *age_s = file.age_s(now).min(*age_s);
     }
+
     for (chain, age_s) in newest.into_iter().filter(|(_, age_s)| *age_s > STALE_S) {
         output::danger(&format!(
-            "{}: this baker has signed nothing for {} on {chain}. If the key has signed there since then, \
-             this is an old copy or another wallet; use the right one, or `--head`",
+            "{}: this baker has signed nothing for {} on {chain}. If the key has signed there \
+             since then, this is an old copy or another wallet; use the right one, or `--head`",
             path.display(),
             duration(age_s)
         ));

@@ -1,16 +1,18 @@
 use super::*;
 
 #[test]
-fn a_watermark_can_be_entered_by_hand() {
-    let import = typed("block:NetXdQprcVkpaWU=12/3").unwrap();
+fn a_watermark_can_be_entered_manually() {
+    let import = parse_manual("block:NetXdQprcVkpaWU=12/3").unwrap();
     assert_eq!(import.chain, ChainId::MAINNET);
     assert_eq!(import.kind, Some(Kind::Block));
     assert_eq!(
         (import.level.get(), import.round.map(Round::get)),
         (12, Some(3))
     );
-    let import = typed("NetXdQprcVkpaWU=12").unwrap();
+
+    let import = parse_manual("NetXdQprcVkpaWU=12").unwrap();
     assert_eq!((import.kind, import.round), (None, None));
+
     for wrong in [
         "NetXdQprcVkpaWU",
         "NetXdQprcVkpaWU=",
@@ -23,7 +25,7 @@ fn a_watermark_can_be_entered_by_hand() {
 }
 
 #[test]
-fn a_signer_and_a_path_can_be_given() {
+fn a_signer_path_can_contain_an_equals_sign() {
     let files = WatermarkSource::Files(SignerFormat::Octez, "/home/a=b/.octez-signer".into());
     let parsed = "octez:/home/a=b/.octez-signer".parse::<WatermarkSource>();
     assert_eq!(parsed, Ok(files));
@@ -34,7 +36,7 @@ fn a_signer_and_a_path_can_be_given() {
 fn keys_json_needs_the_exported_table() {
     let directory = tempfile::tempdir().unwrap();
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
-    let put = |name: &str, text: &str| {
+    let write = |name: &str, text: &str| {
         let path = directory.path().join(name);
         raft_store::disk::create_dir(path.parent().unwrap()).unwrap();
         raft_store::disk::write_atomically(&path, &[text.as_bytes()]).unwrap();
@@ -48,13 +50,14 @@ fn keys_json_needs_the_exported_table() {
     let source = |signer: &str, path: PathBuf| -> WatermarkSource {
         format!("{signer}:{}", path.display()).parse().unwrap()
     };
-    let config = source("tacoinfra", put("keys.json", &config));
-    let votes = source("dynamodb", put("export/data/1.json", &votes));
+
+    let config = source("tacoinfra", write("keys.json", &config));
+    let votes = source("dynamodb", write("export/data/1.json", &votes));
     let block = source(
         "dynamodb",
-        put("export/data/2.json", &format!("[{}]", row("Baking"))),
+        write("export/data/2.json", &format!("[{}]", row("Baking"))),
     );
-    let all = source("dynamodb", directory.path().join("export"));
+    let export_dir = source("dynamodb", directory.path().join("export"));
     let read = |sources: &[WatermarkSource]| {
         gather(
             sources,
@@ -63,16 +66,20 @@ fn keys_json_needs_the_exported_table() {
             SystemTime::UNIX_EPOCH,
         )
     };
-    let said = read(std::slice::from_ref(&config)).unwrap_err();
-    assert!(said.contains("aws dynamodb scan"), "{said}");
+
+    let error = read(std::slice::from_ref(&config)).unwrap_err();
+    assert!(error.contains("aws dynamodb scan"), "{error}");
+
     // The other file of the export may have a higher level.
-    let said = read(std::slice::from_ref(&votes)).unwrap_err();
-    assert!(said.contains("has no block watermark"), "{said}");
-    let typed = "block:NetXdQprcVkpaWU=7".parse().unwrap();
-    read(&[votes.clone(), typed]).unwrap();
+    let error = read(std::slice::from_ref(&votes)).unwrap_err();
+    assert!(error.contains("has no block watermark"), "{error}");
+    let manual = "block:NetXdQprcVkpaWU=7".parse().unwrap();
+    read(&[votes.clone(), manual]).unwrap();
+
     let both = read(&[config, votes, block]).unwrap();
     assert!(both.imports.iter().all(|import| import.level.get() == 7));
-    assert_eq!(read(&[all]).unwrap().imports, both.imports);
+    assert_eq!(read(&[export_dir]).unwrap().imports, both.imports);
+
     // An export is always new, so its age does not show whether the signer had stopped. Quorate
     // prints a reminder.
     assert!(

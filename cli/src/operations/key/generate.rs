@@ -1,0 +1,57 @@
+//! Generates a secret key in a key file or an HSM.
+
+use hsm::KeyName;
+use node::config::{Config, KeystoreConfig, TokenSource};
+use node::exit::ExitError;
+use tezos::{Curve, SecretKey};
+
+use super::key_files::KeyFiles;
+use super::keystore::{KeystoreNumber, Stored, StoredKey};
+use super::token::{self, with_token};
+use crate::Result;
+
+pub(crate) struct Generate {
+    pub(crate) curve: Curve,
+    pub(crate) keystore: KeystoreNumber,
+    pub(crate) name: KeyName,
+    /// Whether the HSM will allow copying the key to other HSMs.
+    pub(crate) copyable: bool,
+}
+
+impl Generate {
+    pub(crate) fn run(self, config: &Config) -> Result<Stored> {
+        let keystore = self.keystore.find(config)?;
+        if let KeystoreConfig::Pkcs11(source) = keystore {
+            return self.generate_in_hsm(config, source);
+        }
+
+        let files = KeyFiles::new(keystore, self.copyable || !self.name.is_empty())?;
+        let secret = SecretKey::generate(self.curve).map_err(ExitError::io)?;
+        let path = files.write(&secret)?;
+
+        let public_key = secret.public_key();
+        let note = format!(
+            "Saved the secret key to {}, encrypted with this node's password. Copy that file and \
+             the password to the other nodes, and run `quorate key import --file FILE \
+             --password-file PASSWORD` on each. Then run `quorate key enroll {}`.",
+            path.display(),
+            public_key.hash()
+        );
+        Ok(StoredKey::new(public_key, Some(path), &KeyName::default()).with_note(note))
+    }
+
+    fn generate_in_hsm(&self, config: &Config, source: &TokenSource) -> Result<Stored> {
+        let key = with_token(config, source, async |token| {
+            Ok(token
+                .generate(self.curve, &self.name, self.copyable)
+                .await?)
+        })?;
+
+        let next_step = if self.copyable {
+            "Copy it to the other nodes with `quorate key copy`."
+        } else {
+            "It cannot leave this HSM, so only this node can use it."
+        };
+        Ok(token::describe_stored(source, &key, next_step))
+    }
+}
