@@ -4,6 +4,7 @@ use std::path::Path;
 
 use node::admin::{KeyPolicyReport, KeyReport, WatermarkReport};
 use node::keys::share::Holding;
+use rules::state::SignatureMode;
 use tezos::Round;
 
 use crate::Result;
@@ -121,7 +122,10 @@ fn print_watermarks(enrolled: &KeyPolicyReport) {
             Text::plain(watermark.kind.to_string()),
             Text::plain(format!("level {}", watermark.level)),
             Text::plain(round),
-            Text::new(Style::Dim, watermark_label(watermark)),
+            Text::new(
+                Style::Dim,
+                watermark_label(watermark, enrolled.policy.signatures),
+            ),
         ]);
     }
 
@@ -129,12 +133,52 @@ fn print_watermarks(enrolled: &KeyPolicyReport) {
     output::table(&table);
 }
 
-fn watermark_label(watermark: &WatermarkReport) -> &'static str {
+fn watermark_label(watermark: &WatermarkReport, mode: SignatureMode) -> &'static str {
     if watermark.closed {
-        "(closed)"
-    } else if watermark.signature.is_some() {
-        "(signed)"
-    } else {
-        "(granted)"
+        return "(closed)";
+    }
+    if watermark.signature.is_some() {
+        return "(signed)";
+    }
+
+    match mode {
+        SignatureMode::Recorded => "(no signature yet)",
+        // These modes can return a signature without recording it, so its absence means nothing.
+        SignatureMode::Auto | SignatureMode::Deterministic => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tezos::{ChainId, Kind, Level};
+
+    use super::*;
+
+    #[test]
+    fn a_missing_signature_is_reported_only_if_signatures_are_always_recorded() {
+        let mut watermark = WatermarkReport {
+            chain: ChainId::MAINNET,
+            kind: Kind::Block,
+            level: Level::ZERO,
+            round: Round::ZERO,
+            closed: false,
+            digest: None,
+            signature: None,
+        };
+        let modes = [
+            SignatureMode::Recorded,
+            SignatureMode::Auto,
+            SignatureMode::Deterministic,
+        ];
+        assert_eq!(
+            modes.map(|mode| watermark_label(&watermark, mode)),
+            ["(no signature yet)", "", ""]
+        );
+
+        watermark.closed = true;
+        assert_eq!(
+            modes.map(|mode| watermark_label(&watermark, mode)),
+            ["(closed)"; 3]
+        );
     }
 }
