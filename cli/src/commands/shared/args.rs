@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use rules::command::Edit;
 use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
-use serde::de::IntoDeserializer as _;
 use serde::de::value::{Error, StringDeserializer};
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 
@@ -20,12 +20,6 @@ pub(in crate::commands) struct Json {
     pub(in crate::commands) json: bool,
 }
 
-/// Parses a variant of an enum by its name in JSON.
-fn variant<T: for<'de> Deserialize<'de>>(text: &str) -> Result<T, String> {
-    let name: StringDeserializer<Error> = text.to_owned().into_deserializer();
-    T::deserialize(name).map_err(|error| error.to_string())
-}
-
 /// Parses a chain and the first level to sign on it, `NetX...=LEVEL`.
 pub(in crate::commands) fn chain_and_first_level(text: &str) -> Result<(ChainId, Level), String> {
     let (chain, first_level) = text
@@ -37,10 +31,10 @@ pub(in crate::commands) fn chain_and_first_level(text: &str) -> Result<(ChainId,
 /// A key's policy. Omitted settings keep their current value, or get the default for a new key.
 #[derive(Args, Clone, Debug, Default)]
 pub(in crate::commands) struct PolicyArgs {
-    /// How the baker uses the key: baker, consensus or companion
+    /// How the baker uses the key
     ///
     /// A new key defaults to baker, or to consensus if it is a threshold key.
-    #[arg(long, value_parser = variant::<KeyRole>)]
+    #[arg(long, value_parser = role_parser())]
     role: Option<KeyRole>,
     /// Set the allowed chains, each with the first level to sign. Repeat for every chain
     #[arg(
@@ -91,7 +85,7 @@ pub(in crate::commands) struct PolicyArgs {
     /// `recorded` always does. `deterministic` never does, which is faster, but requires a key file
     /// or sealed file on every node. `auto` skips the commit whenever the keystores allow it. A new
     /// key defaults to `auto`, or to `deterministic` if it is a threshold key.
-    #[arg(long, alias = "release", value_parser = variant::<SignatureMode>)]
+    #[arg(long, alias = "release", value_name = "MODE", value_parser = signature_mode_parser())]
     signatures: Option<SignatureMode>,
 }
 
@@ -117,6 +111,25 @@ impl PolicyArgs {
     }
 }
 
+fn role_parser() -> impl TypedValueParser<Value = KeyRole> {
+    PossibleValuesParser::new(["baker", "consensus", "companion"]).try_map(variant::<KeyRole>)
+}
+
+/// Accepts the names from early versions as aliases, which help and errors don't list.
+fn signature_mode_parser() -> impl TypedValueParser<Value = SignatureMode> {
+    PossibleValuesParser::new([
+        PossibleValue::new("auto"),
+        PossibleValue::new("recorded").aliases(["after-record", "after_record"]),
+        PossibleValue::new("deterministic").aliases(["after-commit", "after_commit"]),
+    ])
+    .try_map(variant::<SignatureMode>)
+}
+
+/// Parses an enum variant from its serialized name.
+fn variant<T: for<'de> Deserialize<'de>>(name: String) -> Result<T, Error> {
+    T::deserialize(StringDeserializer::new(name))
+}
+
 fn operations_help() -> String {
     let names: Vec<_> = OperationName::ALL
         .iter()
@@ -134,4 +147,27 @@ fn list_option<T, C: FromIterator<T>>(values: Vec<Option<T>>) -> Option<C> {
         return None;
     }
     Some(values.into_iter().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse_mode(text: &str) -> Result<SignatureMode, clap::Error> {
+        signature_mode_parser().parse_ref(&clap::Command::new("test"), None, text.as_ref())
+    }
+
+    #[test]
+    fn legacy_signature_modes_are_accepted_but_not_suggested() {
+        for name in ["recorded", "after-record", "after_record"] {
+            assert_eq!(parse_mode(name).unwrap(), SignatureMode::Recorded);
+        }
+        for name in ["deterministic", "after-commit", "after_commit"] {
+            assert_eq!(parse_mode(name).unwrap(), SignatureMode::Deterministic);
+        }
+
+        let error = parse_mode("recroded").unwrap_err().to_string();
+        assert!(error.contains("auto, recorded, deterministic"), "{error}");
+        assert!(!error.contains("after"), "{error}");
+    }
 }
