@@ -49,10 +49,7 @@ impl KeyAvailability {
             };
 
             nodes.insert(status.node, can_sign);
-            if let Some(mut error) = error {
-                if error == NO_SECRET_KEY {
-                    error.push_str("; run `quorate key import` there");
-                }
+            if let Some(error) = error {
                 errors.insert(status.node, error);
             }
         }
@@ -128,6 +125,32 @@ impl KeyAvailability {
         self
     }
 
+    /// Tells the operator how to get the secret key to each node that lacks it. This doesn't apply
+    /// to threshold keys or hardware signers, whose secrets are never sent.
+    pub(super) fn with_copy_advice(mut self) -> Self {
+        let sender = self
+            .nodes
+            .iter()
+            .find(|(_, can_sign)| **can_sign == Some(true))
+            .map(|(id, _)| self.names.get(*id));
+
+        for (&id, error) in &mut self.errors {
+            if error != NO_SECRET_KEY {
+                continue;
+            }
+
+            let name = self.names.get(id);
+            let fix = match &sender {
+                Some(sender) => {
+                    format!("run `quorate key send` on {sender}, or `quorate key import` on {name}")
+                }
+                None => format!("run `quorate key import` on {name}, then `quorate key send`"),
+            };
+            *error = format!("{NO_SECRET_KEY}; {fix}");
+        }
+        self
+    }
+
     /// Returns whether every node that is expected to sign can do so.
     pub(crate) fn can_sign(&self) -> bool {
         self.nodes
@@ -198,7 +221,8 @@ mod tests {
             Vec::from_iter(report.errors.values()),
             [
                 "the PIN is wrong",
-                "this node does not have the secret key; run `quorate key import` there",
+                "this node does not have the secret key; run `quorate key send` on paris, or \
+                 `quorate key import` on ohio",
                 "connection refused"
             ]
         );
@@ -206,9 +230,23 @@ mod tests {
         assert!(availability(&statuses[..1]).is_complete());
     }
 
+    #[test]
+    fn a_key_that_no_node_can_send_must_be_imported_first() {
+        let report = availability(&[
+            status(1, Some("the PIN is wrong")),
+            status(2, Some(NO_SECRET_KEY)),
+        ]);
+
+        let advice = &report.errors[&2];
+        assert!(
+            advice.ends_with("run `quorate key import` on node 2, then `quorate key send`"),
+            "{advice}"
+        );
+    }
+
     fn availability(statuses: &[NodeKeyStatus]) -> KeyAvailability {
         let names = NodeNames([(1, "paris".to_owned()), (3, "ohio".to_owned())].into());
-        KeyAvailability::new(key(), statuses, names)
+        KeyAvailability::new(key(), statuses, names).with_copy_advice()
     }
 
     fn status(node: u64, error: Option<&str>) -> NodeKeyStatus {

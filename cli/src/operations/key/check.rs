@@ -124,14 +124,17 @@ pub(crate) async fn availability(
         .filter(|node| node.status.stays())
         .map(|node| node.id)
         .collect();
-    Ok(keys
-        .into_iter()
-        .map(|key| {
-            KeyAvailability::new(key, &statuses, NodeNames::new(&status))
-                .with_shares(&shares, &members)
-                .with_devices(&status)
-        })
-        .collect())
+    let mut reports = Vec::new();
+    for key in keys {
+        let mut report = KeyAvailability::new(key, &statuses, NodeNames::new(&status))
+            .with_shares(&shares, &members)
+            .with_devices(&status);
+        if !status.shared_keys.contains(&key) && !status.is_in_device(&key) {
+            report = report.with_copy_advice();
+        }
+        reports.push(report);
+    }
+    Ok(reports)
 }
 
 /// Returns the problems that weaken a threshold key, such as a leftover full key or retired share.
