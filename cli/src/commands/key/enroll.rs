@@ -39,6 +39,8 @@ pub(in crate::commands) struct EnrollArgs {
     ///
     /// Stop the old signer first. For a chain other than Mainnet, put its ID before the URL:
     /// `--head NetX...=http://127.0.0.1:8732`.
+    ///
+    /// Default: `octez_node` in node.toml, unless another option sets the first level.
     head: Option<OctezNode>,
     /// Import the previous signer's high watermarks. Can be repeated
     ///
@@ -74,18 +76,26 @@ pub(in crate::commands) struct EnrollArgs {
 
 impl EnrollArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
+        let config = Config::load(file)?;
+        let policy = self.policy.into_edit();
+        let head = match self.head {
+            None if policy.chains.is_none() && self.watermarks.is_empty() => {
+                config.octez_node.clone()
+            }
+            head => head,
+        };
+
         let enroll = Enroll {
             keys: self.keys,
             companion: self.companion,
-            head: self.head,
+            head,
             watermarks: self.watermarks,
             old_signer: self.old_signer,
-            policy: self.policy.into_edit(),
+            policy,
             generation: self.generation,
             prompt: Prompt::new(self.yes),
         };
 
-        let config = Config::load(file)?;
         with_node(file, async |node| {
             let enrolled = enroll.run(&config, &node).await?;
             if self.json {
