@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use rules::command::{Edit, Enrollment};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
+use tezos::PublicKey;
 
 /// Formats a policy, one setting per line.
 pub fn policy(policy: &Policy) -> Vec<String> {
@@ -16,7 +17,7 @@ pub fn policy(policy: &Policy) -> Vec<String> {
 /// Formats an enrollment: the key, its policy, and the levels that it closes.
 pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
     let key = &enrollment.public_key;
-    let mut lines = vec![format!("enroll {} ({key})", key.hash())];
+    let mut lines = vec![format!("enroll {}", public_key(key))];
     lines.extend(policy(&enrollment.policy));
 
     for import in &enrollment.imports {
@@ -55,6 +56,11 @@ pub fn edit(current: &Policy, edit: &Edit) -> Vec<String> {
     lines
 }
 
+/// Formats a key in both of its forms: logs show the hash, while operators paste the public key.
+pub(crate) fn public_key(key: &PublicKey) -> String {
+    format!("{} ({key})", key.hash())
+}
+
 /// Returns the settings of a policy by the names that options and `keys.toml` use.
 fn settings(policy: &Policy) -> [(&'static str, String); 7] {
     let role = match policy.role {
@@ -78,7 +84,7 @@ fn settings(policy: &Policy) -> [(&'static str, String); 7] {
     let authorized_keys = if policy.authorized_keys.is_empty() {
         "none (request authentication is off)".to_owned()
     } else {
-        list(policy.authorized_keys.iter().map(tezos::PublicKey::hash))
+        list(policy.authorized_keys.iter().map(public_key))
     };
 
     [
