@@ -41,6 +41,13 @@ impl FromStr for KeyRef {
 }
 
 impl KeyRef {
+    pub(crate) fn hash(&self) -> PublicKeyHash {
+        match self {
+            Self::Public(key) => key.hash(),
+            Self::Hash(hash) => *hash,
+        }
+    }
+
     /// Returns the public key, looking it up in `reports` if necessary.
     pub(crate) fn find(&self, reports: &KeyReports) -> Result<PublicKey> {
         let hash = match self {

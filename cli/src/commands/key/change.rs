@@ -1,29 +1,13 @@
-//! `quorate key edit`, `disable` and `enable`.
+//! `quorate key disable` and `quorate key enable`.
 
 use std::path::Path;
 
 use node::octez_node::OctezNode;
 
 use crate::Result;
-use crate::commands::shared::args::PolicyArgs;
 use crate::commands::shared::key_change::KeyArgs;
 use crate::local::with_node;
 use crate::operations::key::check;
-
-#[derive(Debug, clap::Args)]
-pub(in crate::commands) struct EditArgs {
-    #[command(flatten)]
-    args: KeyArgs,
-    #[command(flatten)]
-    policy: PolicyArgs,
-}
-
-impl EditArgs {
-    pub(super) fn run(self, file: &Path) -> Result<()> {
-        let changed = self.args.change().edit(file, self.policy.into_edit())?;
-        self.args.print(&changed)
-    }
-}
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct EnableArgs {

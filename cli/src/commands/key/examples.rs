@@ -34,6 +34,15 @@ Examples:
 
 pub(super) const EDIT: &str = "\
 Examples:
+  # Allow voting, in addition to the current operations
+  quorate key edit tz1... --add-operation ballot --add-ballot yay,nay,pass
+
+  # Stop allowing transfers
+  quorate key edit tz1... --remove-operation transaction
+
+  # Authorize another baker host
+  quorate key edit tz1... --add-authorized-key edpk...
+
   # Allow staking and no other operations
   quorate key edit tz1... --operation stake,unstake,finalize_unstake";
 

@@ -7,6 +7,7 @@ mod change;
 mod check;
 mod copy;
 mod delete;
+mod edit;
 mod enroll;
 mod examples;
 mod generate;
@@ -111,10 +112,13 @@ pub(super) enum Command {
     Enroll(enroll::EnrollArgs),
     /// Change what a key is allowed to sign, and for whom
     ///
-    /// Shows the changes and asks for confirmation. Options such as `--operation` replace the
-    /// entire list.
+    /// Use the `--add-*` and `--remove-*` options to change individual items. Options such as
+    /// `--operation` replace the entire list.
+    ///
+    /// Shows the changes and asks for confirmation. If someone else changes the key in the
+    /// meantime, the command fails without changing anything.
     #[command(after_help = examples::EDIT)]
-    Edit(change::EditArgs),
+    Edit(edit::EditArgs),
     /// Stop signing with a key on all nodes
     ///
     /// The key keeps its policy and high watermarks. Before you start another signer, repeat this

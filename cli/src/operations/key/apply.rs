@@ -4,10 +4,9 @@ use std::path::Path;
 
 use node::admin::{KeyReports, check_no_token_has, key_set_to_deterministic};
 use node::config::Config;
-use node::exit::ExitError;
 use tezos::PublicKeyHash;
 
-use super::change::COMMITTING;
+use super::change::{COMMITTING, nothing_changed};
 use super::check;
 use super::silence::{Notice, ObservationPeriod};
 use crate::Result;
@@ -96,10 +95,6 @@ pub(super) fn activated_keys(steps: &[Step]) -> Vec<PublicKeyHash> {
         .iter()
         .filter_map(|step| activated_key(&step.command))
         .collect()
-}
-
-pub(super) fn nothing_changed(reason: String) -> ExitError {
-    ExitError::failed(format!("{reason}\nnothing was changed"))
 }
 
 /// Raises the declared first levels where necessary, so that applying a file neither skips an

@@ -15,12 +15,14 @@ use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
 use rules::command::{BAKERS_FORMAT, Edit, OperatorCommand};
+use rules::state::Policy;
 use serde::Serialize;
 use status::words::TWO_BAKERS;
-use tezos::{ChainId, Kind, Level, PublicKeyHash};
+use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::dropped_items;
 use super::node_names::NodeNames;
+use super::policy_edit::{PolicyEdit, ResolvedEdit};
 use super::silence::ObservationPeriod;
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
@@ -36,8 +38,8 @@ pub(crate) struct KeyChange {
 }
 
 impl KeyChange {
-    pub(crate) fn edit(&self, file: &Path, edit: Edit) -> Result<ChangeOutput> {
-        if edit == Edit::default() {
+    pub(crate) fn edit(&self, file: &Path, request: &PolicyEdit) -> Result<ChangeOutput> {
+        if *request == PolicyEdit::default() {
             return Err(ExitError::new(
                 Exit::Config,
                 "nothing to change; see `quorate key edit --help` for the options",
@@ -48,16 +50,27 @@ impl KeyChange {
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let enrolled = self.enrolled(&reports)?;
+            let ResolvedEdit { edit, generation } = request
+                .resolve(enrolled, self.generation)
+                .map_err(nothing_changed)?;
+
+            // Even an edit without effect is committed, which proves that our copy of the policy is
+            // current.
             let policy = &enrolled.policy;
-            for line in describe::edit(policy, &edit) {
+            let changes = describe::edit(policy, &edit);
+            if changes.is_empty() {
+                output::paragraph("The key already has these settings.");
+            }
+            for line in changes {
                 output::paragraph(&line);
             }
-            dropped_items::warn(policy, &edit);
+            dropped_items::warn(policy, &request.replace);
+            warn_about_added_clients(policy, &request.lists.authorized_keys.add);
 
             let clients = edit.clone().applied_to(policy.clone()).clients();
             let command = OperatorCommand::Edit {
                 key,
-                generation: self.expected_generation(enrolled),
+                generation,
                 edit: Box::new(edit),
             };
             warnings::note_if_irreversible(&reports, [&command]);
@@ -235,6 +248,24 @@ async fn fetch_roster(node: &AdminClient) -> Option<Roster> {
     node.roster().await.ok()
 }
 
+fn warn_about_added_clients(current: &Policy, added: &[PublicKey]) {
+    if current.authorized_keys.is_empty() && !added.is_empty() {
+        output::danger(
+            "this turns request authentication on, so any baker without an authorized key will be \
+             refused",
+        );
+    }
+
+    for key in added {
+        if current.authorized_keys.contains(key) {
+            output::warning(&format!(
+                "{key} is already authorized. A second baker needs its own authorized key, \
+                 because two bakers that share one can harm consensus"
+            ));
+        }
+    }
+}
+
 /// Warns if an active baker isn't among `clients`, the new authorized keys.
 fn lockout_warning(key: &RosterKey, clients: &BTreeSet<PublicKeyHash>) -> Option<String> {
     if clients.is_empty() {
@@ -260,6 +291,10 @@ fn print_second_baker_advice(roster: Option<&Roster>) {
     } else {
         output::danger("do not start a second baker until all nodes run this version");
     }
+}
+
+pub(super) fn nothing_changed(reason: String) -> ExitError {
+    ExitError::failed(format!("{reason}\nnothing was changed"))
 }
 
 pub(super) const COMMITTING: &str = "Waiting for a quorum to commit the change";

@@ -26,7 +26,7 @@ pub(super) fn warn(current: &Policy, edit: &Edit) {
     if !options.is_empty() {
         output::danger(&format!(
             "this command removes `{}`, because it replaces entire lists. To keep these items, \
-             repeat them in the command",
+             repeat them in the command, or use the `--add-*` options of `quorate key edit`",
             options.join(" ")
         ));
     }

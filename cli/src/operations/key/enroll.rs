@@ -12,8 +12,8 @@ use rules::state::{Chains, KeyRole};
 use tezos::printed::shell;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
-use super::apply::{activated_keys, check_plan, nothing_changed};
-use super::change::COMMITTING;
+use super::apply::{activated_keys, check_plan};
+use super::change::{COMMITTING, nothing_changed};
 use super::dropped_items;
 use super::shares::EXPERIMENTAL;
 use super::silence::{OBSERVATION_LEVELS, first_level};

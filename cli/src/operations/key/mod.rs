@@ -20,6 +20,7 @@ mod key_files;
 pub(crate) mod keystore;
 pub(crate) mod node_names;
 pub(crate) mod passwords;
+pub(crate) mod policy_edit;
 pub(crate) mod registration;
 pub(crate) mod seal;
 pub(crate) mod secret;
