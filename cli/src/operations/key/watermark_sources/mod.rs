@@ -1,0 +1,282 @@
+//! Collects the previous signer's high watermarks for `quorate key enroll --watermarks`, from its
+//! files or from values that the operator types.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::SystemTime;
+
+use node::input;
+use rules::command::ImportedWatermark;
+use rules::state::Chains;
+use status::words::duration;
+use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
+
+use crate::local::signer_files::{self, SignerFile};
+use crate::migrate::{self, Content, ForeignWatermark, Gathered};
+use crate::ui::output;
+
+/// A baker's file that is older than this is probably a copy, or from the wrong wallet.
+const STALE_S: u64 = 3600;
+
+/// The value of one `--watermarks`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum WatermarkSource {
+    /// `[KIND:]CHAIN=LEVEL[/ROUND]`.
+    Manual(ImportedWatermark),
+    /// `SIGNER:PATH`.
+    Files(SignerFormat, PathBuf),
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum SignerFormat {
+    Octez,
+    /// octez-baker's own files.
+    OctezBaker,
+    Signatory,
+    /// An exported table, or the `keys.json` that names the table.
+    DynamoDb,
+    /// A backup.
+    Quorate,
+}
+
+impl FromStr for WatermarkSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if let Some((name, path)) = text.split_once(':')
+            && let Some(format) = SignerFormat::from_name(name)
+        {
+            return input::argument(path).map(|path| Self::Files(format, path));
+        }
+        parse_manual(text).map(Self::Manual)
+    }
+}
+
+impl WatermarkSource {
+    /// Returns the path of the signer's `authorized_keys` file, if it has one.
+    pub(crate) fn authorized_keys(&self) -> Option<PathBuf> {
+        let Self::Files(SignerFormat::Octez, dir) = self else {
+            return None;
+        };
+        Some(dir.join("authorized_keys")).filter(|file| file.exists())
+    }
+}
+
+fn parse_manual(text: &str) -> Result<ImportedWatermark, String> {
+    let (scope, level) = text.split_once('=').ok_or(
+        "expected [KIND:]CHAIN=LEVEL[/ROUND], or octez:PATH, octez-baker:PATH, signatory:PATH, \
+         tacoinfra:PATH, dynamodb:PATH, quorate:FILE",
+    )?;
+    let (kind, chain) = match scope.split_once(':') {
+        Some((kind, chain)) => (Some(parse_field::<Kind>(kind)?), chain),
+        None => (None, scope),
+    };
+    let (level, round) = match level.split_once('/') {
+        Some((level, round)) => (level, Some(parse_field::<Round>(round)?)),
+        None => (level, None),
+    };
+
+    Ok(ImportedWatermark {
+        chain: parse_field::<ChainId>(chain)?,
+        kind,
+        level: parse_field::<Level>(level)?,
+        round,
+    })
+}
+
+fn parse_field<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error| format!("{text:?}: {error}"))
+}
+
+/// Reads every source and merges the watermarks of `keys`. `chains` are the chains to sign on, if
+/// the operator has named them.
+///
+/// The error has a line for each file that is invalid, or so recent that its signer may still be
+/// running. If all files are readable, it has a line for each unusable watermark.
+pub(crate) fn gather(
+    sources: &[WatermarkSource],
+    keys: &[PublicKeyHash],
+    chains: Option<&Chains>,
+    now: SystemTime,
+) -> Result<Gathered, String> {
+    let mut manual = Vec::new();
+    let mut found = Vec::new();
+    let mut table_rows = Vec::new();
+    let mut reminders = Vec::new();
+    let mut not_exported = Vec::new();
+    let mut errors = Vec::new();
+
+    for source in sources {
+        let (format, path) = match source {
+            WatermarkSource::Manual(import) => {
+                manual.push(import.clone());
+                continue;
+            }
+            WatermarkSource::Files(format, path) => (*format, path),
+        };
+
+        let name = path.display().to_string();
+        match format.read(path, keys, chains, now) {
+            Ok(Content::Rows(watermarks)) => {
+                // An operator exports these files, so their age doesn't show whether the signer has
+                // stopped.
+                if matches!(format, SignerFormat::DynamoDb | SignerFormat::Quorate) {
+                    reminders.push(format!(
+                        "{name}: make sure that the key has signed nothing elsewhere since this \
+                         was exported"
+                    ));
+                }
+                if format == SignerFormat::DynamoDb {
+                    table_rows.extend(watermarks.clone());
+                }
+                found.push((name, watermarks));
+            }
+            Ok(Content::Table { export }) => not_exported.push(format!(
+                "{name}: the high watermarks are in a DynamoDB table; stop that signer, run \
+                 `{export}`, and add `--watermarks dynamodb:watermarks.json`"
+            )),
+            Err(error) => errors.push(error),
+        }
+    }
+
+    if table_rows.is_empty() {
+        errors.extend(not_exported);
+    } else {
+        for key in keys {
+            errors.extend(missing_rows(&table_rows, *key, &manual));
+        }
+    }
+    if !errors.is_empty() {
+        return Err(errors.join("\n"));
+    }
+
+    let mut gathered = migrate::gather(&found, keys, &manual, chains)?;
+    gathered.lines.extend(reminders);
+    Ok(gathered)
+}
+
+/// Returns an error for each kind of message that has no watermark. A DynamoDB export can span
+/// several files, so a missing row may mean that one of them was forgotten.
+fn missing_rows(
+    table_rows: &[ForeignWatermark],
+    key: PublicKeyHash,
+    manual: &[ImportedWatermark],
+) -> Vec<String> {
+    let key = key.to_string();
+    let mut rows_by_chain: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for row in table_rows.iter().filter(|row| row.key == key) {
+        rows_by_chain.entry(&row.chain).or_default().push(row);
+    }
+
+    let mut errors = Vec::new();
+    for (chain, rows) in rows_by_chain {
+        let level = rows.iter().map(|row| row.level).max().unwrap_or_default();
+        for &kind in Kind::ALL {
+            let is_exported = rows.iter().any(|row| row.kind == Ok(kind));
+            let is_manual = manual.iter().any(|import| {
+                import.chain.to_string() == chain && import.kind.is_none_or(|only| only == kind)
+            });
+
+            if !is_exported && !is_manual {
+                errors.push(format!(
+                    "the table has no {kind} watermark for {key} on {chain}. If the export spans \
+                     several files, pass all of them or their directory. If the key has never \
+                     signed this kind of message, add `--watermarks {kind}:{chain}={level}`"
+                ));
+            }
+        }
+    }
+    errors
+}
+
+impl SignerFormat {
+    fn from_name(name: &str) -> Option<Self> {
+        match name {
+            "octez" => Some(Self::Octez),
+            "octez-baker" => Some(Self::OctezBaker),
+            "signatory" => Some(Self::Signatory),
+            "dynamodb" | "tacoinfra" => Some(Self::DynamoDb),
+            "quorate" => Some(Self::Quorate),
+            _ => None,
+        }
+    }
+
+    fn read(
+        self,
+        path: &Path,
+        keys: &[PublicKeyHash],
+        chains: Option<&Chains>,
+        now: SystemTime,
+    ) -> Result<Content, String> {
+        let watermarks =
+            match self {
+                Self::Octez => {
+                    let files = signer_files::of_octez(path, now)?;
+                    migrate::all(files.iter().map(|(kind, file)| {
+                        migrate::octez::watermarks(&file.name, *kind, &file.text)
+                    }))
+                }
+                Self::Signatory => {
+                    let files = signer_files::of_signatory(path, now)?;
+                    migrate::all(files.iter().map(|(chain, file)| {
+                        migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
+                    }))
+                }
+                Self::OctezBaker => {
+                    let files = signer_files::of_octez_baker(path, now)?;
+                    warn_if_stale(path, &files, now);
+                    migrate::all(files.iter().map(|(chain, file)| {
+                        migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
+                    }))
+                }
+                Self::DynamoDb if path.is_dir() => {
+                    let files = signer_files::of_table(path)?;
+                    migrate::all(files.iter().map(|file| exported_rows(file, keys)))
+                }
+                Self::DynamoDb => {
+                    let file = SignerFile::read(path)?;
+                    return migrate::content(&file.name, &file.text, keys);
+                }
+                Self::Quorate => {
+                    let SignerFile { name, text, .. } = SignerFile::read(path)?;
+                    migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
+                }
+            };
+        Ok(Content::Rows(watermarks?.concat()))
+    }
+}
+
+fn exported_rows(
+    file: &SignerFile,
+    keys: &[PublicKeyHash],
+) -> Result<Vec<ForeignWatermark>, String> {
+    match migrate::content(&file.name, &file.text, keys)? {
+        Content::Rows(rows) => Ok(rows),
+        Content::Table { export } => Err(format!(
+            "{}: the high watermarks are in a table; run `{export}`",
+            file.name
+        )),
+    }
+}
+
+/// Warns about each chain whose files are all old, however recent those of other chains are.
+fn warn_if_stale(path: &Path, files: &[(ChainId, SignerFile)], now: SystemTime) {
+    let mut newest = BTreeMap::new();
+    for (chain, file) in files {
+        let age_s = newest.entry(chain).or_insert(u64::MAX);
+        *age_s = file.age_s(now).min(*age_s);
+    }
+
+    for (chain, age_s) in newest.into_iter().filter(|(_, age_s)| *age_s > STALE_S) {
+        output::danger(&format!(
+            "{}: this baker has signed nothing for {} on {chain}. If the key has signed there \
+             since then, this is an old copy or another wallet; use the right one, or `--head`",
+            path.display(),
+            duration(age_s)
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests;
