@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use super::shared::onboarding::PlaceArgs;
+use super::shared::onboarding::HostArgs;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::join::Join;
-use crate::operations::onboarding::device::Choice;
+use crate::operations::onboarding::device::SignerChoice;
 use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]
@@ -17,11 +17,11 @@ pub(super) struct JoinArgs {
     /// The code in the line
     code: Vec<String>,
     #[command(flatten)]
-    place: PlaceArgs,
+    place: HostArgs,
     /// If the keys of the cluster are in devices: the address of the signer on this machine, such as
     /// `http://127.0.0.1:20190`. With `none`, this machine only votes
     #[arg(long, value_name = "ADDRESS")]
-    signer: Option<Choice>,
+    signer: Option<SignerChoice>,
     /// Change an existing node.toml, and put the old node of this machine aside, without a question
     #[arg(long)]
     yes: bool,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::shared::onboarding::{AddArgs, PlaceArgs};
+use super::shared::onboarding::{AddArgs, HostArgs};
 use super::shared::path;
 use crate::Result;
 use crate::local::machine::Machine;
@@ -18,7 +18,7 @@ pub(super) struct RecoverArgs {
     #[command(flatten)]
     add: AddArgs,
     #[command(flatten)]
-    place: PlaceArgs,
+    place: HostArgs,
     /// Send a monitoring ping to this URL once a minute while the cluster is healthy
     #[arg(long, value_name = "URL")]
     heartbeat_url: Option<String>,

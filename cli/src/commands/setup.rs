@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::shared::onboarding::{AddArgs, PlaceArgs};
+use super::shared::onboarding::{AddArgs, HostArgs};
 use super::shared::path;
 use crate::Result;
 use crate::local::machine::Machine;
@@ -13,7 +13,7 @@ pub(super) struct SetupArgs {
     #[command(flatten)]
     add: AddArgs,
     #[command(flatten)]
-    place: PlaceArgs,
+    place: HostArgs,
     /// Call this URL once a minute while all is well, for alerts on your phone. `join` passes it on
     #[arg(long, value_name = "URL")]
     heartbeat_url: Option<String>,

@@ -19,7 +19,7 @@ use toml::Value;
 use toml_edit::{DocumentMut, Table};
 use zeroize::Zeroizing;
 
-use super::place::{PORTS, Place, public};
+use super::host::{HostOptions, PORTS, public};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::network::{is_own, is_private};
@@ -236,7 +236,7 @@ pub(crate) fn set(machine: &Machine, field: &str, value: &str, prompt: Prompt) -
 /// Moves the node to a new address, if the old one is gone or `--address` names another. Returns whether it has.
 pub(crate) async fn follow_address(
     machine: &Machine,
-    place: &Place,
+    place: &HostOptions,
     prompt: Prompt,
 ) -> Result<bool> {
     let config = machine.config()?;

@@ -14,7 +14,7 @@ use crate::local::{AdminClient, with_node};
 use crate::operations::backups::read;
 use crate::operations::cluster::change::show_connect;
 use crate::operations::recover::restore::{check_new, describe, describe_age, restore};
-use crate::operations::recover::shared;
+use crate::operations::recover::threshold;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 use crate::ui::{Prompt, output};
 use crate::{Result, migrate};
@@ -52,7 +52,7 @@ impl RecoverArgs {
     async fn recover(self, config: &Config, node: AdminClient, old: OldCluster) -> Result<()> {
         check_new(&node.status().await?, &old)?;
         old.check_quorum_lost()?;
-        shared::check(config, &node, &old).await?;
+        threshold::check(config, &node, &old).await?;
 
         let keys = old.keys_to_activate(&node.keys().await?);
         let clearance = Preflight::new(config, EntryPoint::ManualRecovery, Prompt::new(self.yes))?

@@ -7,11 +7,11 @@ use rules::names::NodeName;
 use tezos::{PublicKey, PublicKeyHash};
 
 use super::path;
+use crate::operations::host::{HostOptions, own_address};
 use crate::operations::onboarding::add::Add;
-use crate::operations::onboarding::device::Choice;
-use crate::operations::onboarding::secrets::Secrets;
+use crate::operations::onboarding::device::SignerChoice;
+use crate::operations::onboarding::secrets::KeySources;
 use crate::operations::parse::{item, key_hash};
-use crate::operations::place::{Place, own_address};
 use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]
@@ -57,10 +57,10 @@ pub(in crate::commands) struct KeySourceArgs {
     /// If the key is in a device: the address of its signer on this machine, such as `http://127.0.0.1:20190`. With `none`,
     /// `setup` lets a node of a cluster only vote
     #[arg(long, value_name = "ADDRESS")]
-    signer: Option<Choice>,
+    signer: Option<SignerChoice>,
 }
 
-impl From<KeySourceArgs> for Secrets {
+impl From<KeySourceArgs> for KeySources {
     fn from(args: KeySourceArgs) -> Self {
         Self {
             secret_key_file: args.secret_key_file,
@@ -71,7 +71,7 @@ impl From<KeySourceArgs> for Secrets {
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::commands) struct PlaceArgs {
+pub(in crate::commands) struct HostArgs {
     /// IP address of this machine, in the private network of your nodes and your baker
     #[arg(long, value_name = "IP", value_parser = own_address)]
     address: Option<IpAddr>,
@@ -80,8 +80,8 @@ pub(in crate::commands) struct PlaceArgs {
     name: Option<NodeName>,
 }
 
-impl From<PlaceArgs> for Place {
-    fn from(args: PlaceArgs) -> Self {
+impl From<HostArgs> for HostOptions {
+    fn from(args: HostArgs) -> Self {
         Self {
             address: args.address,
             name: args.name,

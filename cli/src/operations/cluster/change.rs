@@ -59,7 +59,9 @@ pub(crate) fn run(
             leave: leave.clone(),
         };
         node.propose(command).await?;
-        let status = Progress::new(&join, &leave, &status).watch(&node).await?;
+        let status = PendingChange::new(&join, &leave, &status)
+            .watch(&node)
+            .await?;
         conclude(&node, &config, status).await
     })
 }
@@ -186,7 +188,7 @@ fn reported_keys(status: &Status, node: &NodeReport) -> bool {
 }
 
 /// A change in progress.
-struct Progress {
+struct PendingChange {
     /// The fingerprints of the new nodes.
     join: BTreeSet<Fingerprint>,
     /// The old nodes and their addresses.
@@ -195,7 +197,7 @@ struct Progress {
     printed: BTreeSet<String>,
 }
 
-impl Progress {
+impl PendingChange {
     fn new(join: &[MemberSpec], leave: &BTreeSet<u64>, status: &Status) -> Self {
         let address = |id: &u64| {
             let node = status.nodes.iter().find(|node| node.id == *id);

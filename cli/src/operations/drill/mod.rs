@@ -54,7 +54,7 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     // The cluster may have changed since the prompt. Waiting for it to settle would run into the next level.
     check_may_fail(&machine.node()?.status().await?)?;
     let roster = machine.node()?.roster().await?;
-    let frozen = Frozen::new(
+    let frozen = PausedNode::new(
         machine
             .pid()?
             .ok_or_else(|| ExitError::failed("this node has stopped"))?,
@@ -165,12 +165,12 @@ fn lost_keys<'a>(
 }
 
 /// A node that is frozen until this is dropped.
-struct Frozen {
+struct PausedNode {
     node: Pid,
     guardian: Child,
 }
 
-impl Frozen {
+impl PausedNode {
     fn new(node: Pid) -> Result<Self> {
         let failed =
             |why: io::Error| ExitError::failed(format!("this node cannot be frozen: {why}"));
@@ -207,7 +207,7 @@ impl Frozen {
     }
 }
 
-impl Drop for Frozen {
+impl Drop for PausedNode {
     fn drop(&mut self) {
         // Somebody may have killed the guardian.
         kill_process(self.node, Signal::CONT).ok();

@@ -21,10 +21,10 @@ use status::words::duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
+use super::host::{self, HostOptions};
 use super::invite::ADDING;
-use super::onboarding::device::{self, Choice};
+use super::onboarding::device::{self, SignerChoice};
 use super::onboarding::secrets;
-use super::place::{self, Place};
 use super::settings::{self, NewSettings};
 use super::{backups, next_steps};
 use crate::Result;
@@ -41,13 +41,13 @@ const CLOCK_DIFFERENCE_MAX_S: u64 = 10;
 pub(crate) struct Join {
     pub(crate) host: String,
     pub(crate) code: Vec<String>,
-    pub(crate) place: Place,
-    pub(crate) signer: Option<Choice>,
+    pub(crate) place: HostOptions,
+    pub(crate) signer: Option<SignerChoice>,
     pub(crate) prompt: Prompt,
 }
 
 /// The way to the inviting node.
-struct Way {
+struct InviterClient {
     /// The peer addresses of that node and of this one.
     host: Address,
     own: Address,
@@ -80,11 +80,11 @@ impl Join {
                      `quorate setup --address IP`, with an address that this machine can reach."
                 )));
             }
-            place::check_address(address)?;
+            host::check_address(address)?;
             let listen = SocketAddr::new(address, PEERS_PORT);
             (listen.into(), listen, self.place.wish())
         };
-        let way = Way { host, own, code };
+        let way = InviterClient { host, own, code };
         // The other node connects back. If this port is in use, the node of this machine answers.
         let listener = TcpListener::bind(listen);
         let welcome = way
@@ -145,7 +145,7 @@ impl Join {
     async fn create(
         &self,
         machine: &Machine,
-        way: &Way,
+        way: &InviterClient,
         welcome: &Welcome,
         address: IpAddr,
     ) -> Result<()> {
@@ -156,7 +156,7 @@ impl Join {
                 "--signer ADDRESS, or --signer none if this machine has no device",
             ));
         }
-        if keys.is_empty() && matches!(self.signer, Some(Choice::At(_))) {
+        if keys.is_empty() && matches!(self.signer, Some(SignerChoice::At(_))) {
             return Err(ExitError::failed(format!(
                 "{} knows no key in a device. Join without --signer. When the keys are enrolled,\n\
                  run here: quorate setup --signer ADDRESS",
@@ -189,7 +189,7 @@ impl Join {
         }
         let question = "This cluster signs with devices. A machine without one only votes.\nIs the key in a device on this machine?";
         if must_ask && !device::ask(machine, question, &keys).await? {
-            Choice::VotesOnly
+            SignerChoice::VotesOnly
                 .apply(machine, &[], Prompt::AssumeYes)
                 .await?;
         } else if let Some(choice) = &self.signer {
@@ -214,7 +214,7 @@ impl Join {
     }
 }
 
-impl Way {
+impl InviterClient {
     /// Takes a place for the node that runs now.
     async fn arrive(&self, machine: &Machine, name: NodeName) -> Result<()> {
         let own: MemberSpec = machine

@@ -6,7 +6,7 @@ use tezos::{PublicKey, PublicKeyHash};
 
 use super::baker::{self, Baker};
 use super::enrollment::PendingEnrollment;
-use super::secrets::Secrets;
+use super::secrets::KeySources;
 use super::send::send_and_report;
 use crate::Result;
 use crate::local::machine::Machine;
@@ -19,7 +19,7 @@ use crate::ui::output::note;
 pub(crate) struct Add {
     pub(crate) octez_node: Option<String>,
     pub(crate) baker: Option<PublicKeyHash>,
-    pub(crate) secrets: Secrets,
+    pub(crate) secrets: KeySources,
     pub(crate) authorized_key: Vec<Option<PublicKey>>,
     pub(crate) prompt: Prompt,
 }

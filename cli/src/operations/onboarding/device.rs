@@ -32,12 +32,12 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The value of `--signer`.
 #[derive(Clone, Debug)]
-pub(crate) enum Choice {
+pub(crate) enum SignerChoice {
     At(SignerAddress),
     VotesOnly,
 }
 
-impl FromStr for Choice {
+impl FromStr for SignerChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -49,7 +49,7 @@ impl FromStr for Choice {
     }
 }
 
-impl Choice {
+impl SignerChoice {
     /// Applies it to a node whose cluster has these keys in devices.
     pub(crate) async fn apply(
         &self,
@@ -163,10 +163,10 @@ pub(crate) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash
             .to_string(),
     );
     let check = async |text: &str| match text.parse().map_err(ExitError::failed)? {
-        Choice::At(address) => connect(machine, &address, keys, Prompt::in_person())
+        SignerChoice::At(address) => connect(machine, &address, keys, Prompt::in_person())
             .await
             .map(|()| true),
-        Choice::VotesOnly => Ok(false),
+        SignerChoice::VotesOnly => Ok(false),
     };
     prompt::ask(
         "Address of its signer (or none)",

@@ -12,9 +12,9 @@ use status::BakerKey;
 use tezos::{OperationName, PublicKey};
 use tokio::time::sleep;
 
+use super::authorized_keys;
 use super::baker::Baker;
-use super::requests;
-use super::secrets::Secrets;
+use super::secrets::KeySources;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
@@ -44,7 +44,7 @@ impl<'a> PendingEnrollment<'a> {
     /// Stores those of the baker's keys that aren't enrolled yet. Returns `None` if there are none.
     pub(crate) async fn prepare(
         machine: &'a Machine,
-        secrets: &Secrets,
+        secrets: &KeySources,
         authorized: &[Option<PublicKey>],
         prompt: Prompt,
         octez_node: OctezNode,
@@ -67,7 +67,7 @@ impl<'a> PendingEnrollment<'a> {
 
         // Ask now, because any later question would add to the baker's downtime.
         baker.authorized =
-            requests::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
+            authorized_keys::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
         Ok(Some(Self {
             machine,
             octez_node,
@@ -90,7 +90,7 @@ impl<'a> PendingEnrollment<'a> {
         let predecessors = predecessors(&baker, &machine.node()?.keys().await?);
         baker.keys = keys;
         baker.authorized =
-            requests::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
+            authorized_keys::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
 
         let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
             .with_octez_nodes(slice::from_ref(&octez_node));

@@ -3,10 +3,10 @@
 //! They are safe to interrupt, because each run inspects the machine and continues with what is missing.
 
 pub(crate) mod add;
+pub(crate) mod authorized_keys;
 pub(crate) mod baker;
 pub(crate) mod device;
 pub(crate) mod enrollment;
-pub(crate) mod requests;
 pub(crate) mod rotate;
 pub(crate) mod secrets;
 pub(crate) mod send;

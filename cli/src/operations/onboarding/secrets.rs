@@ -13,7 +13,7 @@ use toml_edit::Table;
 use zeroize::Zeroizing;
 
 use super::baker::Baker;
-use super::device::{self, Choice};
+use super::device::{self, SignerChoice};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
@@ -27,13 +27,13 @@ use crate::ui::{Prompt, output};
 const IN_DEVICE: &str = "Is the key in a device, such as TezSign or a Ledger, or behind Signatory?";
 
 /// Where to look for secret keys before asking for them.
-pub(crate) struct Secrets {
+pub(crate) struct KeySources {
     pub(crate) secret_key_file: Vec<PathBuf>,
     pub(crate) password_file: Option<PathBuf>,
-    pub(crate) signer: Option<Choice>,
+    pub(crate) signer: Option<SignerChoice>,
 }
 
-impl Secrets {
+impl KeySources {
     /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`. So
     /// may the other keys of a `backup`.
     pub(crate) async fn store(
@@ -78,13 +78,15 @@ impl Secrets {
         }));
         let all = Vec::from_iter(own.iter().chain(&others).map(|(hash, _)| *hash));
         match &self.signer {
-            Some(Choice::At(address)) => device::connect(machine, address, &all, prompt).await?,
-            Some(Choice::VotesOnly) if !all.is_empty() => {
+            Some(SignerChoice::At(address)) => {
+                device::connect(machine, address, &all, prompt).await?
+            }
+            Some(SignerChoice::VotesOnly) if !all.is_empty() => {
                 return Err(ExitError::failed(
                     "a node that only votes cannot add a key. Run this on a machine with a device.",
                 ));
             }
-            Some(Choice::VotesOnly) | None => {}
+            Some(SignerChoice::VotesOnly) | None => {}
         }
         for (done, (hash, optional)) in own.into_iter().chain(others).enumerate() {
             if is_loaded(machine, hash).await? {

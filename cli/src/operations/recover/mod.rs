@@ -2,4 +2,4 @@
 
 pub(crate) mod guided;
 pub(crate) mod restore;
-pub(crate) mod shared;
+pub(crate) mod threshold;

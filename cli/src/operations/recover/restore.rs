@@ -9,7 +9,7 @@ use rules::state::{Chains, SignatureMode};
 use status::Status;
 use status::words::duration;
 
-use super::shared;
+use super::threshold;
 use crate::Result;
 use crate::activation::Clearance;
 use crate::local::AdminClient;
@@ -47,7 +47,7 @@ pub(crate) async fn restore(
             signed.extend(closed.map(|(chain, level)| (hash, chain, level)));
         }
     }
-    shared::remember(config, node, old).await?;
+    threshold::remember(config, node, old).await?;
 
     // The new nodes must look for the old ones before they sign. This can't be undone, so no check comes after it.
     for (id, lost) in old.lost.clone() {

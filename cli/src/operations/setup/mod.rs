@@ -17,14 +17,14 @@ use status::words::and;
 
 use self::quorum::{lacks_quorum, rule_out_other_causes};
 use super::backups::read as read_backups;
+use super::host::{self, HostOptions};
 use super::invite::{self, Invite};
 use super::next_steps::{self, no_quorum, show_baker, show_health, show_ready};
 use super::onboarding::add::Add;
 use super::onboarding::baker::{self, Baker};
-use super::onboarding::device::Choice;
+use super::onboarding::device::SignerChoice;
 use super::onboarding::enrollment::PendingEnrollment;
 use super::onboarding::send;
-use super::place::{self, Place};
 use super::recover::guided::{self, Goal};
 use super::recover::restore::check_new;
 use super::recovery_files;
@@ -38,7 +38,7 @@ use crate::ui::{Prompt, prompt};
 /// The answers that the operator has given up front.
 pub(crate) struct Setup {
     pub(crate) add: Add,
-    pub(crate) place: Place,
+    pub(crate) place: HostOptions,
     pub(crate) heartbeat_url: Option<String>,
     pub(crate) no_key: bool,
     pub(crate) backup: Vec<PathBuf>,
@@ -122,7 +122,7 @@ impl Setup {
         }
 
         match &self.add.secrets.signer {
-            Some(choice @ Choice::VotesOnly)
+            Some(choice @ SignerChoice::VotesOnly)
                 if status.nodes.len() > 1 && status.may_fail.is_some() =>
             {
                 choice.apply(machine, &[], self.add.prompt).await?;
@@ -177,7 +177,7 @@ impl Setup {
             .map_or_else(|| "n1".parse(), Ok)
             .map_err(ExitError::failed)?;
         let address = place.address(found.as_ref()).await?;
-        place::check_address(address)?;
+        host::check_address(address)?;
         note(&format!("This machine is {name} at {address}."));
         let chain = baker::chain(found).await?;
         let baker = match *no_key && add.baker.is_none() {

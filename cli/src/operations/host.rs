@@ -15,12 +15,12 @@ use crate::ui::prompt;
 pub(crate) const PORTS: [u16; 3] = [PEERS_PORT, 6732, OPS_PORT];
 
 /// The address and name that the operator has chosen, if any.
-pub(crate) struct Place {
+pub(crate) struct HostOptions {
     pub(crate) address: Option<IpAddr>,
     pub(crate) name: Option<NodeName>,
 }
 
-impl Place {
+impl HostOptions {
     /// Returns the name that this machine would like to have.
     pub(crate) fn wish(&self) -> Option<NodeName> {
         let system = rustix::system::uname();
