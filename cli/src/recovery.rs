@@ -1,10 +1,14 @@
-//! Recovers the keys of a cluster that lost its majority.
+//! Computes how a new cluster can safely take over the keys of one that has lost its quorum.
 //!
-//! A new cluster knows no keys, so it signs nothing. Each key is enrolled with a first level above
-//! everything that the old cluster may have signed: the highest level in the backups, on the disks
-//! that survived, and of the chain, plus a margin. That highest level is closed, so only the margin is a setting.
+//! Backups are always somewhat out of date, so the old cluster may have signed anything up to the
+//! chain's current head. Each key is therefore enrolled with two limits:
+//!
+//! - Its **high watermarks** start at the highest level found in the backups, on the surviving
+//!   disks or on the chain. They can never be lowered.
+//! - Its **first level** adds a safety margin. This is only a setting, which the operator can edit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use hex::FromHex as _;
 use node::admin::{ExportedKey, KeyReports, WatermarkExport};
@@ -22,142 +26,105 @@ use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::{Result, migrate};
 
-/// What is known of the old cluster.
-#[derive(Clone, Debug)]
-pub struct OldCluster {
-    /// Its id, in hexadecimal.
-    pub(crate) id: String,
-    /// When the newest backup was made, in seconds since 1970.
-    pub(crate) at_s: u64,
-    /// Its voters.
-    pub(crate) voters: BTreeMap<u64, Member>,
-    /// The nodes that may return and sign, by cluster: its own, and those that it knew of.
-    pub lost: BTreeMap<[u8; 16], LostCluster>,
-    /// The voters whose disks survived.
-    disks: BTreeSet<u64>,
-    /// The newest policy of each key.
-    pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
-    /// The highest level that each key may have signed on each chain.
-    highest: BTreeMap<(PublicKeyHash, ChainId), Level>,
-    /// The same without the first levels, which are only settings.
-    signed: BTreeMap<(PublicKeyHash, ChainId), Level>,
-}
-
-/// The default of [`FirstLevels::margin`].
+/// The default for [`FirstLevels::margin`].
 pub const MARGIN: u32 = 100;
 
-/// Which levels the new cluster leaves out.
+/// Everything that the backups and surviving disks say about the lost cluster.
 #[derive(Clone, Debug)]
-pub struct FirstLevels {
-    /// The current level of each chain.
-    pub heads: BTreeMap<ChainId, Level>,
-    /// The first levels that an operator has set, by chain.
-    pub given: Vec<(ChainId, Level)>,
-    /// The number of levels to leave out above the highest known one.
-    pub margin: u32,
-}
-
-/// Exports the watermarks on the disk of a node that is stopped permanently. It applies all entries of
-/// the log, also those that may not be committed: a watermark that is too high is safe.
-pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport> {
-    let damaged = |error: std::io::Error| ExitError::new(Exit::Damaged, error);
-    let ClusterState::Bound(binding) = data_dir.cluster() else {
-        let path = data_dir.path().display();
-        let what = format!("{path}: this node was in no cluster");
-        return Err(ExitError::failed(what));
-    };
-    let log = data_dir.open_store(&Auditor::default())?;
-    let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
-    let (state, applied) = reader.with_whole_log(&log).map_err(damaged)?;
-    let (cluster, peers) = ((binding.cluster_id, binding.me), data_dir.peer_records());
-    Ok(WatermarkExport {
-        from_disk: true,
-        ..WatermarkExport::of(&state, applied, cluster, peers)
-    })
+pub struct OldCluster {
+    /// The cluster ID, in hexadecimal.
+    pub(crate) id: String,
+    /// The Unix time of the newest backup.
+    pub(crate) backed_up_at_s: u64,
+    pub(crate) voters: BTreeMap<u64, Member>,
+    /// The nodes that could come back and sign, by cluster ID. This covers the lost cluster and any
+    /// earlier clusters that it had replaced.
+    pub lost: BTreeMap<[u8; 16], LostCluster>,
+    /// The IDs of the voters whose disks were exported.
+    surviving_disks: BTreeSet<u64>,
+    /// Each key with its newest policy.
+    pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
+    /// The highest watermarks in any export.
+    signed: HighestLevels,
+    /// The highest watermarks or configured first levels in any export.
+    known: HighestLevels,
 }
 
 impl OldCluster {
-    /// Combines backups and exports of disks.
+    /// Combines backups and disk exports, which must all come from the same cluster.
     pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self> {
         exports.sort_by_key(|export| export.applied);
         let Some(newest) = exports.last() else {
             return Err(ExitError::new(
                 Exit::Config,
-                "no backup; use `--watermarks`",
+                "no backup was given; use `--watermarks`",
             ));
         };
-        let mut others = exports.iter();
-        if let Some(other) = others.find(|other| other.cluster_id != newest.cluster_id) {
-            let latest = exports
-                .iter()
-                .max_by_key(|export| export.at_s)
-                .unwrap_or(newest);
-            return Err(ExitError::failed(format!(
-                "the backups are of two clusters, {} and {}. Pass only the files of the cluster that you have lost. \
-                 To list those of the most recent one, run: grep -l {} DIR/*.json",
-                newest.cluster_id, other.cluster_id, latest.cluster_id
-            )));
-        }
-        // A key is never removed. Versions up to 0.4.0 do not find the keys on the disk of a later one.
-        let has_keys = |one: &&WatermarkExport| !one.from_disk && !one.keys.is_empty();
-        let mut later = exports.iter().skip_while(|one| !has_keys(one));
-        if let Some(empty) = later.find(|one| one.from_disk && one.keys.is_empty()) {
-            return Err(ExitError::failed(format!(
-                "the export of node {} has no keys, although an older backup has; export its disk again with \
-                 this version of Quorate",
-                empty.node
-            )));
-        }
-        let disks = exports.iter().filter(|one| one.from_disk);
+        check_same_cluster(&exports, newest)?;
+        check_disk_exports(&exports)?;
+
+        // The disk of a removed node can't contribute to a quorum.
+        let surviving_disks = exports
+            .iter()
+            .filter(|export| export.from_disk && newest.voters.contains_key(&export.node))
+            .map(|export| export.node)
+            .collect();
+
         let mut old = Self {
             id: newest.cluster_id.clone(),
-            at_s: newest.at_s,
+            backed_up_at_s: newest.at_s,
             voters: newest.voters.clone(),
             lost: lost_clusters(newest)?,
-            disks: disks.map(|one| one.node).collect(),
+            surviving_disks,
             keys: BTreeMap::new(),
-            highest: BTreeMap::new(),
-            signed: BTreeMap::new(),
+            signed: HighestLevels::default(),
+            known: HighestLevels::default(),
         };
-        // The disk of a removed node does not count.
-        old.disks.retain(|id| old.voters.contains_key(id));
         for key in exports.into_iter().flat_map(|export| export.keys) {
-            old.add(key);
+            old.merge_key(key);
         }
         Ok(old)
     }
 
-    /// Adds a key of an export. A later export replaces the policy, but the highest level counts.
-    fn add(&mut self, mut key: ExportedKey) {
+    /// Merges a key from a newer export. Its policy replaces the earlier one, but levels only ever
+    /// rise, and a threshold key remains one.
+    fn merge_key(&mut self, mut key: ExportedKey) {
         let hash = key.public_key_hash;
-        if let Some(earlier) = self.keys.remove(&hash).filter(|earlier| earlier.shared) {
+        let earlier = self.keys.remove(&hash);
+        if let Some(earlier) = earlier
+            && earlier.shared
+        {
             key.shared = true;
             key.splits
                 .get_or_insert_default()
                 .merge(earlier.splits.unwrap_or_default(), &key.public_key);
         }
-        let watermarks = key.enrolled.watermarks.iter();
-        let mut levels: Vec<_> = watermarks
-            .map(|watermark| (watermark.chain, watermark.level))
-            .collect();
-        for (chain, level) in &levels {
-            let signed = self.signed.entry((hash, *chain)).or_insert(*level);
-            *signed = (*level).max(*signed);
+
+        for watermark in &key.enrolled.watermarks {
+            self.signed.raise(hash, watermark.chain, watermark.level);
+            self.known.raise(hash, watermark.chain, watermark.level);
         }
         if let Chains::Listed(listed) = &key.enrolled.policy.chains {
-            levels.extend(listed.iter().map(|(chain, level)| (*chain, *level)));
+            for (chain, first_level) in listed {
+                self.known.raise(hash, *chain, *first_level);
+            }
         }
-        for (chain, level) in levels {
-            let highest = self.highest.entry((hash, chain)).or_insert(level);
-            *highest = level.max(*highest);
-        }
+
         self.keys.insert(hash, key);
     }
 
-    /// Returns the keys that were enabled.
+    fn enabled_keys(&self) -> impl Iterator<Item = &ExportedKey> {
+        self.keys.values().filter(|key| key.enrolled.enabled)
+    }
+
+    /// Returns the hashes of the keys that were enabled.
     pub(crate) fn enabled(&self) -> Vec<PublicKeyHash> {
-        let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
-        enabled.map(|(hash, _)| *hash).collect()
+        self.enabled_keys().map(|key| key.public_key_hash).collect()
+    }
+
+    /// Returns the threshold keys that were enabled.
+    pub(crate) fn threshold_keys(&self) -> impl Iterator<Item = &ExportedKey> {
+        self.enabled_keys().filter(|key| key.shared)
     }
 
     /// Returns the keys that were enabled in the old cluster, and aren't yet in the new one.
@@ -173,180 +140,296 @@ impl OldCluster {
 
     /// Checks that too few disks have survived to simply restart the old cluster.
     pub(crate) fn check_quorum_lost(&self) -> Result<()> {
-        let disks = self.disks.len();
+        let disks = self.surviving_disks.len();
         let voters = self.voters.len();
         if disks > voters / 2 {
             return Err(ExitError::failed(format!(
-                "{disks} of {voters} old disks are available, so nothing is lost; start these nodes, and \
-                 replace the others with `quorate cluster replace`"
+                "{disks} of {voters} old disks are available, which is enough for a quorum; start \
+                 those nodes instead, and replace the others with `quorate cluster replace`"
             )));
         }
         Ok(())
     }
 
-    /// Returns the keys that were enabled and shared.
-    pub(crate) fn shared(&self) -> impl Iterator<Item = &ExportedKey> {
-        self.keys
-            .values()
-            .filter(|key| key.shared && key.enrolled.enabled)
-    }
-
-    /// Returns the highest level that a key may have signed on each chain.
-    fn levels(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Level)> {
-        let levels = self.highest.iter().filter(move |((of, _), _)| *of == key);
-        levels.map(|((_, chain), level)| (*chain, *level))
-    }
-
-    /// Returns the enrollments of all keys that were enabled.
-    pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>> {
+    /// Returns an enrollment for each key that was enabled.
+    pub fn enrollments(&self, mut first_levels: FirstLevels) -> Result<Vec<Enrollment>> {
         if mutant::active(Mutant::RecoveredFromBackup) {
-            first.margin = 0;
-            first
-                .heads
-                .values_mut()
-                .for_each(|head| *head = Level::ZERO);
+            first_levels.margin = 0;
+            for head in first_levels.heads.values_mut() {
+                *head = Level::ZERO;
+            }
         }
-        let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
-        let enrollments = enabled.map(|(hash, key)| {
-            let chains = match &key.enrolled.policy.chains {
-                Chains::Any { .. } if first.heads.is_empty() && first.given.is_empty() => {
-                    let what = "the current level is unknown; use `--head` or `--first-level`";
-                    return Err(ExitError::new(Exit::Config, what));
+
+        self.enabled_keys()
+            .map(|key| self.enrollment(key, &first_levels))
+            .collect()
+    }
+
+    fn enrollment(&self, key: &ExportedKey, first_levels: &FirstLevels) -> Result<Enrollment> {
+        let hash = key.public_key_hash;
+        let chains = match &key.enrolled.policy.chains {
+            Chains::Any { .. } => {
+                let known = self.known.for_key(hash).map(|(_, level)| level).max();
+                Chains::Any {
+                    first_level: first_levels.for_any_chain(known)?,
                 }
-                Chains::Any { .. } => {
-                    let known = self.levels(*hash).map(|(_, level)| level);
-                    let highest = known.chain(first.heads.values().copied()).max();
-                    let above = first.above(highest.unwrap_or(Level::ZERO))?;
-                    let given = first.given.iter().map(|(_, level)| *level);
-                    let first_level = given.fold(above, Ord::max);
-                    Chains::Any { first_level }
+            }
+            Chains::Listed(listed) => {
+                let mut levels = BTreeMap::new();
+                for &chain in listed.keys() {
+                    let known = self.known.get(hash, chain);
+                    levels.insert(chain, first_levels.for_chain(chain, known)?);
                 }
-                Chains::Listed(listed) => {
-                    let levels = listed.keys().map(|chain| {
-                        let known = self.highest.get(&(*hash, *chain)).copied();
-                        Ok((*chain, first.on(*chain, known)?))
-                    });
-                    Chains::Listed(levels.collect::<Result<_>>()?)
-                }
-            };
-            let closed = self.closed(*hash, &chains, &first.heads).take(IMPORTS_MAX);
-            let imports = closed.map(|(chain, level)| ImportedWatermark {
+                Chains::Listed(levels)
+            }
+        };
+
+        // Without a kind or round, a watermark covers every message up to and including its level.
+        let imports = self
+            .watermarks(hash, &chains, &first_levels.heads)
+            .into_iter()
+            .take(IMPORTS_MAX)
+            .map(|(chain, level)| ImportedWatermark {
                 chain,
                 kind: None,
                 level,
                 round: None,
-            });
-            Ok(Enrollment {
-                imports: imports.collect(),
-                generation: 0,
-                public_key: key.public_key.clone(),
-                policy: Policy {
-                    chains,
-                    ..key.enrolled.policy.clone()
-                },
             })
-        });
-        enrollments.collect()
+            .collect();
+
+        Ok(Enrollment {
+            imports,
+            generation: 0,
+            public_key: key.public_key.clone(),
+            policy: Policy {
+                chains,
+                ..key.enrolled.policy.clone()
+            },
+        })
     }
 
-    /// Returns the levels up to which the old cluster may have signed with a key that now has these chains.
-    pub(crate) fn closed(
+    /// Returns the highest level that the old cluster may have signed on each of these chains.
+    pub(crate) fn watermarks(
         &self,
         key: PublicKeyHash,
         chains: &Chains,
         heads: &BTreeMap<ChainId, Level>,
-    ) -> impl Iterator<Item = (ChainId, Level)> + use<> {
-        let signed = self
-            .signed
-            .iter()
-            .filter(|((of, _), _)| *of == key)
-            .map(|((_, chain), level)| (*chain, *level));
-        let heads = heads.iter().map(|(chain, head)| (*chain, *head));
-        let mut all = migrate::highest(signed.chain(heads));
-        all.retain(|chain, _| {
+    ) -> BTreeMap<ChainId, Level> {
+        let mut watermarks = migrate::highest(self.signed.for_key(key).chain(heads.clone()));
+        watermarks.retain(|chain, _| {
             chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
         });
-        all.into_iter()
+        watermarks
     }
 }
 
-fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>> {
-    let own = backup
-        .voters
+fn check_same_cluster(exports: &[WatermarkExport], newest: &WatermarkExport) -> Result<()> {
+    let Some(other) = exports
         .iter()
-        .map(|(id, member)| (&backup.cluster_id, *id, member.clone(), false));
-    let earlier = [(&backup.old_nodes, false), (&backup.stopped_nodes, true)].into_iter();
-    let earlier = earlier.flat_map(|(nodes, stopped)| {
-        nodes.iter().map(move |node| {
-            let (address, fingerprint) = (node.address.clone(), node.fingerprint);
-            let member = Member {
-                address,
-                fingerprint,
-            };
-            (&node.cluster_id, node.id, member, stopped)
-        })
-    });
-    let mut lost = BTreeMap::<_, LostCluster>::new();
-    for (cluster, id, member, stopped) in own.chain(earlier) {
-        let cluster = <[u8; 16]>::from_hex(cluster).map_err(|_invalid| {
-            ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster"))
-        })?;
-        let nodes = &mut lost.entry(cluster).or_default().nodes;
-        nodes.insert(id, LostNode { member, stopped });
+        .find(|export| export.cluster_id != newest.cluster_id)
+    else {
+        return Ok(());
+    };
+
+    // Log indexes can't be compared across clusters, so the advice goes by the clock.
+    let last_written = exports
+        .iter()
+        .max_by_key(|export| export.at_s)
+        .unwrap_or(newest);
+    Err(ExitError::failed(format!(
+        "the backups come from two clusters, {} and {}. Pass only the files of the cluster that \
+         you have lost. To list those of the most recent one, run: grep -l {} DIR/*.json",
+        newest.cluster_id, other.cluster_id, last_written.cluster_id
+    )))
+}
+
+/// Detects a disk that was exported by version 0.4.0 or earlier, which can't see the keys that a
+/// later version has stored. A cluster never forgets a key, so an empty export can't follow a
+/// backup that has keys. `exports` must be sorted from oldest to newest.
+fn check_disk_exports(exports: &[WatermarkExport]) -> Result<()> {
+    let empty_export = exports
+        .iter()
+        .skip_while(|export| export.from_disk || export.keys.is_empty())
+        .find(|export| export.from_disk && export.keys.is_empty());
+
+    if let Some(export) = empty_export {
+        return Err(ExitError::failed(format!(
+            "the export of node {} has no keys, although an older backup does; export its disk \
+             again with this version of Quorate",
+            export.node
+        )));
     }
-    Ok(lost)
+    Ok(())
+}
+
+/// Collects the nodes of the backup's cluster, and those of the clusters that it had replaced.
+fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>> {
+    let mut clusters = BTreeMap::<_, LostCluster>::new();
+    for (id, member) in &backup.voters {
+        let node = LostNode {
+            member: member.clone(),
+            stopped: false,
+        };
+        let cluster = clusters
+            .entry(parse_cluster_id(&backup.cluster_id)?)
+            .or_default();
+        cluster.nodes.insert(*id, node);
+    }
+
+    for (nodes, stopped) in [(&backup.old_nodes, false), (&backup.stopped_nodes, true)] {
+        for node in nodes {
+            let member = Member {
+                address: node.address.clone(),
+                fingerprint: node.fingerprint,
+            };
+            let cluster = clusters
+                .entry(parse_cluster_id(&node.cluster_id)?)
+                .or_default();
+            cluster.nodes.insert(node.id, LostNode { member, stopped });
+        }
+    }
+    Ok(clusters)
+}
+
+fn parse_cluster_id(text: &str) -> Result<[u8; 16]> {
+    <[u8; 16]>::from_hex(text).map_err(|_invalid| {
+        ExitError::failed(format!(
+            "the backup contains an invalid cluster ID: {text:?}"
+        ))
+    })
+}
+
+/// The highest level seen so far for each key and chain.
+#[derive(Clone, Debug, Default)]
+struct HighestLevels(BTreeMap<(PublicKeyHash, ChainId), Level>);
+
+impl HighestLevels {
+    fn raise(&mut self, key: PublicKeyHash, chain: ChainId, level: Level) {
+        let highest = self.0.entry((key, chain)).or_insert(level);
+        *highest = level.max(*highest);
+    }
+
+    fn get(&self, key: PublicKeyHash, chain: ChainId) -> Option<Level> {
+        self.0.get(&(key, chain)).copied()
+    }
+
+    fn for_key(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Level)> {
+        self.0
+            .iter()
+            .filter(move |((hash, _), _)| *hash == key)
+            .map(|((_, chain), level)| (*chain, *level))
+    }
+}
+
+/// The inputs, apart from the backups, that determine where the new cluster starts signing.
+#[derive(Clone, Debug)]
+pub struct FirstLevels {
+    /// The current level of each chain.
+    pub heads: BTreeMap<ChainId, Level>,
+    /// First levels that the operator has chosen. They can only raise the computed ones.
+    pub given: Vec<(ChainId, Level)>,
+    /// The number of levels to skip above the highest known one.
+    pub margin: u32,
 }
 
 impl FirstLevels {
-    /// Checks that a key which is enrolled already does not begin below a given first level. Without a head, nothing
-    /// else covers the levels since the backup.
-    pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<()> {
-        let mut given = self
-            .given
-            .iter()
-            .filter(|(chain, _)| !self.heads.contains_key(chain));
-        let low = given.find(|(chain, level)| {
-            chains
+    /// Checks that a key that is already enrolled doesn't start below a given first level. If the
+    /// head is unknown, nothing else protects the levels signed since the backup.
+    pub(crate) fn check_enrolled_key(&self, key: PublicKeyHash, chains: &Chains) -> Result<()> {
+        for (chain, level) in &self.given {
+            let starts_earlier = chains
                 .first_level(*chain)
-                .is_some_and(|first| first < *level)
-        });
-        low.map_or(Ok(()), |(chain, level)| {
-            Err(ExitError::failed(format!(
-                "{key} is enrolled already, and may sign again what the old cluster has signed on \
-                 {chain} below level {level}; run `quorate key disable {key}`, then this command again"
-            )))
-        })
+                .is_some_and(|first| first < *level);
+            if starts_earlier && !self.heads.contains_key(chain) {
+                return Err(ExitError::failed(format!(
+                    "{key} is already enrolled, and could double sign on {chain} below level \
+                     {level}; run `quorate key disable {key}`, then this command again"
+                )));
+            }
+        }
+        Ok(())
     }
 
-    /// Returns the first level on a chain. `known` is the highest level of the old cluster.
-    fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level> {
+    /// Returns the first level on one chain. `known` is the highest level in the exports.
+    fn for_chain(&self, chain: ChainId, known: Option<Level>) -> Result<Level> {
+        let head = self.heads.get(&chain).copied();
         let given = self
             .given
             .iter()
-            .filter(|(on, _)| *on == chain)
+            .filter(|(given_chain, _)| *given_chain == chain)
             .map(|(_, level)| *level)
             .max();
-        let head = self.heads.get(&chain).copied();
-        if head.or(given).is_none() {
-            return Err(ExitError::new(
-                Exit::Config,
-                format!(
-                    "the current level of {chain} is unknown; use `--head {chain}=URL` with the address of \
-                     an octez-node, or `--first-level {chain}=LEVEL`"
-                ),
-            ));
+        if head.is_none() && given.is_none() {
+            let message = format!(
+                "the current level of {chain} is unknown; use `--head {chain}=URL` with the \
+                 address of an octez-node, or `--first-level {chain}=LEVEL`"
+            );
+            return Err(ExitError::new(Exit::Config, message));
         }
-        let above = known.max(head).map(|level| self.above(level)).transpose()?;
-        Ok(above.max(given).unwrap_or(Level::MAX))
+
+        let computed = known
+            .max(head)
+            .map(|level| self.after_margin(level))
+            .transpose()?;
+
+        // The check above guarantees one of the two, and `MAX` would fail safe.
+        Ok(computed.max(given).unwrap_or(Level::MAX))
     }
 
-    /// Returns the first level above `level` and the margin.
-    fn above(&self, level: Level) -> Result<Level> {
-        let above = level
+    /// Returns a single first level that is high enough for every chain.
+    fn for_any_chain(&self, known: Option<Level>) -> Result<Level> {
+        if self.heads.is_empty() && self.given.is_empty() {
+            return Err(ExitError::new(
+                Exit::Config,
+                "the current level is unknown; use `--head` or `--first-level`",
+            ));
+        }
+
+        let head = self.heads.values().copied().max();
+        let computed = self.after_margin(known.max(head).unwrap_or(Level::ZERO))?;
+        Ok(self
+            .given
+            .iter()
+            .map(|(_, level)| *level)
+            .fold(computed, Ord::max))
+    }
+
+    /// Returns `level + margin + 1`.
+    fn after_margin(&self, level: Level) -> Result<Level> {
+        level
             .get()
             .checked_add(self.margin)
             .and_then(Level::new)
-            .and_then(Level::next);
-        above.ok_or_else(|| ExitError::failed(format!("no level is {} above {level}", self.margin)))
+            .and_then(Level::next)
+            .ok_or_else(|| {
+                ExitError::failed(format!(
+                    "level {level} plus a margin of {} exceeds the highest possible level",
+                    self.margin
+                ))
+            })
     }
+}
+
+/// Exports the watermarks from the disk of a permanently stopped node.
+///
+/// This applies the whole log, including entries that may never have been committed, because a
+/// watermark that is too high is safe.
+pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport> {
+    let ClusterState::Bound(binding) = data_dir.cluster() else {
+        return Err(ExitError::failed(format!(
+            "{}: this node does not belong to a cluster",
+            data_dir.path().display()
+        )));
+    };
+
+    let damaged = |error: io::Error| ExitError::new(Exit::Damaged, error);
+    let log = data_dir.open_store(&Auditor::default())?;
+    let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
+    let (state, applied) = reader.with_whole_log(&log).map_err(damaged)?;
+
+    let origin = (binding.cluster_id, binding.me);
+    Ok(WatermarkExport {
+        from_disk: true,
+        ..WatermarkExport::of(&state, applied, origin, data_dir.peer_records())
+    })
 }

@@ -8,6 +8,7 @@ use crate::Result;
 use crate::operations::config::check_config;
 use crate::ui::output;
 
+/// Validate the configuration file
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Check the configuration file and list all errors

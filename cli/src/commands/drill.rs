@@ -1,4 +1,4 @@
-//! `quorate drill`: freezes this node for three levels, and watches from the other nodes what the baker gets.
+//! `quorate drill`: tests failover by pausing this node.
 
 use std::path::Path;
 
@@ -7,7 +7,18 @@ use crate::local::machine::Machine;
 use crate::operations::drill;
 use crate::ui::Prompt;
 
+const EXAMPLES: &str = "\
+Examples:
+  # Run on each node in turn, while your baker is attesting
+  quorate drill";
+
+/// Test failover by briefly pausing this node
+///
+/// Pauses the node for three levels, or about 20 seconds, and checks that the other nodes keep
+/// signing for your baker. If failover doesn't work, you can miss an attestation or a block. The
+/// node resumes even if you interrupt the drill.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct DrillArgs {
     /// Skip the confirmation prompt
     #[arg(long)]

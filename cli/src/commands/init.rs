@@ -8,15 +8,21 @@ use crate::Result;
 use crate::operations::init::{self, Init};
 use crate::ui::{Prompt, output};
 
+/// Create a node's data directory and identity
+///
+/// This is the first step of a manual installation; `quorate setup` and `quorate join` do it for
+/// you. Prints the node's member string (ADDRESS#FINGERPRINT), which the `quorate cluster` commands
+/// take as an argument.
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {
-    /// Let this node join the cluster of this member. `quorate status` prints it. May be repeated
+    /// Prepare to join the cluster of this member, as shown by `quorate status --verbose`. Can be
+    /// repeated
     #[arg(long = "join", value_name = "ADDRESS#FINGERPRINT")]
     join: Vec<MemberSpec>,
-    /// Create a new node on a machine that had one. Keeps the old data in a directory beside the new data
+    /// Replace this machine's node with a new one, and set the old data aside
     #[arg(long)]
     again: bool,
-    /// Skip the question of `--again` whether a healthy node may leave its cluster
+    /// With --again, replace a healthy node without asking
     #[arg(long)]
     yes: bool,
 }
@@ -31,17 +37,21 @@ impl InitArgs {
         let member = init::run(file, options)?;
 
         output::line(&member);
-        let start = "next: start this node with `systemctl enable --now quorate` (without systemd: `quorate node`)";
-        output::note(&match self.join.is_empty() {
-            true => format!(
-                "{start}. When all nodes run, run `quorate cluster bootstrap` on each, with these lines of all \
-             nodes"
-            ),
-            false => format!(
-                "{start}. Then run on a node of the cluster: `quorate cluster replace ID {member}`, with the id \
-             of the node that this one replaces"
-            ),
-        });
+        output::paragraph(
+            "Next, start this node with `systemctl enable --now quorate` (without systemd: \
+             `quorate node`).",
+        );
+        if self.join.is_empty() {
+            output::paragraph(
+                "Once all nodes are running, run `quorate cluster bootstrap` on each, with the \
+                 member strings of all nodes.",
+            );
+        } else {
+            output::paragraph(&format!(
+                "Then run `quorate cluster replace ID {member}` on an existing node, with the name \
+                 or ID of the node to replace."
+            ));
+        }
         Ok(())
     }
 }

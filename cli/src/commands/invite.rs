@@ -1,4 +1,4 @@
-//! `quorate invite`: prints the line for new machines, waits for them, and asks whether they are yours.
+//! `quorate invite`: prints a join command, and adds the machines that run it.
 
 use std::path::Path;
 
@@ -8,18 +8,35 @@ use status::words::and;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::invite::{self, Invite};
-use crate::ui::Prompt;
-use crate::ui::output::note;
+use crate::ui::{Prompt, output};
 
+const EXAMPLES: &str = "\
+Examples:
+  # Replace an unreachable node, or grow a single node to three
+  quorate invite
+
+  # Replace a specific node (run on another node)
+  quorate invite paris
+
+  # Revoke the join command
+  quorate invite --cancel";
+
+/// Replace a node, or grow a single node to three
+///
+/// Prints a join command for the new machines, and waits for them to connect. After you confirm
+/// that they are yours, they receive your secret keys, and the nodes that they replace are removed
+/// permanently. The invitation expires after 24 hours.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct InviteArgs {
-    /// The nodes to replace, by name, address or id. Default: those that do not answer. A single node invites two more
+    /// Nodes to replace, by name, address or ID. Default: the unreachable nodes
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
-    /// Make the last line worthless
+    /// Revoke the current invitation
     #[arg(long, conflicts_with_all = ["nodes", "yes"])]
     cancel: bool,
-    /// Only print the line. Whoever uses it within an hour gets your secret keys, without a question
+    /// Print the join command and exit. Keep it secret: whoever runs it within an hour receives
+    /// your secret keys without confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -39,12 +56,14 @@ impl InviteArgs {
 }
 
 async fn cancel(machine: &Machine) -> Result<()> {
-    let last = invite::revoke(machine).await?;
-    note("No line of this machine is valid now.");
-    if let Some(used) = last.filter(Invitation::is_used) {
-        let guests = and(used.guests.iter().map(|guest| guest.describe()));
-        note(&format!(
-            "The last one was used already, by {guests}.\nIf that was not you, your baker needs new keys."
+    let revoked = invite::revoke(machine).await?;
+    output::paragraph("This node no longer has an open invitation.");
+
+    if let Some(used) = revoked.filter(Invitation::is_used) {
+        let nodes = and(used.guests.iter().map(|guest| guest.describe()));
+        output::warning(&format!(
+            "the last invitation was already used by {nodes}. If that was not you, treat your keys \
+             as compromised and replace them."
         ));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `quorate join`: creates the node of this machine, and introduces it to the one that has invited it.
+//! `quorate join`: creates this machine's node, and introduces it to the node that invited it.
 
 use std::path::Path;
 
@@ -9,20 +9,39 @@ use crate::operations::join::Join;
 use crate::operations::onboarding::device::SignerChoice;
 use crate::ui::Prompt;
 
+const EXAMPLES: &str = "\
+Examples:
+  # Paste the command that `quorate setup` or `quorate invite` printed
+  quorate join 10.0.0.1 CODE
+
+  # Choose the node's name and address
+  quorate join 10.0.0.1 CODE --name paris --address 10.0.0.2
+
+  # Join as a voting-only node
+  quorate join 10.0.0.1 CODE --signer none";
+
+/// Add this machine to a cluster
+///
+/// Run the join command that `quorate setup` or `quorate invite` printed. It copies the cluster's
+/// settings and starts a node. Once you confirm on the inviting node, the new node becomes a member
+/// and receives the keys. Both machines must run the same version of Quorate.
+///
+/// If this machine already has a node, that node is retired permanently and its data is set aside.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct JoinArgs {
-    /// The machine that has printed the line
+    /// Address of the inviting node
     #[arg(value_name = "ADDRESS")]
-    host: String,
-    /// The code in the line
+    inviter: String,
+    /// Invitation code
     code: Vec<String>,
     #[command(flatten)]
-    place: HostArgs,
-    /// If the keys of the cluster are in devices: the address of the signer on this machine, such as
-    /// `http://127.0.0.1:20190`. With `none`, this machine only votes
+    host: HostArgs,
+    /// Address of this machine's hardware signer, such as `http://127.0.0.1:20190`, or `none` for a
+    /// voting-only node
     #[arg(long, value_name = "ADDRESS")]
     signer: Option<SignerChoice>,
-    /// Change an existing node.toml, and put the old node of this machine aside, without a question
+    /// Update node.toml and retire an existing node without asking
     #[arg(long)]
     yes: bool,
 }
@@ -30,9 +49,9 @@ pub(super) struct JoinArgs {
 impl JoinArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let join = Join {
-            host: self.host,
+            inviter: self.inviter,
             code: self.code,
-            place: self.place.into(),
+            host: self.host.into(),
             signer: self.signer,
             prompt: Prompt::new(self.yes),
         };

@@ -6,19 +6,38 @@ use super::shared::onboarding::{AddArgs, HostArgs};
 use super::shared::path;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::setup::Setup;
+use crate::operations::setup::{Goal, Setup};
 
+const EXAMPLES: &str = "\
+Examples:
+  # On the last surviving node
+  quorate recover
+
+  # On one new machine, if no node has survived
+  quorate recover --backup ./quorate-backups";
+
+/// Start a new cluster after losing most or all nodes
+///
+/// Recovery is the last resort: if the old nodes or another signer are still running, you can
+/// double sign. Run `quorate check` first to rule out other causes. Then run this command on the
+/// surviving node, or with `--backup` on one new machine if none has survived.
+///
+/// It creates a one-node cluster with the same keys and policies, and prints a join command for two
+/// more machines. Signing resumes after a safety margin of 100 levels. Backups don't contain secret
+/// keys, so have those ready.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 // Recovered keys keep their policies, including their authorized keys.
 #[command(mut_arg("authorized_key", |option| option.hide(true)))]
 pub(super) struct RecoverArgs {
     /// Watermark backups, or a directory that contains them. Required if no node has survived
-    #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = path::parser())]
+    #[arg(long, num_args = 1.., value_name = "FILE", value_parser = path::parser())]
+    #[arg(conflicts_with = "authorized_key")]
     backup: Vec<PathBuf>,
     #[command(flatten)]
     add: AddArgs,
     #[command(flatten)]
-    place: HostArgs,
+    host: HostArgs,
     /// Send a monitoring ping to this URL once a minute while the cluster is healthy
     #[arg(long, value_name = "URL")]
     heartbeat_url: Option<String>,
@@ -27,12 +46,13 @@ pub(super) struct RecoverArgs {
 impl RecoverArgs {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         let setup = Setup {
+            goal: Goal::Recovery,
             add: self.add.into(),
-            place: self.place.into(),
+            host: self.host.into(),
             heartbeat_url: self.heartbeat_url,
             no_key: false,
-            backup: self.backup,
+            backups: self.backup,
         };
-        Machine::with(file, async |machine| setup.recover(machine).await)
+        Machine::with(file, async |machine| setup.run(machine).await)
     }
 }

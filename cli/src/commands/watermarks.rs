@@ -14,19 +14,32 @@ use crate::Result;
 use crate::local::{user, with_node};
 use crate::operations::parse::key_hash;
 use crate::operations::{backups, watermarks};
-use crate::ui::output;
+use crate::ui::prompt::number;
+use crate::ui::{Progress, Text, output};
 
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  # Write a backup, and keep only the newest 30
+  quorate watermarks export --out ./backups --keep 30
+
+  # Migrate to octez-signer, after disabling the keys
+  quorate watermarks export --format octez --out ~/.tezos-signer";
+
+/// Export or raise high watermarks
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Export high watermarks, as a backup or for octez-signer
+    #[command(after_help = EXPORT_EXAMPLES)]
     Export(ExportArgs),
-    /// Raise a high watermark: nothing at or below this level will be signed
+    /// Raise a key's high watermark
+    ///
+    /// Nothing at or below the new watermark will be signed. This can't be undone.
     Raise(RaiseArgs),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ExportArgs {
-    /// Keys to export, tz1... to tz4... Default: all
+    /// Keys to export, by address. Default: all
     #[arg(value_parser = key_hash)]
     keys: Vec<PublicKeyHash>,
     /// `json` for a backup, `octez` for the files of octez-signer
@@ -34,13 +47,16 @@ pub(super) struct ExportArgs {
     format: Format,
     /// Directory for the backup, or the base directory of octez-signer. Without it, JSON goes to
     /// standard output
-    #[arg(long, value_name = "DIR", value_parser = path::parser(), required_if_eq("format", "octez"))]
+    #[arg(long, value_name = "DIR", value_parser = path::parser())]
+    #[arg(required_if_eq("format", "octez"))]
     out: Option<PathBuf>,
-    /// Delete the oldest backups of this node in that directory, and keep N
+    /// Keep only this node's N newest backups in the output directory
     #[arg(long, value_name = "N", requires = "out", conflicts_with_all = ["keys", "data_dir"])]
     keep: Option<usize>,
-    /// Read the disk of a node that is stopped permanently, for `quorate cluster recover`. Like a start,
-    /// this writes to it, and converts the data of earlier versions
+    /// Export from the data directory of a permanently stopped node, for a recovery
+    ///
+    /// Like starting the node, this writes to the directory and upgrades data from earlier
+    /// versions.
     #[arg(long, value_name = "DIR", value_parser = path::parser())]
     data_dir: Option<PathBuf>,
     /// Also export keys that are still enabled. Never start another signer with these files
@@ -56,21 +72,53 @@ enum Format {
 
 impl Command {
     pub(super) fn run(self, file: &Path) -> Result<()> {
-        let args = match self {
-            Self::Export(args) => args,
-            Self::Raise(args) => return args.run(file),
-        };
-        let mut export = match &args.data_dir {
-            // This thread keeps its user, because it may have to write where only root can.
-            Some(data_dir) => user::on_own_thread(|| watermarks::export_disk(data_dir))?,
-            None => with_node(file, async |node| node.watermarks().await)?,
-        };
+        match self {
+            Self::Export(args) => args.run(file),
+            Self::Raise(args) => args.run(file),
+        }
+    }
+}
 
-        let is_backup = args.format == Format::Json && args.out.is_some() && args.keys.is_empty();
-        args.write(&mut export)?;
-        if is_backup && !export.from_disk {
-            let told = with_node(file, async |node| backups::record(&node, &export).await);
-            if let Err(error) = told {
+impl ExportArgs {
+    fn run(self, file: &Path) -> Result<()> {
+        let mut export = self.read(file)?;
+        watermarks::select(&mut export, &self.keys)?;
+
+        match self.format {
+            Format::Json => self.export_json(file, &export),
+            Format::Octez => self.export_for_octez(&export),
+        }
+    }
+
+    fn read(&self, file: &Path) -> Result<WatermarkExport> {
+        let _progress = Progress::start("Reading the watermarks");
+        match &self.data_dir {
+            // The main thread keeps its user, because it may have to write where only root can.
+            Some(data_dir) => user::on_own_thread(|| watermarks::export_disk(data_dir)),
+            None => with_node(file, async |node| node.watermarks().await),
+        }
+    }
+
+    fn export_json(&self, file: &Path, export: &WatermarkExport) -> Result<()> {
+        if !export.confirmed && !export.from_disk {
+            output::warning("no quorum confirmed this export, so there may be higher watermarks");
+        }
+        for key in export.keys.iter().filter(|key| key.enrolled.enabled) {
+            output::warning(&format!(
+                "{} is enabled, so its high watermarks will rise",
+                key.public_key_hash
+            ));
+        }
+
+        let Some(dir) = &self.out else {
+            return output::json(export);
+        };
+        write_json(export, dir, self.keep)?;
+
+        // Only a complete export of the running cluster counts as its backup.
+        if self.keys.is_empty() && !export.from_disk {
+            let recorded = with_node(file, async |node| backups::record(&node, export).await);
+            if let Err(error) = recorded {
                 output::warning(&format!(
                     "`quorate status` will not show this backup: {error}"
                 ));
@@ -78,47 +126,31 @@ impl Command {
         }
         Ok(())
     }
-}
 
-impl ExportArgs {
-    fn write(self, export: &mut WatermarkExport) -> Result<()> {
-        watermarks::select(export, &self.keys)?;
-        match (self.format, &self.out) {
-            (Format::Json, dir) => {
-                if !export.confirmed && !export.from_disk {
-                    output::warning(
-                        "no majority confirmed this, so there may be higher watermarks",
-                    );
-                }
-                for key in export.keys.iter().filter(|key| key.enrolled.enabled) {
-                    output::warning(&format!(
-                        "{} is enabled, so its high watermarks will rise",
-                        key.public_key_hash
-                    ));
-                }
-                match dir {
-                    Some(dir) => write_json(export, dir, self.keep),
-                    None => output::json(&export),
-                }
-            }
-            (Format::Octez, Some(dir)) => {
-                watermarks::check_final(export, self.include_enabled)?;
-                watermarks::write_octez_files(export, dir)?;
-                show_octez_next_steps(export);
-                Ok(())
-            }
-            (Format::Octez, None) => Err(ExitError::new(Exit::Config, "no directory; use `--out`")),
-        }
+    fn export_for_octez(&self, export: &WatermarkExport) -> Result<()> {
+        let Some(dir) = &self.out else {
+            return Err(ExitError::new(
+                Exit::Config,
+                "`--format octez` requires `--out`",
+            ));
+        };
+
+        watermarks::check_final(export, self.include_enabled)?;
+        watermarks::write_octez_files(export, dir)?;
+        show_octez_next_steps(export);
+        Ok(())
     }
 }
 
 fn write_json(export: &WatermarkExport, dir: &Path, keep: Option<usize>) -> Result<()> {
     let file = backups::write(export, dir)?;
     output::line(&format!(
-        "wrote the policies and high watermarks of {} keys to {}",
+        "wrote the policies and high watermarks of {} {} to {}",
         export.keys.len(),
+        number(export.keys.len(), "key", "keys"),
         file.display()
     ));
+
     let Some(keep) = keep else {
         return Ok(());
     };
@@ -129,14 +161,15 @@ fn show_octez_next_steps(export: &WatermarkExport) {
     for key in &export.keys {
         if let Chains::Any { .. } = key.enrolled.policy.chains {
             output::warning(&format!(
-                "{} may sign on any chain here, but the files only have chains that it has \
+                "{} can sign on any chain, but the files cover only the chains that it has already \
                  signed on",
                 key.public_key_hash
             ));
         }
     }
-    output::line(
-        "next: make octez-signer's user the owner of these files, and start it with \
-         --check-high-watermark",
-    );
+
+    output::print(&Text::plain(
+        "Next, make octez-signer's user the owner of these files, and start it with \
+         --check-high-watermark.",
+    ));
 }

@@ -1,7 +1,6 @@
-//! Writes and reads backups of the policies and high watermarks.
+//! Writes and reads backups, which contain the signing policies and high watermarks but no secrets.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, ReadDir};
 use std::path::{Path, PathBuf};
 
 use node::admin::{EXPORT_FORMAT, WatermarkExport};
@@ -10,28 +9,31 @@ use raft_store::disk;
 use rules::command::OperatorCommand;
 use rules::state::Policy;
 use serde_json::Value;
-use tezos::printed::{line, shell};
+use tezos::printed;
 
 use crate::local::machine::{Machine, systemctl};
 use crate::local::signer_files::{SignerFile, listed};
 use crate::local::{AdminClient, user};
 use crate::recovery::OldCluster;
-use crate::ui::output;
+use crate::ui::{Progress, output};
 use crate::{Result, migrate};
 
 /// How many backups to keep on a machine without the backup service.
 const KEEP: usize = 30;
 
-/// Backs up the running node. A failure is only noted, because `quorate check` keeps reporting it.
+/// Backs up the running node. A failure is only a warning, because `quorate check` keeps reporting
+/// the missing backup.
 pub(crate) async fn back_up(machine: &Machine) {
     if let Err(error) = try_back_up(machine).await {
-        output::note(&format!("There is no backup yet: {error}"));
+        output::warning(&format!("could not back up the watermarks: {error}"));
     }
 }
 
 async fn try_back_up(machine: &Machine) -> Result<()> {
+    let _progress = Progress::start("Backing up the watermarks");
     if machine.is_service() {
-        return systemctl("start quorate-backup").map(drop);
+        systemctl("start quorate-backup")?;
+        return Ok(());
     }
 
     let node = machine.node()?;
@@ -66,82 +68,108 @@ pub(crate) fn prune(export: &WatermarkExport, dir: &Path, keep: usize) -> Result
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with(&export.prefix()) && name.ends_with(".json")
     });
-    // The new one always stays.
-    let old = backups.len().saturating_sub(keep.max(1));
-    for path in backups.iter().take(old) {
+
+    // Even `--keep 0` must not delete the backup that was just written.
+    let excess = backups.len().saturating_sub(keep.max(1));
+    for path in backups.iter().take(excess) {
         fs::remove_file(path).map_err(ExitError::io)?;
     }
     Ok(())
 }
 
-/// Reads backups.
-pub(crate) fn read(files: &[PathBuf]) -> Result<OldCluster> {
-    OldCluster::new(read_each(files)?)
+/// Reads backups and directories of backups, and combines what they say about their cluster.
+pub(crate) fn read(paths: &[PathBuf]) -> Result<OldCluster> {
+    OldCluster::new(read_each(paths)?)
 }
 
-/// Reads backups and directories of them, without combining them.
-pub(crate) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkExport>> {
-    let mut all = Vec::new();
-    for path in files {
-        let inside = fs::read_dir(path).map(|dir| dir.flatten().map(|file| file.path()));
-        match inside.map(|it| {
-            Vec::from_iter(it.filter(|file| file.extension().is_some_and(|it| it == "json")))
-        }) {
-            Ok(found) if found.is_empty() => {
-                return Err(ExitError::failed(format!(
-                    "{} has no backup; name the directory that contains the .json files",
-                    path.display()
-                )));
-            }
-            Ok(found) => all.extend(BTreeSet::from_iter(found)),
-            Err(_file) => all.push(path.clone()),
+/// Reads backups and directories of backups, without combining them.
+pub(crate) fn read_each(paths: &[PathBuf]) -> Result<Vec<WatermarkExport>> {
+    let mut files = Vec::new();
+    for path in paths {
+        let Ok(dir) = fs::read_dir(path) else {
+            files.push(path.clone());
+            continue;
+        };
+
+        let mut backups = json_files(dir);
+        if backups.is_empty() {
+            return Err(ExitError::failed(format!(
+                "no backups found in {}; pass the directory that contains the .json files",
+                path.display()
+            )));
         }
+        backups.sort();
+        files.extend(backups);
     }
-    let exports = all.iter().map(|file| {
-        let failed = |what: String| ExitError::failed(format!("{}: {what}", file.display()));
-        let SignerFile { name, text, .. } = SignerFile::read(file).map_err(ExitError::failed)?;
-        let export: WatermarkExport = serde_json::from_str(&text).map_err(|error| {
-            failed(match migrate::quorate::Backup::parse(&name, &text) {
-                Ok(_) if let Some(wrong) = wrong_policy(&text) => {
-                    format!("{wrong}; correct that, or use another backup")
-                }
-                Ok(_) if text.contains("\"role\"") => {
-                    format!("{}; correct that, or use another backup", line(&error.to_string()))
-                }
-                Ok(_) => format!(
-                    "this backup of an earlier version does not say what the keys may sign; switch off all old nodes \
-                     permanently, then run `quorate key enroll KEY --role ROLE --watermarks {} --head \
-                     http://127.0.0.1:8732` for each key",
-                    shell(format!("quorate:{name}"))
-                ),
-                Err(_) => {
-                    let (line, column) = (error.line(), error.column());
-                    format!("not a backup of Quorate: wrong at line {line} column {column}; leave this file out")
-                }
-            })
-        })?;
-        if export.format != EXPORT_FORMAT {
-            let format = export.format;
-            let what = format!("it has format {format}; use the version that wrote it");
-            return Err(failed(what));
-        }
-        Ok(export)
-    });
-    exports.collect()
+
+    files.iter().map(|file| read_file(file)).collect()
 }
 
-/// Names the field in the policy of a key that cannot be read. The error of a whole backup does not.
-fn wrong_policy(text: &str) -> Option<String> {
+pub(super) fn json_files(dir: ReadDir) -> Vec<PathBuf> {
+    dir.flatten()
+        .map(|entry| entry.path())
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "json")
+        })
+        .collect()
+}
+
+fn read_file(path: &Path) -> Result<WatermarkExport> {
+    let file = SignerFile::read(path).map_err(ExitError::failed)?;
+    let problem = match serde_json::from_str::<WatermarkExport>(&file.text) {
+        Ok(export) if export.format == EXPORT_FORMAT => return Ok(export),
+        Ok(export) => format!(
+            "unsupported backup format {}; use the version of Quorate that wrote it",
+            export.format
+        ),
+        Err(error) => diagnose(&file, &error),
+    };
+    Err(ExitError::failed(format!("{}: {problem}", path.display())))
+}
+
+/// Explains why a file doesn't parse as a backup.
+fn diagnose(file: &SignerFile, error: &serde_json::Error) -> String {
+    // An unrelated file could contain a secret, so we don't repeat the parser's message for it.
+    if migrate::quorate::Backup::parse(&file.name, &file.text).is_err() {
+        return format!(
+            "not a Quorate backup (invalid at line {} column {}); leave this file out",
+            error.line(),
+            error.column()
+        );
+    }
+
+    let problem = match find_invalid_policy(&file.text) {
+        Some(problem) => problem,
+        None if file.text.contains("\"role\"") => error.to_string(),
+        None => {
+            return format!(
+                "this backup is from an earlier version and contains no signing policies. Shut \
+                 down all old nodes permanently, then run `quorate key enroll KEY --role ROLE \
+                 --watermarks {} --head http://127.0.0.1:8732` for each key",
+                printed::shell(format!("quorate:{}", file.name))
+            );
+        }
+    };
+    format!(
+        "{}; correct that, or use another backup",
+        printed::line(&problem)
+    )
+}
+
+/// Parses each policy separately, because the error for a whole backup doesn't name the field.
+fn find_invalid_policy(text: &str) -> Option<String> {
     let backup: Value = serde_json::from_str(text).ok()?;
-    let mut keys = backup
+    let error = backup
         .get("keys")?
         .as_array()?
         .iter()
-        .filter(|key| key.get("role").is_some());
-    let error = keys.find_map(|key| serde_path_to_error::deserialize::<_, Policy>(key).err())?;
-    Some(line(&format!(
-        "the field `{}` of a key is wrong: {}",
+        .filter(|key| key.get("role").is_some())
+        .find_map(|key| serde_path_to_error::deserialize::<_, Policy>(key).err())?;
+
+    Some(format!(
+        "the field `{}` of a key is invalid: {}",
         error.path(),
         error.inner()
-    )))
+    ))
 }

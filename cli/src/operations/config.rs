@@ -13,49 +13,52 @@ use crate::Result;
 use crate::local::user;
 use crate::ui::output;
 
-/// The process permanently becomes the node's user, if it can.
+/// Validates the configuration and the files that it refers to. The process permanently becomes
+/// the node's user, if it can.
 pub(crate) fn check_config(file: &Path) -> Result<()> {
     let config = Config::load(file)?;
     if let Err(error) = &config.log.level {
-        let what = format!("{}: log.level: {error}", file.display());
-        return Err(ExitError::new(Exit::Config, what));
+        let message = format!("{}: log.level: {error}", file.display());
+        return Err(ExitError::new(Exit::Config, message));
     }
-    config
-        .heartbeat_url
-        .iter()
-        .try_for_each(check_heartbeat_url)?;
+    if let Some(url) = &config.heartbeat_url {
+        check_heartbeat_url(url)?;
+    }
     config.check_disks()?;
-    // The node must be able to open these files. Any user may check the rest.
+
+    // The remaining checks open files, so they should run with the node's permissions.
     user::become_owner(&config).ok();
-    match Config::load(file) {
-        Err(error) if file.ends_with("node.toml") => return Err(error),
-        // A tool may check a draft before it gives that its place and its mode.
-        Err(error) => output::warning(&error.to_string()),
-        Ok(_) => {}
+    if let Err(error) = Config::load(file) {
+        if file.ends_with("node.toml") {
+            return Err(error);
+        }
+        // Deployment tools validate a temporary copy, before it has its final name and mode.
+        output::warning(&error.to_string());
     }
+
     if let Some(tls) = &config.signer.tls {
-        let (_, ending) = Certificate::open(tls)?.ending();
-        ending
-            .iter()
-            .for_each(|fault| output::note(&fault.to_string()));
+        let (_, expiry) = Certificate::open(tls)?.ending();
+        if let Some(expiry) = expiry {
+            output::paragraph(&expiry.to_string());
+        }
     }
+
     for (_, share) in share_file::stored(&config.keystores) {
-        if SharedKeys::load(&config)?
-            .bakers(&share.key(), &config.signer.bakers)
-            .is_empty()
-        {
+        let threshold_keys = SharedKeys::load(&config)?;
+        let trusted_bakers = threshold_keys.bakers(&share.key(), &config.signer.bakers);
+        if trusted_bakers.is_empty() {
             return Err(ExitError::new(Exit::Config, keys::no_bakers(&share.key())));
         }
     }
+
     if let Some(path) = &config.audit_file {
         AuditFile::check(path)?;
     }
-
     Ok(())
 }
 
-/// Rejects the example URL from the manual. Other placeholders only cause a warning, because version 0.6.0 accepted
-/// them and scripts may validate a template before filling it in.
+/// Rejects the example URL from the manual. Other placeholders only cause a warning, because
+/// version 0.6.0 accepted them and scripts may validate a template before filling it in.
 fn check_heartbeat_url(url: &HeartbeatUrl) -> Result<()> {
     let Err(problem) = url.check() else {
         return Ok(());

@@ -18,91 +18,103 @@ use super::{backups, settings};
 use crate::Result;
 use crate::local::machine::{Machine, systemctl};
 use crate::local::user;
-use crate::ui::output::line;
-use crate::ui::{Prompt, prompt};
+use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
 
-/// What else a node keeps in its data directory.
-const NOTES: &str = "admin.sock drill.json invitation.json names.json other-signers.json rejected-pins shared-keys.json shared-keys.lock";
+/// The files in a data directory that `DataDir::erase` doesn't know about.
+const AUXILIARY_FILES: [&str; 8] = [
+    "admin.sock",
+    "drill.json",
+    "invitation.json",
+    "names.json",
+    "other-signers.json",
+    "rejected-pins",
+    "shared-keys.json",
+    "shared-keys.lock",
+];
 
 const UNCHANGED: &str = "nothing was deleted.";
 
 pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     let config = machine.config()?;
     check_unneeded(machine, &config, prompt).await?;
-    let files = Vec::from_iter(secret_files(&config.keystores));
-    if files.is_empty() && !machine.has_node() {
-        let question = format!(
-            "{} has no node and no key. Is its volume mounted?",
+
+    let (keys, key_files): (BTreeSet<_>, Vec<_>) = secret_files(&config.keystores).unzip();
+    if keys.is_empty() && !machine.has_node() {
+        require_in_person(&format!(
+            "{} contains no node and no keys. Is its volume mounted?",
             config.data_dir.display()
-        );
-        ask_person(&question)?;
+        ))?;
     }
-    let keys = and(BTreeSet::from_iter(files.iter().map(|(key, _)| key)));
-    let question = match files.is_empty() {
-        true => "Delete the node of this machine? It has no key file.".to_owned(),
-        false => format!(
-            "This machine may have the only copy of {keys}.\nYou need each one offline, or on nodes where `quorate key \
-             check` succeeds and `quorate key list`\nshows it as enabled. Delete the node and these keys?"
-        ),
-    };
-    prompt.require(&question, UNCHANGED)?;
-    // The question may have been open for long.
+    prompt.require(&question(&keys), UNCHANGED)?;
+
+    // The node may have regained its quorum while the question was open.
     if let Some(status) = running_status(machine).await? {
         check_not_signing(machine, &status).await?;
     }
     machine.stop().await?;
-    let export = machine.export_disk().ok();
-    if export.is_none() && is_member(machine, &config) {
-        let question = "The high watermarks of this node cannot be read, so no backup of them is made. Continue?";
-        ask_person(question)?;
-    }
-    if let Some(export) = export.filter(|export| !export.keys.is_empty()) {
-        backups::write(&export, &config.backup_dir)?;
-    }
+    write_final_backup(machine, &config)?;
+
     if machine.is_service() {
+        let _progress = Progress::start("Disabling the service");
         systemctl("disable --now quorate quorate-backup.timer")?;
     }
-    user::on_own_thread(|| erase_data(&config, &files))?;
-    line("The node of this machine is deleted.");
-    if !files.is_empty() {
-        line(&format!(
-            "Deleted: the secret key or share of {keys}.\nSSDs and backups keep deleted files."
+    user::on_own_thread(|| erase_data(&config, &key_files))?;
+    report_deleted("this machine's node.");
+    if !keys.is_empty() {
+        report_deleted(&format!(
+            "the secret key or share of {}. Deleted files can survive on SSDs and in backups.",
+            and(&keys)
         ));
     }
-    erase_settings(machine, &config, &files)?;
+
+    erase_settings(machine, &config, &key_files)?;
     if config.backup_dir.exists() {
-        line(&format!(
-            "Kept: the high watermarks in {}. They have no secret.",
+        report_kept(&format!(
+            "the high watermarks in {}. They contain no secrets.",
             config.backup_dir.display()
         ));
     }
     Ok(())
 }
 
-/// Returns whether the node may be in a cluster.
-fn is_member(machine: &Machine, config: &Config) -> bool {
-    matches!(
-        DataDir::cluster_at(&config.data_dir),
-        None | Some(ClusterState::Bound(_))
-    ) && machine.has_node()
+fn question(keys: &BTreeSet<PublicKeyHash>) -> String {
+    if keys.is_empty() {
+        return "This node has no key files. Delete it?".to_owned();
+    }
+
+    format!(
+        "This machine may have the only copy of {}. Make sure that you have each key offline, or \
+         on nodes where `quorate key check` succeeds and `quorate key list` shows it as enabled.\n\
+         Delete this node and its keys?",
+        and(keys)
+    )
 }
 
-/// Checks that no baker depends on this node. One that is off is not started for that: it may be of a lost cluster.
+/// Returns whether the node belongs to a cluster, assuming that it does if we can't tell.
+fn may_be_member(machine: &Machine, config: &Config) -> bool {
+    let cluster = DataDir::cluster_at(&config.data_dir);
+    matches!(cluster, None | Some(ClusterState::Bound(_))) && machine.has_node()
+}
+
+/// Checks that no baker depends on this node.
+///
+/// We never start a stopped node to find out, because its cluster may have been recovered
+/// elsewhere, and both clusters could then sign.
 async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> Result<()> {
-    // This comes first, because a node that has just started may be about to learn that it was removed.
+    // Wait for the status first: a node that has just started may be about to learn that it was
+    // removed.
     let status = running_status(machine).await?;
-    if !is_member(machine, config) {
+    if !may_be_member(machine, config) {
         return Ok(());
     }
 
     let Some(status) = status else {
-        if machine
-            .export_disk()
-            .is_ok_and(|export| export.keys.iter().all(|key| !key.enrolled.enabled))
+        if let Ok(export) = machine.export_disk()
+            && export.keys.iter().all(|key| !key.enrolled.enabled)
         {
             return Ok(());
         }
-        return ask_if_unneeded("is off");
+        return ask_if_unneeded("is stopped");
     };
     if status.may_fail.is_some() || enabled_key(machine).await?.is_none() {
         return check_not_signing(machine, &status).await;
@@ -111,21 +123,21 @@ async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> R
     let Some(report) = &status.removal else {
         return ask_if_unneeded("has no quorum");
     };
-    let question = format!(
-        "The node at {} reports that this node was removed, but this node cannot verify that.\n\
-         Run `quorate cluster status` on a working node. Is {} missing from its list?",
-        report.address.short(),
-        config.peers_address
-    );
 
-    // Anyone can send such a report, so a script may act on it only with proof that the key signs without this node.
+    // Anyone can send such a report, so a script can act on it only with proof that the key is
+    // signing without this node.
     if prompt.assumes_yes() && report.has_newer_signature {
         return Ok(());
     }
-    ask_person(&question)
+    require_in_person(&format!(
+        "The node at {} reports that this node was removed, but this node cannot verify that.\n\
+         Run `quorate status` on a working node. Is {} missing from its list?",
+        report.address.short(),
+        config.peers_address.short()
+    ))
 }
 
-/// Returns the status of the node, or `None` if it is off or exits while we wait for it.
+/// Returns the node's status, or `None` if the node is stopped or exits while we wait for it.
 async fn running_status(machine: &Machine) -> Result<Option<Status>> {
     match machine.status().await {
         Ok(status) => Ok(Some(status)),
@@ -146,101 +158,122 @@ async fn check_not_signing(machine: &Machine, status: &Status) -> Result<()> {
     let Some(key) = enabled_key(machine).await? else {
         return Ok(());
     };
+
     Err(ExitError::failed(format!(
-        "this node signs with {key}, so {UNCHANGED}\nTo retire only this machine, run on another node: quorate invite {}\n\
-         To stop baking with Quorate, see \"Move back\" in migrate.md.",
+        "this node is in a working cluster that signs with {key}, so {UNCHANGED}\n\
+         To replace this machine, run `quorate invite {}` on another node.\n\
+         To stop using Quorate, see \"Move back to octez-signer\" in migrate.md.",
         status.own_name()
     )))
 }
 
 fn ask_if_unneeded(state: &str) -> Result<()> {
-    let question = format!(
-        "This node {state}, and its cluster may still need it. Run `quorate cluster status` on a node that works.\n\
-         If this is your last node and you want to keep baking, answer no and run `quorate recover` instead.\n\
-         Is this one missing from that list, or is its cluster gone for good?"
-    );
-    ask_person(&question)
+    require_in_person(&format!(
+        "This node {state}, and its cluster may still need it. To find out, run `quorate status` \
+         on a working node. If this is your last node and you want to keep baking, answer no and \
+         run `quorate recover` instead.\n\
+         Has this node been removed, or is its cluster gone for good?"
+    ))
 }
 
-/// Asks a question that `--yes` does not answer.
-fn ask_person(question: &str) -> Result<()> {
+/// Requires a yes that `--yes` can't give.
+fn require_in_person(question: &str) -> Result<()> {
     if !prompt::has_terminal() {
         return Err(ExitError::failed(format!(
-            "{UNCHANGED} Only a person in a terminal can answer this:\n{question}"
+            "{UNCHANGED} Run this command in a terminal to answer the following:\n{question}"
         )));
     }
     Prompt::in_person().require(question, UNCHANGED)
 }
 
-/// Runs as the user of the node, so no link in its directory leads root elsewhere.
-fn erase_data(config: &Config, keys: &[(PublicKeyHash, PathBuf)]) -> Result<()> {
+/// Saves the stopped node's watermarks, which a later recovery or migration may need.
+fn write_final_backup(machine: &Machine, config: &Config) -> Result<()> {
+    match machine.export_disk() {
+        Ok(export) if !export.keys.is_empty() => {
+            backups::write(&export, &config.backup_dir)?;
+            Ok(())
+        }
+        Err(_) if may_be_member(machine, config) => require_in_person(
+            "This node's high watermarks cannot be read. Continue without backing them up?",
+        ),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Deletes the node's data and keys. The calling thread becomes the node's user, so that a symlink
+/// in the data directory can't make root delete anything else.
+fn erase_data(config: &Config, key_files: &[PathBuf]) -> Result<()> {
     user::become_owner(config)?;
     if config.data_dir.exists() {
         DataDir::erase(&config.data_dir)?;
     }
-    let notes = NOTES.split(' ').map(|name| config.data_dir.join(name));
-    for path in keys
+
+    let auxiliary_files = AUXILIARY_FILES.map(|name| config.data_dir.join(name));
+    let files = key_files
         .iter()
-        .map(|(_, path)| path.clone())
-        .chain(notes)
-        .chain(config.rollback_guard_file.clone())
-    {
-        disk::remove(&path).map_err(ExitError::io)?;
+        .chain(&auxiliary_files)
+        .chain(&config.rollback_guard_file);
+    for path in files {
+        disk::remove(path).map_err(ExitError::io)?;
     }
-    for dir in config
-        .keystores
-        .iter()
-        .filter_map(KeystoreConfig::dir)
-        .filter(|dir| dir.exists())
-    {
-        disk::sync_dir(dir).map_err(ExitError::io)?;
-        // A directory with other files stays.
-        fs::remove_dir(dir).ok();
+
+    for dir in config.keystores.iter().filter_map(KeystoreConfig::dir) {
+        if dir.exists() {
+            disk::sync_dir(dir).map_err(ExitError::io)?;
+            // This fails if the directory contains other files, which we want to keep.
+            fs::remove_dir(dir).ok();
+        }
     }
     Ok(())
 }
 
-/// Deletes what `setup` or `join` has written, and names what a person has.
-fn erase_settings(
-    machine: &Machine,
-    config: &Config,
-    keys: &[(PublicKeyHash, PathBuf)],
-) -> Result<()> {
-    let is_ours = settings::is_ours(machine);
+/// Deletes the files that `setup` or `join` generated, and lists what is left for the operator.
+fn erase_settings(machine: &Machine, config: &Config, erased_files: &[PathBuf]) -> Result<()> {
+    let is_generated = settings::is_generated(machine);
+
+    // A directory that is merely missing could be on an unmounted volume, and the keys there would
+    // be lost with their password.
+    let was_erased =
+        |dir: &Path| !dir.exists() && erased_files.iter().any(|file| file.starts_with(dir));
+
     for keystore in &config.keystores {
-        // A password may be the only way to the keys on a volume that is not mounted.
-        let is_gone =
-            |dir: &Path| !dir.exists() && keys.iter().any(|(_, file)| file.starts_with(dir));
         match keystore.secret() {
             Some(PasswordSource::File(path))
-                if is_ours
-                    && keystore.dir().is_none_or(is_gone)
+                if is_generated
+                    && keystore.dir().is_none_or(was_erased)
                     && path.parent() == machine.file.parent() =>
             {
                 disk::remove(path).map_err(ExitError::io)?;
-                line(&format!(
-                    "Deleted: the password or PIN in {}.",
-                    path.display()
-                ));
+                report_deleted(&format!("the password or PIN in {}.", path.display()));
             }
-            Some(secret) => line(&format!("Kept: the password or PIN in {secret}.")),
+            Some(source) => report_kept(&format!("the password or PIN in {source}.")),
             None => {}
         }
+
         if let Some(device) = keystore.device() {
-            line(&format!(
-                "Kept: the keys of the signer at {}. Stop it, and unplug its device.",
+            report_kept(&format!(
+                "the keys of the signer at {}. Stop it, and unplug its device.",
                 device.address
             ));
         } else if !matches!(keystore, KeystoreConfig::File { .. }) {
-            line("Kept: the keys in your HSM or TPM. Only its own tools delete them.");
+            report_kept("the keys in your HSM or TPM. Use the vendor's tools to delete them.");
         }
     }
-    match is_ours {
-        true => disk::remove(&machine.file).map_err(ExitError::io)?,
-        false => line(&format!(
-            "Kept: {}, which you have written.",
-            machine.file.display()
-        )),
+
+    if is_generated {
+        return disk::remove(&machine.file).map_err(ExitError::io);
     }
+    report_kept(&format!(
+        "{}, which Quorate did not create.",
+        machine.file.display()
+    ));
     Ok(())
+}
+
+fn report_deleted(item: &str) {
+    output::print(&Text::new(Style::Success, "Deleted: ").then(Style::Plain, item));
+}
+
+fn report_kept(item: &str) {
+    output::print(&Text::new(Style::Heading, "Kept: ").then(Style::Plain, item));
 }

@@ -1,4 +1,4 @@
-//! Finds the name and the address of this machine.
+//! Chooses the name and IP address of this machine's node.
 
 use std::net::{IpAddr, TcpListener};
 
@@ -6,13 +6,17 @@ use node::config::OPS_PORT;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::names::{Address, NodeName, PEERS_PORT};
+use status::words::and;
 
 use crate::Result;
 use crate::local::network::{address_towards, is_own, is_private, private_addresses};
 use crate::ui::prompt;
 
-/// The ports for other nodes, for the baker and for the browser.
+/// The default ports for peers, the signer API and the status page.
 pub(crate) const PORTS: [u16; 3] = [PEERS_PORT, 6732, OPS_PORT];
+
+/// Host names that installers assign by default, and that wouldn't tell the nodes apart.
+const GENERIC_HOST_NAMES: [&str; 4] = ["debian", "localhost", "raspberrypi", "ubuntu"];
 
 /// The address and name that the operator has chosen, if any.
 pub(crate) struct HostOptions {
@@ -21,89 +25,110 @@ pub(crate) struct HostOptions {
 }
 
 impl HostOptions {
-    /// Returns the name that this machine would like to have.
-    pub(crate) fn wish(&self) -> Option<NodeName> {
-        let system = rustix::system::uname();
-        let host = system.nodename().to_string_lossy();
-        let host: Option<NodeName> = host.split('.').next().unwrap_or_default().parse().ok();
-        let says_nothing = ["debian", "localhost", "raspberrypi", "ubuntu"];
-        self.name
-            .clone()
-            .or_else(|| host.filter(|host| !says_nothing.contains(&&**host)))
+    pub(crate) fn preferred_name(&self) -> Option<NodeName> {
+        self.name.clone().or_else(distinctive_host_name)
     }
 
-    /// Returns the address, if there is no doubt: the only private one, or the one on the way to the octez-node.
-    pub(crate) fn found(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
-        let all = private_addresses();
-        let on_the_way = || {
-            let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
-            let to = url
-                .socket_addrs(|| None)
-                .ok()?
-                .into_iter()
-                .find(|to| is_private(to.ip()))?;
-            address_towards(to).filter(|address| all.contains(address))
-        };
-        self.address
-            .or_else(|| all.first().copied().filter(|_| all.len() == 1))
-            .or_else(on_the_way)
-    }
-
-    pub(crate) async fn address(&self, octez_node: Option<&OctezNode>) -> Result<IpAddr> {
-        match (self.found(octez_node), private_addresses()) {
-            (Some(address), _) => Ok(address),
-            (None, all) if all.is_empty() => Err(public()),
-            (None, all) => {
-                let question = format!(
-                    "This machine has {}. Which one can the others reach?\nAddress",
-                    status::words::and(all)
-                );
-                prompt::ask(&question, None, "--address IP", async |text| {
-                    own_address(text)
-                })
-                .await
-            }
+    /// Returns the address if the choice is obvious: the one given, the only private one, or the
+    /// one that routes to the octez-node.
+    pub(crate) fn detect_address(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
+        if self.address.is_some() {
+            return self.address;
         }
+
+        let candidates = private_addresses();
+        if let [only] = candidates.as_slice() {
+            return Some(*only);
+        }
+
+        let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
+        let destination = url
+            .socket_addrs(|| None)
+            .ok()?
+            .into_iter()
+            .find(|destination| is_private(destination.ip()))?;
+        address_towards(destination).filter(|address| candidates.contains(address))
+    }
+
+    /// Detects the address, or asks for it.
+    pub(crate) async fn choose_address(&self, octez_node: Option<&OctezNode>) -> Result<IpAddr> {
+        if let Some(address) = self.detect_address(octez_node) {
+            return Ok(address);
+        }
+
+        let candidates = private_addresses();
+        if candidates.is_empty() {
+            return Err(needs_private_address());
+        }
+
+        let question = format!(
+            "This machine has the addresses {}. Which one can the other nodes reach?\nAddress",
+            and(candidates)
+        );
+        prompt::ask(&question, None, "--address IP", async |text| {
+            parse_local_address(text)
+        })
+        .await
     }
 }
 
-pub(crate) fn own_address(text: &str) -> Result<IpAddr> {
+fn distinctive_host_name() -> Option<NodeName> {
+    let system = rustix::system::uname();
+    let full_name = system.nodename().to_string_lossy();
+    let name: NodeName = full_name.split('.').next()?.parse().ok()?;
+    if GENERIC_HOST_NAMES.contains(&&*name) {
+        return None;
+    }
+    Some(name)
+}
+
+/// Parses an IP address, which must belong to this machine.
+pub(crate) fn parse_local_address(text: &str) -> Result<IpAddr> {
     let address = Address::typed(text, PEERS_PORT).map_err(ExitError::failed)?;
     if !PORTS.contains(&address.port()) {
         return Err(ExitError::failed(
-            "leave out the port; other ports than the usual ones need by-hand.md",
+            "leave out the port; to use custom ports, see by-hand.md",
         ));
     }
-    let own = address
-        .ip()
-        .filter(|ip| is_own(*ip) && address.is_specific());
-    own.ok_or_else(|| {
-        ExitError::failed("this is no IP address of this machine; `hostname -I` lists them")
-    })
+
+    match address.ip() {
+        Some(ip) if is_own(ip) && address.is_specific() => Ok(ip),
+        Some(_) | None => Err(ExitError::failed(
+            "not an IP address of this machine; `hostname -I` lists them",
+        )),
+    }
 }
 
-pub(crate) fn public() -> ExitError {
-    let what = "on a public address, everybody could ask this node for signatures.\n\
-        Connect your machines and your baker in a private network, such as WireGuard,\n\
-        and use its addresses. For HTTPS instead, see /usr/share/doc/quorate/by-hand.md.";
-    ExitError::new(Exit::Config, what)
+pub(crate) fn needs_private_address() -> ExitError {
+    ExitError::new(
+        Exit::Config,
+        "this node needs a private address. On a public one, anyone could request signatures.\n\
+         Connect your nodes and the baker host through a private network such as WireGuard, and \
+         use its addresses. To use HTTPS instead, see /usr/share/doc/quorate/by-hand.md.",
+    )
 }
 
-/// Checks that a new node may listen on this address.
+/// Checks that a new node can safely listen on this address.
 pub(crate) fn check_address(address: IpAddr) -> Result<()> {
     if !is_private(address) {
-        return Err(public());
+        return Err(needs_private_address());
     }
-    let mut ports = PORTS.into_iter();
-    ports.find(|port| TcpListener::bind((address, *port)).is_err()).map_or(Ok(()), |port| {
-        Err(ExitError::failed(format!(
-            "another program uses port {port} of {address}; `ss -ltp` shows which.\nStop it, or let it listen only on 127.0.0.1. Nothing was changed."
-        )))
-    })
+
+    for port in PORTS {
+        if TcpListener::bind((address, port)).is_err() {
+            return Err(ExitError::failed(format!(
+                "port {port} is already in use on {address}. Nothing was changed.\n\
+                 Find the program with `ss -ltp`, then stop it or make it listen only on 127.0.0.1."
+            )));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn plain_http_is_never_opened_to_the_internet() {
         for address in [
@@ -115,12 +140,13 @@ mod tests {
             "::",
         ] {
             assert_eq!(
-                super::check_address(address.parse().unwrap()),
-                Err(super::public())
+                check_address(address.parse().unwrap()),
+                Err(needs_private_address())
             );
         }
+
         for address in ["10.0.0.1", "192.168.1.2", "100.101.1.1", "fd00::1"] {
-            assert!(super::is_private(address.parse().unwrap()));
+            assert!(is_private(address.parse().unwrap()));
         }
     }
 }

@@ -1,4 +1,7 @@
-//! The only operation that creates a data directory (R9).
+//! Creates a node's data directory and identity.
+//!
+//! No other operation does this (R9). A node that silently recreated a missing directory would
+//! have forgotten its votes and watermarks.
 
 use std::path::Path;
 
@@ -7,16 +10,19 @@ use node::exit::{Exit, ExitError};
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::disk;
 use raft_store::identity::ClusterState;
-use rules::member::Member;
+use rules::member::{Fingerprint, Member};
 
 use crate::Result;
 use crate::local::user;
 use crate::ui::{Prompt, output};
 
+const AGAIN_HINT: &str =
+    "to create a new node here, run `quorate init --again`, which keeps the old files";
+
 pub(crate) struct Init {
-    /// The members of the cluster that the node waits for, if any.
+    /// The members of the existing cluster that will add this node, if any.
     pub(crate) join: Vec<Member>,
-    /// Whether to put an earlier node aside.
+    /// Whether to set an earlier node aside.
     pub(crate) again: bool,
     pub(crate) prompt: Prompt,
 }
@@ -27,70 +33,87 @@ pub(crate) fn run(file: &Path, options: Init) -> Result<String> {
     let config = Config::load(file)?;
     config.check_disks()?;
     if file == Path::new(CONFIG) {
-        let keys = config
-            .keystores
-            .iter()
-            .filter_map(KeystoreConfig::dir)
-            .filter(|dir| !dir.starts_with(&config.data_dir));
-        for dir in keys.chain([config.data_dir.as_path()]) {
+        give_directories_to_service(&config)?;
+    }
+    user::become_owner(&config)?;
+
+    let cluster = if options.join.is_empty() {
+        ClusterState::None
+    } else {
+        ClusterState::Joining(options.join)
+    };
+    let created = if options.again {
+        create_again(&config, cluster, options.prompt)
+    } else {
+        create(&config, cluster)
+    };
+
+    // Do this even if the node already existed, because an earlier `init` may have crashed here.
+    if config.data_dir.is_dir() {
+        for dir in config.keystores.iter().filter_map(KeystoreConfig::dir) {
+            disk::create_dir(dir).map_err(|error| {
+                ExitError::io(format!("cannot create a key directory: {error}"))
+            })?;
+        }
+    }
+
+    let fingerprint = created?;
+    Ok(format!("{}#{fingerprint}", config.peers_address))
+}
+
+fn give_directories_to_service(config: &Config) -> Result<()> {
+    for dir in config.keystores.iter().filter_map(KeystoreConfig::dir) {
+        if !dir.starts_with(&config.data_dir) {
             user::give_to_service(dir)?;
         }
     }
-    user::become_owner(&config)?;
-    let cluster = match options.join.is_empty() {
-        true => ClusterState::None,
-        false => ClusterState::Joining(options.join),
-    };
-    let created = match options.again {
-        true => create_again(&config, cluster, options.prompt),
-        false => create(&config, cluster),
-    };
-    // Also if the node already exists: an earlier `init` may have crashed before this point.
-    let keystores = config.keystores.iter().filter(|_| config.data_dir.is_dir());
-    for dir in keystores.filter_map(KeystoreConfig::dir) {
-        disk::create_dir(dir)
-            .map_err(|error| ExitError::io(format!("cannot create a key directory: {error}")))?;
-    }
-    Ok(format!("{}#{}", config.peers_address, created?))
+    user::give_to_service(&config.data_dir)
 }
 
-fn create(config: &Config, cluster: ClusterState) -> Result<String> {
-    let again = "to create a new node here, run `quorate init --again`, which keeps the old files";
-    let guard = config.rollback_guard_file.as_deref();
-    if let Some(guard) = guard.filter(|guard| guard.exists())
+fn create(config: &Config, cluster: ClusterState) -> Result<Fingerprint> {
+    if let Some(guard) = &config.rollback_guard_file
+        && guard.exists()
         && DataDir::owner(&config.data_dir).is_none()
     {
-        let guard = guard.display();
-        let what = format!("{guard}: this is the rollback guard of an earlier node; {again}");
-        return Err(ExitError::new(Exit::Identity, what));
+        let message = format!(
+            "{}: this is the rollback guard of an earlier node; {AGAIN_HINT}",
+            guard.display()
+        );
+        return Err(ExitError::new(Exit::Identity, message));
     }
+
     match DataDir::create_with(&config.data_dir, cluster) {
-        Ok(fingerprint) => Ok(fingerprint.to_string()),
-        Err(error @ (DataDirError::Exists(_) | DataDirError::NotADataDir { .. })) => {
-            Err(ExitError::new(Exit::Identity, format!("{error}\n{again}")))
-        }
+        Ok(fingerprint) => Ok(fingerprint),
+        Err(error @ (DataDirError::Exists(_) | DataDirError::NotADataDir { .. })) => Err(
+            ExitError::new(Exit::Identity, format!("{error}\n{AGAIN_HINT}")),
+        ),
         Err(error) => Err(error.into()),
     }
 }
 
-fn create_again(config: &Config, cluster: ClusterState, prompt: Prompt) -> Result<String> {
-    let (dir, guard) = (&config.data_dir, config.rollback_guard_file.as_deref());
-    if let Some(kept) = DataDir::leave_unused_cluster(dir, guard, &cluster) {
-        output::note("this node has never voted, so it keeps its key");
-        return Ok(kept.to_string());
+fn create_again(config: &Config, cluster: ClusterState, prompt: Prompt) -> Result<Fingerprint> {
+    let dir = &config.data_dir;
+    let guard = config.rollback_guard_file.as_deref();
+    if let Some(fingerprint) = DataDir::leave_unused_cluster(dir, guard, &cluster) {
+        output::paragraph("This node has never voted, so it keeps its key and fingerprint.");
+        return Ok(fingerprint);
     }
-    let node = DataDir::open(dir, guard);
-    if node.is_ok_and(|node| matches!(node.cluster(), ClusterState::Bound(_))) {
-        let question = "This node is healthy, and its cluster needs its vote. It can never return there. \
-                        Create a new one?";
-        prompt.confirm(question)?;
+
+    let is_healthy_member = DataDir::open(dir, guard)
+        .is_ok_and(|node| matches!(node.cluster(), ClusterState::Bound(_)));
+    if is_healthy_member {
+        prompt.confirm(
+            "This node is healthy, and its cluster needs its vote. Once replaced, it can never \
+             rejoin. Create a new node anyway?",
+        )?;
     }
-    let (created, old) = DataDir::create_again(dir, guard, cluster)?;
-    if let Some(old) = old {
-        output::note(&format!(
-            "the data of the old node is in {}; keep it until the cluster signs",
-            old.display()
+
+    let (fingerprint, old_dir) = DataDir::create_again(dir, guard, cluster)?;
+    if let Some(old_dir) = old_dir {
+        output::paragraph(&format!(
+            "Moved the old node's data to {}. Keep it until the cluster is signing.",
+            old_dir.display()
         ));
     }
-    Ok(created.to_string())
+    Ok(fingerprint)
 }

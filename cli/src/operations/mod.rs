@@ -1,7 +1,7 @@
 //! The work behind the commands.
 //!
-//! An operation takes plain values and knows nothing about the command line. It can ask questions and
-//! report its steps through `ui`.
+//! An operation takes plain values and knows nothing about the command line. It can ask questions
+//! and report its steps through `ui`.
 
 pub(crate) mod backups;
 pub(crate) mod check;
@@ -18,9 +18,18 @@ pub(crate) mod key;
 pub(crate) mod next_steps;
 pub(crate) mod onboarding;
 pub(crate) mod parse;
+pub(crate) mod reconfigure;
 pub(crate) mod recover;
 pub(crate) mod recovery_files;
 pub(crate) mod settings;
 pub(crate) mod setup;
 pub(crate) mod status;
 pub(crate) mod watermarks;
+
+use crate::ui::Progress;
+
+/// Awaits `work`, and shows `message` if that takes a while.
+pub(crate) async fn with_progress<T>(message: &str, work: impl Future<Output = T>) -> T {
+    let _progress = Progress::start(message);
+    work.await
+}

@@ -1,7 +1,9 @@
 //! How guided commands end: with the cluster's own list of problems, and the operator's next step.
 //!
-//! **Invariant:** no command judges the cluster's health itself, so none can contradict `quorate cluster status`.
+//! **Invariant:** no command judges the cluster's health itself, so none can contradict
+//! `quorate status`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use node::exit::ExitError;
@@ -9,40 +11,76 @@ use node::octez_node::OctezNode;
 use status::{Cost, Problem, Status, numbered};
 use tezos::PublicKeyHash;
 
-use super::backups;
 use super::key::enrolled;
+use super::{backups, with_progress};
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::ui::output::note;
+use crate::ui::{Progress, Style, Text, output};
 
-/// How long the nodes may take to tell each other about a change, such as a new key.
-const SETTLING: Duration = Duration::from_secs(10);
+/// How long the nodes can take to tell each other about a change, such as a new key.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ends `quorate setup` for a cluster that has all its nodes.
-pub(crate) async fn show_ready(machine: &Machine, count: &str) -> Result<()> {
+pub(crate) async fn show_ready(machine: &Machine) -> Result<()> {
     let (keys, _) = enrolled::enabled(machine).await?;
-    let first = match machine.config()?.octez_node {
-        Some(chain) => enrolled::first_level(machine, &chain, &keys).await,
+    let start = match machine.config()?.octez_node {
+        Some(octez_node) => describe_start(machine, &octez_node, &keys).await,
         None => None,
     };
-    let from = first
-        .map(|(level, _)| format!(", and sign from level {level}"))
-        .unwrap_or_default();
 
     // These are the problems that suspend the monitoring pings, either now or after a while.
     let status = settled_status(machine).await?;
-    if status
+    let needs_attention = status
         .problems()
         .iter()
-        .any(|problem| problem.cost <= Cost::Soon)
-    {
-        note(&format!(
-            "\nAll {count} machines have joined{from}, but the cluster needs your attention."
-        ));
+        .any(|problem| problem.cost <= Cost::Soon);
+
+    let count = status.nodes.len();
+    let headline = if needs_attention {
+        Text::new(
+            Style::Warning,
+            format!("\nAll {count} nodes have joined, but the cluster needs your attention."),
+        )
     } else {
-        note(&format!("\nAll {count} machines are ready{from}."));
+        Text::new(Style::Success, format!("\nAll {count} nodes are ready."))
+    };
+    output::eprint(&headline);
+    if let Some(start) = start {
+        output::paragraph(&start);
     }
     show_status(machine, &status)
+}
+
+/// Says when newly enrolled keys start signing, and backs up their policies.
+pub(crate) async fn finish_enrollment(
+    machine: &Machine,
+    octez_node: &OctezNode,
+    keys: &[PublicKeyHash],
+) -> Result<()> {
+    if let Some(start) = describe_start(machine, octez_node, keys).await {
+        output::paragraph(&start);
+    }
+    backups::back_up(machine).await;
+
+    // This waits until the nodes have reported on the new keys.
+    machine.status().await?;
+    Ok(())
+}
+
+/// Describes when the keys start signing, unless the chain is already past their first level.
+async fn describe_start(
+    machine: &Machine,
+    octez_node: &OctezNode,
+    keys: &[PublicKeyHash],
+) -> Option<String> {
+    let first_level = enrolled::first_level(machine, octez_node, keys);
+    let (level, minutes) = with_progress("Querying octez-node", first_level).await?;
+    let delay = match minutes {
+        0 => "less than a minute".to_owned(),
+        1 => "about a minute".to_owned(),
+        _ => format!("about {minutes} minutes"),
+    };
+    Some(format!("Signing starts at level {level}, in {delay}."))
 }
 
 /// Waits for a change to take effect, and then does the same as [`show_status`].
@@ -57,8 +95,17 @@ pub(crate) fn show_status(machine: &Machine, status: &Status) -> Result<()> {
     }
 
     show_problems(machine, &status.problems())?;
-    note(&status.summary());
+    output::eprint(&fault_tolerance(status));
     Ok(())
+}
+
+pub(crate) fn fault_tolerance(status: &Status) -> Text {
+    let style = match status.may_fail {
+        None => Style::Error,
+        Some(0) => Style::Warning,
+        Some(_) => Style::Plain,
+    };
+    Text::new(style, status.summary())
 }
 
 /// Lists only the problems that can't wait for the end of the command.
@@ -81,66 +128,88 @@ fn show_problems(machine: &Machine, problems: &[Problem]) -> Result<()> {
     if problems.is_empty() {
         return Ok(());
     }
-    note(&format!("\n{}\n", numbered(problems).trim_end()));
+    output::paragraph(&format!("\n{}\n", numbered(problems).trim_end()));
 
     // The list is sorted by cost, so these problems come first.
-    let urgent = match problems
+    let urgent_count = problems
         .iter()
         .filter(|problem| problem.stops_baking())
-        .count()
-    {
+        .count();
+    let urgent = match urgent_count {
         0 => return Ok(()),
         1 => "problem 1".to_owned(),
         count => format!("the first {count} problems"),
     };
     if machine.config()?.heartbeat_url.is_some() {
-        note(&format!(
-            "Monitoring pings are off until you fix {urgent}, so a new outage would raise no new alert."
+        output::paragraph(&format!(
+            "Monitoring pings are off until you fix {urgent}, so a new outage would raise no new \
+             alert."
         ));
     }
     Ok(())
 }
 
 async fn settled_status(machine: &Machine) -> Result<Status> {
+    let _progress = Progress::start("Checking the cluster");
     let is_fully_redundant =
         |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
-    machine.status_when(SETTLING, is_fully_redundant).await
+    machine
+        .status_when(SETTLE_TIMEOUT, is_fully_redundant)
+        .await
 }
 
-/// Shows the line for the baker's machine, with these options.
-pub(crate) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result<()> {
+/// Explains how to connect the baker, and add `keys` to its wallet. `when` opens the sentence.
+pub(crate) fn show_connect(machine: &Machine, when: &str, keys: &[PublicKeyHash]) -> Result<()> {
     let config = machine.config()?;
-    note(&match config.signer.tls {
-        Some(_) => {
-            format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says.")
-        }
-        None => format!(
-            "\n{when} connect your baker. On its machine, as root:\n\n    {}{options}",
-            config.connect_command()
-        ),
-    });
+    if config.signer.tls.is_some() {
+        output::paragraph(&format!(
+            "\n{when} connect your baker as described in /usr/share/doc/quorate/by-hand.md."
+        ));
+        return Ok(());
+    }
+
+    let mut command = config.connect_command();
+    for key in keys {
+        command.push_str(&format!(" --key {key}"));
+    }
+    show_command(
+        &format!("\n{when} connect your baker. On the baker host, run as root:"),
+        &command,
+    );
+    Ok(())
+}
+
+/// Explains how the baker's load balancer learns about new addresses.
+pub(crate) fn show_balancer_update(machine: &Machine, addresses: &str) -> Result<()> {
+    let config = machine.config()?;
+    if config.signer.tls.is_some() {
+        output::paragraph(&format!(
+            "\nAdd {addresses} to the configuration of your baker's load balancer."
+        ));
+        return Ok(());
+    }
+
+    let introduction = format!(
+        "\nYour baker's load balancer needs to know {addresses}. If you manage it yourself, update \
+         it. Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, \
+         run there:"
+    );
+    show_command(&introduction, &config.connect_command());
     Ok(())
 }
 
 /// Says where the data of this machine's previous node has been moved.
-pub(crate) fn show_put_aside(dir: &std::path::Path) {
-    note(&format!(
-        "The old node of this machine can never return. Its data is now in\n{}.",
+pub(crate) fn show_retired_node(dir: &Path) {
+    output::paragraph(&format!(
+        "The old node has been retired permanently. Its data is now in {}.",
         dir.display()
     ));
 }
 
-/// Says when keys that were just enrolled begin to sign, and backs up their policies.
-pub(crate) async fn show_first_level(
-    machine: &Machine,
-    chain: &OctezNode,
-    keys: &[PublicKeyHash],
-) -> Result<()> {
-    if let Some((first, minutes)) = enrolled::first_level(machine, chain, keys).await {
-        note(&format!(
-            "This machine signs from level {first}, in about {minutes} minutes."
-        ));
+/// Prints an introduction, followed by a command (or one per line) for the operator to copy.
+pub(crate) fn show_command(introduction: &str, command: &str) {
+    output::paragraph(&format!("{introduction}\n"));
+    for line in command.lines() {
+        output::eprint(&Text::new(Style::Command, format!("    {line}")));
     }
-    backups::back_up(machine).await;
-    machine.status().await.map(drop)
 }

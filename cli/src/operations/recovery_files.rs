@@ -1,6 +1,7 @@
-//! Keeps the watermarks of an unfinished recovery, so that it can resume after an error or an interruption.
+//! Keeps the watermarks of an unfinished recovery, so that it can resume after an interruption.
 //!
-//! Without these files, the next `quorate setup` would create a cluster that knows nothing about the old nodes.
+//! Without these files, the next `quorate setup` would create a cluster that knows nothing about
+//! the old nodes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use raft_store::disk;
 use super::backups::{self, read_each};
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::ui::output::note;
+use crate::ui::output;
 
 const DIR: &str = "recovering";
 
@@ -20,17 +21,9 @@ const BACKUP_PREFIX: &str = "given-";
 
 /// Returns the files of an unfinished recovery.
 pub(crate) fn pending(machine: &Machine) -> Vec<PathBuf> {
-    let files = fs::read_dir(machine.beside(DIR))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|file| file.path());
-    files
-        .filter(|file| {
-            file.extension()
-                .is_some_and(|extension| extension == "json")
-        })
-        .collect()
+    fs::read_dir(machine.beside(DIR))
+        .map(backups::json_files)
+        .unwrap_or_default()
 }
 
 /// Returns whether the unfinished recovery began with a surviving node on this machine.
@@ -55,8 +48,8 @@ pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
 
     if backups.is_empty() {
         if !earlier.is_empty() {
-            note(&format!(
-                "This continues the recovery from the backups in {}.",
+            output::paragraph(&format!(
+                "Resuming the recovery from the backups in {}.",
                 dir.display()
             ));
         }

@@ -1,4 +1,4 @@
-//! `quorate cluster`: create a cluster, show its nodes, and change them.
+//! `quorate cluster`: creates a cluster, lists its nodes and changes its membership.
 
 mod recover;
 
@@ -13,70 +13,85 @@ use rules::names::{Address, PEERS_PORT};
 use super::shared::args::Json;
 use crate::Result;
 use crate::local::with_node;
-use crate::operations::cluster::{change, forget};
+use crate::operations::cluster::{change, forget, node_name};
 use crate::operations::status::settled;
-use crate::ui::{Prompt, output};
+use crate::ui::{Prompt, Style, Text, output};
 
+/// Manage cluster membership manually
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Create a cluster. Run the same command on every node; it is safe to repeat
+    /// Create a cluster from initialized nodes
+    ///
+    /// Run the same command on every node. It is safe to repeat.
     #[command(alias = "form")]
     Bootstrap {
-        /// What `quorate init` printed on each node
+        /// Member string of each node, as printed by `quorate init`
         #[arg(required = true, value_name = "ADDRESS#FINGERPRINT")]
         members: Vec<MemberSpec>,
-        /// Create a cluster of one node, which stops signing if this one fails. Add two more later
-        /// with `quorate cluster add`
+        /// Create a one-node cluster, which has no fault tolerance. You can add two more nodes
+        /// later with `quorate cluster add`
         #[arg(long)]
         single: bool,
     },
     /// Show all nodes, as seen from this one
     Status(Json),
-    /// Replace nodes permanently, for example after a disk failed
+    /// Replace nodes permanently, for example after a disk failure
+    ///
+    /// For a guided replacement that also sends the keys, use `quorate invite`.
     Replace {
-        /// The name, address or id of the old node, and what `quorate init --join` printed on the new one. May be
-        /// repeated
+        /// Name, address or ID of the old node, followed by the member string that `quorate init
+        /// --join` printed on the new one. Can be repeated
         #[arg(required = true, num_args = 2.., value_names = ["ID", "ADDRESS#FINGERPRINT"])]
         nodes: Vec<String>,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
-    /// Add two nodes, so that one more may fail
+    /// Add two nodes to increase fault tolerance
     Add {
-        /// What `quorate init --join` printed on each new node
+        /// Member string of each new node, as printed by `quorate init --join`
         #[arg(required = true, value_name = "ADDRESS#FINGERPRINT")]
         members: Vec<MemberSpec>,
     },
     /// Remove two nodes permanently
     Remove {
-        /// The names, addresses or ids of the nodes
+        /// Nodes to remove, by name, address or ID
         #[arg(required = true, value_name = "ID")]
         nodes: Vec<String>,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
-    /// Let this new cluster sign with the keys of one that lost its majority. For a guided recovery, use `quorate recover`
+    /// Enroll the keys of a lost cluster in this new one
+    ///
+    /// Shut down all old nodes first, or you can be slashed for double signing. For a guided
+    /// recovery, use `quorate recover`.
     Recover(recover::RecoverArgs),
-    /// Stop looking for a node of the lost cluster, because its disk is destroyed or erased
+    /// Confirm that an old node is gone after a recovery
+    ///
+    /// A recovered cluster reports each old node as a slashing risk, because it could come back and
+    /// sign. Run this only after you have destroyed or erased the old node's disk.
     Forget {
-        /// Its last address
-        #[arg(value_name = "HOST:PORT", value_parser = address, required_unless_present = "all")]
+        /// Last known address of the old node
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
+        #[arg(required_unless_present = "all")]
         address: Option<Address>,
-        /// Forget all that are missing
+        /// Forget all old nodes
         #[arg(long, conflicts_with = "address")]
         all: bool,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
-    /// Set the address of a node that moved, if this node cannot reach it any other way
+    /// Tell this node the new address of a peer
+    ///
+    /// A node that moves normally announces its new address itself. Use this if it can't, for
+    /// example because all addresses have changed at once.
     Address {
-        /// The name, address or id of the node
+        /// Name, old address or ID of the peer
         node: String,
-        /// Its new address
-        #[arg(value_name = "HOST:PORT", value_parser = address)]
+        /// New address of the peer
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         address: Address,
     },
 }
@@ -84,14 +99,11 @@ pub(super) enum Command {
 impl Command {
     pub(super) fn run(self, file: &Path) -> Result<()> {
         match self {
-            Self::Bootstrap { members, single } => bootstrap(file, members, single),
+            Self::Bootstrap { members, single } => bootstrap(file, &members, single),
             Self::Status(args) => show_status(file, args.json),
-            Self::Replace { nodes, yes } => {
-                let (join, leave) = parse_pairs(&nodes)?;
-                change::run(file, join, &leave, Prompt::new(yes))
-            }
-            Self::Add { members } => change::run(file, members, &[], Prompt::AssumeYes),
-            Self::Remove { nodes, yes } => change::run(file, Vec::new(), &nodes, Prompt::new(yes)),
+            Self::Replace { nodes, yes } => replace(file, &nodes, Prompt::new(yes)),
+            Self::Add { members } => change::run(file, &members, &[], Prompt::AssumeYes),
+            Self::Remove { nodes, yes } => change::run(file, &[], &nodes, Prompt::new(yes)),
             Self::Recover(args) => args.run(file),
             Self::Forget {
                 address,
@@ -103,64 +115,77 @@ impl Command {
     }
 }
 
-fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<()> {
-    match (members.len(), single) {
-        (1, true) | (3 | 5, false) => {}
-        (count, _) => {
-            let what = format!(
-                "a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`"
-            );
-            return Err(ExitError::new(Exit::Config, what));
-        }
+fn bootstrap(file: &Path, members: &[MemberSpec], single: bool) -> Result<()> {
+    let count = members.len();
+    if single && count != 1 {
+        let message = format!("`--single` takes exactly 1 member, not {count}");
+        return Err(ExitError::new(Exit::Config, message));
     }
-    let cluster = with_node(file, async |node| node.bootstrap(&members).await)?;
-    let (me, id) = (cluster.me, cluster.cluster_id);
-    output::line(&format!("this is node {me} of cluster {id}"));
+    if !single && !matches!(count, 3 | 5) {
+        let message = format!(
+            "a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`"
+        );
+        return Err(ExitError::new(Exit::Config, message));
+    }
+
+    let cluster = with_node(file, async |node| node.bootstrap(members).await)?;
+
+    output::line(&format!(
+        "this is node {} of cluster {}",
+        cluster.me, cluster.cluster_id
+    ));
     match cluster.leader {
-        Some(leader) => output::line(&format!(
-            "node {leader} is the leader: the cluster is ready"
+        Some(leader) => output::print(&Text::new(
+            Style::Success,
+            format!("node {leader} is the leader: the cluster is ready"),
         )),
-        None => output::note("no leader yet; run the same command on the other nodes"),
+        None => output::paragraph("no leader yet; run the same command on the other nodes"),
     }
     Ok(())
 }
 
-fn address(text: &str) -> Result<Address, &'static str> {
-    Some(Address::typed(text, PEERS_PORT)?)
-        .filter(Address::is_specific)
-        .ok_or("this is not the address of a machine")
+fn parse_address(text: &str) -> Result<Address, &'static str> {
+    let address = Address::typed(text, PEERS_PORT)?;
+    if !address.is_specific() {
+        return Err("this is not the address of a machine");
+    }
+    Ok(address)
 }
 
-fn set_address(file: &Path, node: &str, address: Address) -> Result<()> {
-    with_node(file, async |own| {
-        let node = own
-            .status()
-            .await?
-            .find(node)
-            .map_err(|what| ExitError::new(Exit::Config, what))?;
-        let request = AddressRequest { node, address };
-        own.set_address(&request).await?;
-        let AddressRequest { node, address } = request;
-        output::line(&format!(
-            "using {address} for node {node} until node {node} reports another address"
-        ));
+fn set_address(file: &Path, peer: &str, address: Address) -> Result<()> {
+    with_node(file, async |node| {
+        let status = node.status().await?;
+        let id = status
+            .find(peer)
+            .map_err(|error| ExitError::new(Exit::Config, error))?;
+
+        let request = AddressRequest { node: id, address };
+        node.set_address(&request).await?;
+        output::print(&Text::plain(format!(
+            "Using {} for {} until it reports another address.",
+            request.address,
+            node_name(&status, id)
+        )));
         Ok(())
     })
 }
 
-/// Parses pairs of an old node and a new node.
-fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<String>)> {
-    let invalid = |what: String| ExitError::new(Exit::Config, what);
-    let (mut join, mut leave) = (Vec::new(), Vec::new());
-    for pair in args.chunks(2) {
-        let [id, member] = pair else {
-            let what = "each old node needs a new one; use `quorate cluster replace ID MEMBER`";
-            return Err(invalid(what.to_owned()));
+/// Replaces nodes, given arguments that alternate between an old node and its replacement.
+fn replace(file: &Path, arguments: &[String], prompt: Prompt) -> Result<()> {
+    let mut leave = Vec::new();
+    let mut join = Vec::new();
+    for pair in arguments.chunks(2) {
+        let [old, new] = pair else {
+            return Err(ExitError::new(
+                Exit::Config,
+                "each old node needs a new one; use `quorate cluster replace ID MEMBER`",
+            ));
         };
-        leave.push(id.clone());
-        join.push(member.parse()?);
+        leave.push(old.clone());
+        join.push(new.parse()?);
     }
-    Ok((join, leave))
+
+    change::run(file, &join, &leave, prompt)
 }
 
 fn show_status(file: &Path, json: bool) -> Result<()> {
@@ -173,9 +198,9 @@ fn show_status(file: &Path, json: bool) -> Result<()> {
 }
 
 fn forget_nodes(file: &Path, address: Option<&Address>, prompt: Prompt) -> Result<()> {
-    let address = with_node(file, async |node| {
+    let forgotten = with_node(file, async |node| {
         forget::forget(&node, address, prompt).await
     })?;
-    output::line(&format!("the node at {address} is no longer looked for"));
+    output::print(&Text::plain(format!("Forgot {forgotten}.")));
     Ok(())
 }

@@ -7,7 +7,7 @@ use rules::names::NodeName;
 use tezos::{PublicKey, PublicKeyHash};
 
 use super::path;
-use crate::operations::host::{HostOptions, own_address};
+use crate::operations::host::{HostOptions, parse_local_address};
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::device::SignerChoice;
 use crate::operations::onboarding::secrets::KeySources;
@@ -17,19 +17,25 @@ use crate::ui::Prompt;
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct AddArgs {
     /// RPC address of your octez-node, such as 10.0.0.10
+    ///
+    /// Defaults to `octez_node` in node.toml, or to an octez-node that this machine runs or uses.
     #[arg(long, value_name = "ADDRESS")]
     octez_node: Option<String>,
-    /// Address of your baker. The chain says which keys it signs with
+    /// Address of your baker, whose keys are looked up on the chain
     #[arg(long, value_name = "tz...", value_parser = key_hash)]
     baker: Option<PublicKeyHash>,
     #[command(flatten)]
-    secrets: KeySourceArgs,
-    /// Public key with which your baker signs its requests; create it there with `quorate connect --request-key`. With `none`,
-    /// everybody may ask for signatures. May be repeated. Default: those of octez-signer on this machine, or of the
-    /// enrolled keys, or a question (in a script: `none`)
+    sources: KeySourceArgs,
+    /// Public key with which your baker authenticates, or `none`. Can be repeated
+    ///
+    /// Create one on the baker host with `quorate connect --request-key`. With `none`, anyone who
+    /// can reach a node can request signatures.
+    ///
+    /// Defaults to the authorized keys of a local octez-signer and of the enrolled keys. If there
+    /// are none, a new cluster prompts for one, and unattended runs use `none`.
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
     authorized_key: Vec<Option<PublicKey>>,
-    /// Say yes: no other signer uses the key, and the other machines are yours
+    /// Confirm that no other signer uses the keys, and that the other machines are yours
     #[arg(long)]
     yes: bool,
 }
@@ -39,8 +45,8 @@ impl From<AddArgs> for Add {
         Self {
             octez_node: args.octez_node,
             baker: args.baker,
-            secrets: args.secrets.into(),
-            authorized_key: args.authorized_key,
+            sources: args.sources.into(),
+            authorized_keys: args.authorized_key,
             prompt: Prompt::new(args.yes),
         }
     }
@@ -48,14 +54,15 @@ impl From<AddArgs> for Add {
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct KeySourceArgs {
-    /// File with a secret key, such as octez's `secret_keys`. May be repeated
+    /// Read secret keys from this file or Octez wallet directory. Can be repeated
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     secret_key_file: Vec<PathBuf>,
-    /// File with the password of an `encrypted:` key, or with several in lines
+    /// Read the passwords of encrypted keys from this file, one per line
     #[arg(long, value_name = "FILE", value_parser = path::parser())]
     password_file: Option<PathBuf>,
-    /// If the key is in a device: the address of its signer on this machine, such as `http://127.0.0.1:20190`. With `none`,
-    /// `setup` lets a node of a cluster only vote
+    /// Address of this machine's hardware signer, such as `http://127.0.0.1:20190`
+    ///
+    /// On an existing member, `quorate setup --signer none` makes it a voting-only node.
     #[arg(long, value_name = "ADDRESS")]
     signer: Option<SignerChoice>,
 }
@@ -63,7 +70,7 @@ pub(in crate::commands) struct KeySourceArgs {
 impl From<KeySourceArgs> for KeySources {
     fn from(args: KeySourceArgs) -> Self {
         Self {
-            secret_key_file: args.secret_key_file,
+            secret_key_files: args.secret_key_file,
             password_file: args.password_file,
             signer: args.signer,
         }
@@ -72,8 +79,8 @@ impl From<KeySourceArgs> for KeySources {
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct HostArgs {
-    /// IP address of this machine, in the private network of your nodes and your baker
-    #[arg(long, value_name = "IP", value_parser = own_address)]
+    /// Private IP address at which the other nodes and the baker host reach this machine
+    #[arg(long, value_name = "IP", value_parser = parse_local_address)]
     address: Option<IpAddr>,
     /// Name of this node. Default: the host name, or n1, n2 and so on
     #[arg(long)]

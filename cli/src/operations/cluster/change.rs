@@ -1,8 +1,7 @@
-//! Changes which nodes belong to the cluster.
+//! Adds, removes and replaces nodes.
 //!
-//! The command commits what the cluster should look like, and the leader does the rest. This
-//! process only shows the progress, so ending it changes nothing, and the same command can be run
-//! again.
+//! The command commits the desired membership, and the leader does the rest. After that, this
+//! process only reports progress, so it is safe to interrupt it or to run the command again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,321 +14,305 @@ use node::ops::load_balancers;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
-use status::words::and;
 use status::{NodeReport, Silence, Status, unknown_to};
+use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
+use super::checks::{check_responding, confirm_stranding};
+use super::{find_node, is_reachable};
 use crate::Result;
 use crate::local::{AdminClient, with_node};
 use crate::operations::key::check;
+use crate::operations::next_steps::fault_tolerance;
 use crate::operations::status::settled;
-use crate::ui::{Prompt, output};
+use crate::ui::{Progress, Prompt, Style, Text, output};
 
-/// How long the command waits for the next step.
+/// How long to keep watching a change that makes no progress.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval at which it asks the node for its status.
-const INTERVAL: Duration = Duration::from_millis(200);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Adds and removes nodes, and shows the progress until the change is complete.
 pub(crate) fn run(
     file: &Path,
-    join: Vec<MemberSpec>,
+    join: &[MemberSpec],
     leave: &[String],
     prompt: Prompt,
 ) -> Result<()> {
     let config = Config::load(file)?;
     with_node(file, async |node| {
         let status = node.status().await?;
-        let leave = leave.iter().map(|text| {
-            status
-                .find(text)
-                .map_err(|what| ExitError::new(Exit::Config, what))
-        });
-        let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
+        let leave = leave
+            .iter()
+            .map(|name| status.find(name))
+            .collect::<Result<BTreeSet<_>, _>>()
+            .map_err(|error| ExitError::new(Exit::Config, error))?;
+
         check_responding(&status, &leave)?;
         confirm_stranding(&status, &leave, prompt)?;
         for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
-            if responds(&status, old) && old.status < NodeStatus::Leaving {
-                let question = format!("Node {} is running. Remove it permanently?", old.id);
-                prompt.confirm(&question)?;
+            if is_reachable(&status, old) && old.status < NodeStatus::Leaving {
+                prompt.confirm(&format!(
+                    "{} is running. Remove it permanently?",
+                    describe(old)
+                ))?;
             }
         }
-        let command = OperatorCommand::ChangeNodes {
-            join: join.iter().map(MemberSpec::member).collect(),
-            leave: leave.clone(),
-        };
-        node.propose(command).await?;
-        let status = PendingChange::new(&join, &leave, &status)
-            .watch(&node)
+
+        let _progress = Progress::start("Updating the cluster");
+        let change = PendingChange::new(join, &leave, &status);
+        let join = join.iter().map(MemberSpec::member).collect();
+        node.propose(OperatorCommand::ChangeNodes { join, leave })
             .await?;
-        conclude(&node, &config, status).await
+
+        let final_status = change.watch(&node).await?;
+        show_next_steps(&node, &config, &final_status).await
     })
 }
 
+/// Prints the command for the baker host, which applies only to clusters that use plain HTTP.
 pub(crate) fn show_connect(config: &Config, purpose: &str) {
     if config.signer.tls.is_none() {
-        output::line(&format!(
-            "{purpose}, run on its machine: {}",
-            config.connect_command()
-        ));
+        output::print(
+            &Text::plain(format!("{purpose}, run on the baker host: "))
+                .then(Style::Command, config.connect_command()),
+        );
     }
 }
 
-/// Prints what is still to do after a change. `status` is the last one.
-async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<()> {
-    load_balancers::lines(config, &status.hosts())
-        .iter()
-        .for_each(|line| output::line(line));
+async fn show_next_steps(node: &AdminClient, config: &Config, status: &Status) -> Result<()> {
+    for line in load_balancers::lines(config, &status.hosts()) {
+        output::line(&line);
+    }
     show_connect(
         config,
-        "if your baker's load balancer doesn't follow within a minute",
+        "If your baker's load balancer doesn't follow within a minute",
     );
-    let own = status.nodes.iter().find(|node| status.me == Some(node.id));
-    if own.is_none_or(|own| !own.votes) {
-        output::line("this node was removed and has stopped");
+
+    if local_node(status).is_none_or(|local| !local.votes) {
+        output::line("This node was removed and has stopped.");
         return Ok(());
     }
+
     check::print_missing(node, &check::enabled_keys(node).await?).await;
     let status = settled(node).await?;
-    status
-        .not_baking
-        .iter()
-        .chain([&status.summary()])
-        .for_each(|text| output::line(text));
+    if let Some(problem) = &status.not_baking {
+        output::print(&Text::plain(problem));
+    }
+    output::print(&fault_tolerance(&status));
     Ok(())
 }
 
-/// Asks before removing every running node that some baker host knows, and warns if a host won't be able to follow.
-pub(crate) fn confirm_stranding(
-    status: &Status,
-    leave: &BTreeSet<u64>,
-    prompt: Prompt,
-) -> Result<()> {
-    // A repeated command was confirmed the first time.
-    if !status
-        .nodes
-        .iter()
-        .any(|node| leave.contains(&node.id) && node.status < NodeStatus::Leaving)
-    {
-        return Ok(());
-    }
-
-    let stranded = status.load_balancers.iter().filter(|(_, known)| {
-        known.is_subset(leave) && (known.len() > 1 || !has_local_probes(status))
-    });
-    let hosts = and(stranded.map(|(host, _)| host));
-    if !hosts.is_empty() {
-        let warning = format!(
-            "this removes the last node that the load balancer on {hosts} knows.\n\
-             A baker there gets no signatures until you run `quorate connect ADDRESS` on that host."
-        );
-        return prompt.confirm_despite(&[warning], "Continue anyway?");
-    }
-
-    let voters = Vec::from_iter(status.nodes.iter().filter(|node| node.votes));
-    if voters
-        .iter()
-        .filter(|node| !leave.contains(&node.id))
-        .count()
-        <= voters.len() / 2
-    {
-        output::note(
-            "Too few nodes remain to vouch for the new ones, so run `quorate connect ADDRESS` on each baker host afterward.",
-        );
-    }
-    Ok(())
-}
-
-/// Returns whether each running node has a health checker of its own, such as a kubelet.
-fn has_local_probes(status: &Status) -> bool {
-    let running = Vec::from_iter(status.nodes.iter().filter(|node| responds(status, node)));
-    let has_probe = |node: &&NodeReport| {
-        status
-            .load_balancers
-            .values()
-            .any(|known| known.iter().eq([&node.id]))
-    };
-    running.len() > 1 && running.iter().all(has_probe)
-}
-
-fn responds(status: &Status, node: &NodeReport) -> bool {
-    status.me == Some(node.id) || node.answers()
-}
-
-/// Checks that every voter that stays responds. With one missing, the cluster could lose its
-/// majority in the middle of the change.
-pub(crate) fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result<()> {
-    let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
-    let missing = voters.iter().filter(|node| !responds(status, node));
-    let missing: Vec<_> = missing.collect();
-    if status.may_fail.is_none() && status.me.is_some() {
-        let (here, all) = (voters.len().saturating_sub(missing.len()), voters.len());
-        return Err(ExitError::failed(format!(
-            "only {here} of {all} nodes respond, and a change needs a majority; start the others, or \
-             run `quorate check` to find the cause. If they are lost permanently, see `quorate cluster recover --help`"
-        )));
-    }
-    let staying =
-        |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);
-    match missing.iter().find(staying) {
-        None => Ok(()),
-        Some(node) => Err(ExitError::failed(format!(
-            "node {} does not respond and would remain in the cluster; start it, or replace it in the \
-             same command",
-            node.id
-        ))),
-    }
-}
-
-/// Returns whether a node has reported for each key whether it can sign with it.
-fn reported_keys(status: &Status, node: &NodeReport) -> bool {
-    let mut nodes = status.nodes.iter();
-    nodes.all(|other| other.can_sign.len() <= node.can_sign.len())
-}
-
-/// A change in progress.
+/// A committed change that the leader is carrying out.
 struct PendingChange {
-    /// The fingerprints of the new nodes.
     join: BTreeSet<Fingerprint>,
-    /// The old nodes and their addresses.
+    /// Descriptions of the leaving nodes, saved because they will disappear from the status.
     leave: BTreeMap<u64, String>,
-    /// What was printed.
-    printed: BTreeSet<String>,
+}
+
+/// A milestone for one node.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+enum Step {
+    Added,
+    Voting,
+    VotingOnly,
+    HasKeys { usable: usize, total: usize },
+    Removed,
 }
 
 impl PendingChange {
     fn new(join: &[MemberSpec], leave: &BTreeSet<u64>, status: &Status) -> Self {
-        let address = |id: &u64| {
-            let node = status.nodes.iter().find(|node| node.id == *id);
-            node.map_or_else(
-                || "removed before".to_owned(),
-                |node| node.address.to_string(),
-            )
-        };
-        let leave = leave.iter().map(|id| (*id, address(id)));
+        let leave = leave.iter().map(|&id| match find_node(status, id) {
+            Some(node) => (id, describe(node)),
+            None => (id, format!("Node {id}")),
+        });
         Self {
             join: join.iter().map(|spec| spec.member().fingerprint).collect(),
             leave: leave.collect(),
-            printed: BTreeSet::new(),
         }
     }
 
-    /// Prints each step as soon as it is complete. Returns the last status.
-    async fn watch(mut self, node: &AdminClient) -> Result<Status> {
-        let mut last_step = Instant::now();
-        // The last status, if this node leaves and no longer votes.
-        let mut left = None;
+    /// Prints each step as soon as it is complete, and returns the final status.
+    async fn watch(&self, node: &AdminClient) -> Result<Status> {
+        let mut printed = BTreeSet::new();
+        let mut last_step_at = Instant::now();
+        let mut status = node.status().await?;
+
         loop {
-            let status = match (node.status().await, left.take()) {
-                (Ok(status), _) => status,
-                (Err(_stopped), Some(last)) => return Ok(last),
-                (Err(error), None) => return Err(error),
-            };
-            for line in self.steps(&status) {
-                if self.printed.insert(line.clone()) {
-                    output::line(&line);
-                    last_step = Instant::now();
+            for step in self.completed_steps(&status) {
+                if !printed.contains(&step) {
+                    self.print_step(&status, &step);
+                    printed.insert(step);
+                    last_step_at = Instant::now();
                 }
             }
+
             if self.is_complete(&status) {
                 return Ok(status);
             }
-            if last_step.elapsed() > STEP_TIMEOUT {
-                // Too few of the nodes that stay may have a share.
-                let reports = node.keys().await?.keys.into_iter();
-                let shared = reports.filter(|key| key.shared.is_some() && key.enrolled.is_some());
-                let shared: Vec<_> = shared.map(|key| key.public_key_hash).collect();
-                check::print_missing(node, &shared).await;
-                return Err(ExitError::failed(self.waits_for(&status)));
+            if last_step_at.elapsed() > STEP_TIMEOUT {
+                print_missing_shares(node).await?;
+                return Err(ExitError::failed(self.diagnose_stall(&status)));
             }
-            let own = status.nodes.iter().find(|node| status.me == Some(node.id));
-            if own.is_some_and(|own| self.leave.contains_key(&own.id) && !own.votes) {
-                left = Some(status);
-            }
-            sleep(INTERVAL).await;
+
+            sleep(POLL_INTERVAL).await;
+            status = match node.status().await {
+                Ok(status) => status,
+                // A removed node exits, so losing the connection is the expected ending.
+                Err(_) if self.has_demoted_local_node(&status) => return Ok(status),
+                Err(error) => return Err(error),
+            };
         }
     }
 
-    /// Returns the new nodes that the node knows already.
-    fn joining<'a>(&self, status: &'a Status) -> Vec<&'a NodeReport> {
-        let nodes = status.nodes.iter();
-        nodes
+    fn has_demoted_local_node(&self, status: &Status) -> bool {
+        local_node(status).is_some_and(|local| self.leave.contains_key(&local.id) && !local.votes)
+    }
+
+    /// Returns the new nodes that already appear in the status.
+    fn joining<'a>(&self, status: &'a Status) -> impl Iterator<Item = &'a NodeReport> {
+        status
+            .nodes
+            .iter()
             .filter(|node| self.join.contains(&node.fingerprint))
-            .collect()
     }
 
     fn is_complete(&self, status: &Status) -> bool {
-        let mut joined = self.joining(status);
-        joined.retain(|node| node.status == NodeStatus::Voter && reported_keys(status, node));
-        let mut nodes = status.nodes.iter();
-        joined.len() == self.join.len() && !nodes.any(|node| self.leave.contains_key(&node.id))
+        let joined = self
+            .joining(status)
+            .filter(|node| node.status == NodeStatus::Voter && has_reported_keys(status, node))
+            .count();
+        let all_have_left = self.leave.keys().all(|id| find_node(status, *id).is_none());
+        joined == self.join.len() && all_have_left
     }
 
-    /// Returns a line for each completed step.
-    fn steps(&self, status: &Status) -> Vec<String> {
-        let mut lines = Vec::new();
+    /// Returns the steps by node ID, because a new node's name is unknown until it connects.
+    fn completed_steps(&self, status: &Status) -> Vec<(u64, Step)> {
+        let mut steps = Vec::new();
         for node in self.joining(status) {
-            let id = node.id;
-            lines.push(format!("node {id} ({}) was added", node.address));
+            steps.push((node.id, Step::Added));
             if node.status != NodeStatus::Voter {
                 continue;
             }
-            lines.push(format!("node {id} has a copy of the log, and votes"));
+
+            steps.push((node.id, Step::Voting));
             if node.votes_only {
-                lines.push(format!("node {id} has no keystore, so it only votes"));
-            } else if reported_keys(status, node) {
-                let keys = node.can_sign.len();
+                steps.push((node.id, Step::VotingOnly));
+            } else if has_reported_keys(status, node) {
+                let total = node.can_sign.len();
                 let usable = node.can_sign.values().filter(|can_sign| **can_sign).count();
-                lines.push(format!("node {id} can sign with {usable} of {keys} keys"));
+                steps.push((node.id, Step::HasKeys { usable, total }));
             }
         }
-        for (id, address) in &self.leave {
-            if !status.nodes.iter().any(|node| node.id == *id) {
-                lines.push(format!(
-                    "node {id} ({address}) was removed permanently; if it comes back, its disk is \
-                     refused"
-                ));
+
+        for &id in self.leave.keys() {
+            if find_node(status, id).is_none() {
+                steps.push((id, Step::Removed));
             }
         }
-        lines
+        steps
     }
 
-    /// Says what the change waits for.
-    fn waits_for(&self, status: &Status) -> String {
-        let joining = self.joining(status);
-        let silent = joining.iter().find(|node| !responds(status, node));
-        if let Some(node) = silent.filter(|node| node.silence == Some(Silence::Stranger)) {
-            return format!(
-                "node {} does not know this cluster. {}",
-                node.id,
-                unknown_to(status, node)
-            );
+    fn print_step(&self, status: &Status, (id, step): &(u64, Step)) {
+        let node = match find_node(status, *id) {
+            Some(node) if *step == Step::Added => format!("Node {id} ({})", node.address),
+            Some(node) => node.name.clone(),
+            None => self.leave.get(id).cloned().unwrap_or_default(),
+        };
+
+        output::print(&Text::plain(match step {
+            Step::Added => format!("{node} was added."),
+            Step::Voting => format!("{node} has caught up and is now a voter."),
+            Step::VotingOnly => format!("{node} has no keystore, so it only votes."),
+            Step::HasKeys { usable, total } => {
+                format!("{node} can sign with {usable} of {total} keys.")
+            }
+            Step::Removed => format!("{node} was removed permanently and cannot rejoin."),
+        }));
+    }
+
+    fn diagnose_stall(&self, status: &Status) -> String {
+        if let Some(node) = self
+            .joining(status)
+            .find(|node| !is_reachable(status, node))
+        {
+            return diagnose_unreachable(status, node);
         }
-        if let Some(node) = silent {
-            let reason = node.error.as_deref().unwrap_or("no connection yet");
-            return format!(
-                "node {} does not respond at {} ({reason}); the cluster continues automatically when it \
-                 does. If it never will, replace it: `quorate cluster replace {} MEMBER`",
-                node.id, node.address, node.id
-            );
-        }
-        let can_sign = |node: &NodeReport, key| node.can_sign.get(key) == Some(&true);
-        let (leaving, staying): (Vec<_>, Vec<_>) = status
+
+        let (leaving, remaining): (Vec<_>, Vec<_>) = status
             .nodes
             .iter()
             .partition(|node| node.status == NodeStatus::Leaving);
         for node in leaving {
-            let mut keys = node.can_sign.keys().filter(|key| can_sign(node, key));
-            if let Some(key) = keys.find(|key| !staying.iter().any(|node| can_sign(node, key))) {
-                return format!(
-                    "only node {} has the secret key of {key}; import it on the new node, or run `quorate \
-                     key disable {key}`. Then the cluster continues automatically",
-                    node.id
-                );
+            for key in node.can_sign.keys() {
+                if can_sign(node, key) && !remaining.iter().any(|other| can_sign(other, key)) {
+                    return format!(
+                        "only {} has the secret key of {key}; import it on the new node, or run \
+                         `quorate key disable {key}`. The change will then resume automatically",
+                        node.name
+                    );
+                }
             }
         }
-        "the change is not complete yet; the cluster continues automatically. See the log of the \
-         leader, and `quorate cluster status`"
+
+        "the change is not complete yet, and will continue in the background. See `quorate status` \
+         and the leader's log"
             .to_owned()
     }
+}
+
+fn diagnose_unreachable(status: &Status, node: &NodeReport) -> String {
+    let description = describe(node);
+    if node.silence == Some(Silence::Stranger) {
+        return format!(
+            "{description} does not know this cluster. {}",
+            unknown_to(status, node)
+        );
+    }
+
+    let reason = node.error.as_deref().unwrap_or("no connection yet");
+    format!(
+        "{description} is unreachable: {reason}. The change will resume once it responds. If it \
+         has failed permanently, run `quorate cluster replace {} MEMBER`",
+        node.id
+    )
+}
+
+/// A change also stalls while too few of the remaining nodes have a share of a threshold key.
+async fn print_missing_shares(node: &AdminClient) -> Result<()> {
+    let reports = node.keys().await?;
+    let threshold_keys: Vec<_> = reports
+        .keys
+        .iter()
+        .filter(|key| key.shared.is_some() && key.enrolled.is_some())
+        .map(|key| key.public_key_hash)
+        .collect();
+    check::print_missing(node, &threshold_keys).await;
+    Ok(())
+}
+
+/// Includes the ID, because a replacement can have the same name and address as the old node.
+fn describe(node: &NodeReport) -> String {
+    format!(
+        "{} (node {} at {})",
+        node.name,
+        node.id,
+        node.address.short()
+    )
+}
+
+fn local_node(status: &Status) -> Option<&NodeReport> {
+    find_node(status, status.me?)
+}
+
+fn can_sign(node: &NodeReport, key: &PublicKeyHash) -> bool {
+    node.can_sign.get(key) == Some(&true)
+}
+
+/// Returns whether a node has reported on as many keys as any of its peers.
+fn has_reported_keys(status: &Status, node: &NodeReport) -> bool {
+    status
+        .nodes
+        .iter()
+        .all(|other| other.can_sign.len() <= node.can_sign.len())
 }

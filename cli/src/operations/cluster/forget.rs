@@ -1,4 +1,7 @@
-//! Stops looking for the nodes of a lost cluster that can't return.
+//! Records that nodes of a lost cluster can never return.
+//!
+//! After a recovery, the new cluster reports each old node as a slashing risk until that node has
+//! been fenced, or the operator confirms here that its disk is gone.
 
 use std::collections::BTreeMap;
 
@@ -14,68 +17,74 @@ use status::words::and;
 use crate::Result;
 use crate::local::AdminClient;
 use crate::ui::Prompt;
+use crate::ui::prompt::number;
 
-/// Forgets the node at an address, or all missing nodes. Returns their addresses, for a message.
+/// Forgets the old node at an address, or all old nodes. Returns a phrase that describes them.
 pub(crate) async fn forget(
     node: &AdminClient,
     address: Option<&Address>,
     prompt: Prompt,
 ) -> Result<String> {
-    let old_nodes = node.status().await?.facts.old_nodes;
-    let (gone, others): (Vec<_>, Vec<_>) = old_nodes
-        .into_iter()
-        .partition(|node| address.is_none_or(|it| node.address == *it));
-    let address = address.map_or_else(
-        || and(gone.iter().map(|node| &node.address)),
-        Address::to_string,
-    );
-    if gone.is_empty() {
-        let others: Vec<_> = others
-            .into_iter()
-            .map(|node| node.address.to_string())
-            .collect();
-        let what = match others.is_empty() {
-            true => "no node of a lost cluster is missing".to_owned(),
-            false => {
-                format!(
-                    "no node of a lost cluster was at {address}; these are missing: {}",
-                    others.join(", ")
-                )
-            }
-        };
-        return Err(ExitError::failed(what));
+    let mut old_nodes = node.status().await?.facts.old_nodes;
+    if old_nodes.is_empty() {
+        return Err(ExitError::failed("there are no old nodes to forget"));
     }
-    if let Some((address, reason)) = gone
-        .iter()
-        .find_map(|node| Some((&node.address, node.runs.as_ref()?)))
-    {
-        return Err(ExitError::failed(format!(
-            "the node at {address} runs ({reason}); switch it off and erase its disk first, \
-                 after checking that it doesn't hold the last copy of a key"
-        )));
+
+    if let Some(address) = address {
+        if !old_nodes.iter().any(|old| old.address == *address) {
+            return Err(ExitError::failed(format!(
+                "no old node is listed at {address}; the cluster is looking for {}",
+                describe(&old_nodes)
+            )));
+        }
+        old_nodes.retain(|old| old.address == *address);
     }
-    let question = format!(
-        "If the node that was at {address} ever starts again, it signs too, and you get slashed. Is \
-             its disk destroyed or erased, or does it have a new node?"
-    );
-    prompt.confirm(&question)?;
-    for old_node in gone {
-        node.propose(never_returns(old_node)?).await?;
+
+    for old in &old_nodes {
+        if let Some(evidence) = &old.runs {
+            return Err(ExitError::failed(format!(
+                "the node at {} is still running ({evidence}); switch it off and erase its disk \
+                 first, after checking that it doesn't hold the last copy of a key",
+                old.address
+            )));
+        }
     }
-    Ok(address)
+
+    let description = describe(&old_nodes);
+    prompt.confirm(&format!(
+        "If an old node ever starts again, you can be slashed for double signing. Have you \
+         destroyed, erased or reinitialized {description}?"
+    ))?;
+
+    for old in old_nodes {
+        node.propose(mark_stopped(old)?).await?;
+    }
+    Ok(description)
 }
 
-fn never_returns(node: OldNode) -> Result<OperatorCommand> {
-    let member = Member {
-        address: node.address,
-        fingerprint: node.fingerprint,
+fn describe(old_nodes: &[OldNode]) -> String {
+    format!(
+        "the old {} at {}",
+        number(old_nodes.len(), "node", "nodes"),
+        and(old_nodes.iter().map(|old| &old.address))
+    )
+}
+
+fn mark_stopped(node: OldNode) -> Result<OperatorCommand> {
+    let lost_node = LostNode {
+        member: Member {
+            address: node.address,
+            fingerprint: node.fingerprint,
+        },
+        stopped: true,
     };
-    let stopped = true;
-    let nodes = BTreeMap::from([(node.id, LostNode { member, stopped })]);
-    let orders = Orders::new();
+
     Ok(OperatorCommand::LostCluster {
         id: <[u8; 16]>::from_hex(node.cluster_id).map_err(ExitError::failed)?,
-        add: Box::new(LostCluster { nodes, orders }),
+        add: Box::new(LostCluster {
+            nodes: BTreeMap::from([(node.id, lost_node)]),
+            orders: Orders::new(),
+        }),
         signed: Vec::new(),
     })
 }

@@ -17,25 +17,35 @@ use status::{NodeReport, Status};
 use tezos::{Kind, Level};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::PATIENCE;
 use crate::Result;
 use crate::local::machine::{Machine, PAUSE};
+use crate::ui::Progress;
 
-/// Time for a reply to reach the baker, and for the baker's request for its companion key to be granted.
+const ATTESTATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time for a reply to reach the baker, and for the baker's request for its companion key to be
+/// granted.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-/// A node serves one drill at a time, and takes a moment to notice that the previous one has disconnected.
+/// A node serves one drill at a time, and takes a moment to notice that the previous one has
+/// disconnected.
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
 
-/// Replies with the name of the node that sent them. An idle node yields `None` several times a second.
+/// Replies with the name of the node that sent them. An idle node yields `None` several times a
+/// second.
 pub(super) type Replies = LocalBoxStream<'static, (String, io::Result<Option<Answer>>)>;
 
-/// Subscribes to the replies of this node, and to those of the other voters, in that order.
-pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<(Replies, Replies)> {
+pub(super) struct Subscriptions {
+    pub(super) local: Replies,
+    /// The merged replies of all other reachable voters.
+    pub(super) peers: Replies,
+}
+
+pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<Subscriptions> {
+    let _progress = Progress::start("Contacting the cluster");
     let config = machine.config()?;
-    let identity = DataDir::identity_at(&config.data_dir).ok_or_else(|| {
-        ExitError::failed("the key of this node cannot be read; run: quorate check")
-    })?;
+    let identity = DataDir::identity_at(&config.data_dir)
+        .ok_or_else(|| ExitError::failed("cannot read this node's identity. Run: quorate check"))?;
 
     // Behind NAT, a node may not be able to reach its own advertised address.
     let mut local_address = config.peers_listen;
@@ -44,25 +54,25 @@ pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<(Rep
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => local_address.set_ip(Ipv6Addr::LOCALHOST.into()),
         IpAddr::V4(_) | IpAddr::V6(_) => {}
     }
-    let own = status.nodes.iter().find(|node| status.me == Some(node.id));
-    let own = own.ok_or_else(|| {
-        ExitError::failed("this node is not a member of a cluster; run: quorate check")
-    })?;
-    let own = subscribe_to(
-        &NodeReport {
-            address: local_address.into(),
-            ..own.clone()
-        },
-        identity.key(),
-    )
-    .await?;
 
-    let others = status
+    let Some(local_node) = status.nodes.iter().find(|node| status.me == Some(node.id)) else {
+        return Err(ExitError::failed(
+            "this node is not a member of a cluster. Run: quorate status",
+        ));
+    };
+    let local_node = NodeReport {
+        address: local_address.into(),
+        ..local_node.clone()
+    };
+    let local = subscribe_to(&local_node, identity.key()).await?;
+
+    let subscriptions = status
         .nodes
         .iter()
-        .filter(|node| node.votes && status.me != Some(node.id) && node.answers());
-    let others = try_join_all(others.map(|node| subscribe_to(node, identity.key()))).await?;
-    Ok((own, stream::select_all(others).boxed_local()))
+        .filter(|node| node.votes && status.me != Some(node.id) && node.answers())
+        .map(|node| subscribe_to(node, identity.key()));
+    let peers = stream::select_all(try_join_all(subscriptions).await?).boxed_local();
+    Ok(Subscriptions { local, peers })
 }
 
 async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies> {
@@ -79,33 +89,38 @@ async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies> {
         }
         sleep(PAUSE).await;
     }
+
     Err(ExitError::failed(format!(
-        "another node may be in a drill: {} does not say what it signs.\nTry again in a minute. All nodes must run this version.",
+        "cannot observe {}, possibly because another drill is running.\n\
+         Try again in a minute, and check that all nodes run the same version of Quorate.",
         node.describe()
     )))
 }
 
-/// Waits until the baker has been sent every attestation of a new level, and returns when the last one was sent. The
-/// other nodes then have most of a level to notice the failure, so it costs no reward.
+/// Waits until the baker has been sent every attestation of a new level, and returns when the last
+/// one was sent. The other nodes then have most of a level to notice the failure, so it costs no
+/// reward.
 ///
-/// The roster alone can't tell us this, because it lists an attestation once it is granted, before it is signed.
+/// The roster alone can't tell us this, because it lists an attestation once it is granted, before
+/// it is signed.
 pub(super) async fn next_attestation(
     machine: &Machine,
-    own: Replies,
-    others: &mut Replies,
+    local: Replies,
+    peers: &mut Replies,
 ) -> Result<Instant> {
+    let _progress = Progress::start("Waiting for an attestation");
     let node = machine.node()?;
     let initial_level = highest_granted(&node.roster().await?);
     let start = Instant::now();
 
-    let mut replies = stream::select(own, others);
+    let mut replies = stream::select(local, peers);
     let mut delivered = BTreeMap::new();
     let mut delivered_at = start;
-    while start.elapsed() < PATIENCE {
+    while start.elapsed() < ATTESTATION_TIMEOUT {
         if let Ok(Some((name, reply))) = timeout(PAUSE, replies.next()).await {
             let reply = reply.map_err(|error| {
                 ExitError::failed(format!(
-                    "lost the connection to {name} before the drill: {error}. Run: quorate check"
+                    "lost the connection to {name} before the drill: {error}. Run: quorate status"
                 ))
             })?;
             if let Some(Answer {
@@ -134,8 +149,10 @@ pub(super) async fn next_attestation(
             return Ok(delivered_at);
         }
     }
+
     Err(ExitError::failed(
-        "your baker got no attestation in a minute, so a drill would show nothing. Run: quorate check",
+        "your baker has not attested in the last minute, so a drill would prove nothing. Run: \
+         quorate status",
     ))
 }
 

@@ -1,158 +1,212 @@
-//! Judges a drill by what the other nodes have answered.
+//! Decides whether a drill has passed, from the replies that the other nodes sent to the baker.
+//!
+//! An error reply fails the drill at once. A request that never reaches a node is harder to notice,
+//! because the baker may simply have had no rights. We therefore treat a missing attestation as a
+//! failure only for keys that were attesting at every level.
+//!
+//! All times are measured from the moment that the node was paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use node::facts::Roster;
+use node::facts::{Roster, RosterKey};
 use node::metrics::Answer;
 use status::LEVEL_S;
 use status::words::and;
 use tezos::{Kind, PublicKeyHash};
 
-/// How many levels must be signed.
-const LEVELS: usize = 3;
-/// A load balancer has noticed a failure after this time, also if the levels are short.
-const SHORTEST: Duration = Duration::from_secs(5);
-/// systemd restarts a node that is frozen for 22 seconds.
-pub(super) const LONGEST: Duration = Duration::from_secs(20);
-/// A level, and the time in which a load balancer gives up a node.
-const SILENCE: Duration = Duration::from_secs(LEVEL_S + 4);
+use crate::ui::prompt::number;
+
+/// The number of attested levels after which a drill can end early.
+const TARGET_LEVELS: usize = 3;
+
+/// Long enough for a load balancer to notice the failure, even on a chain with short levels.
+const DURATION_MIN: Duration = Duration::from_secs(5);
+
+/// Stays below the 22 seconds after which systemd restarts an unresponsive node.
+pub(super) const DURATION_MAX: Duration = Duration::from_secs(20);
+
+/// One level, plus the time that a load balancer takes to fail over.
+const ATTESTATION_GAP_MAX: Duration = Duration::from_secs(LEVEL_S + 4);
 
 pub(super) struct Tally {
-    keys: BTreeSet<PublicKeyHash>,
-    /// The keys that attest each level, with their last level and its time. Only for these, silence shows a loss.
-    regular: BTreeMap<PublicKeyHash, (u32, Duration)>,
-    /// First levels that no other node got. This node may have signed them just before it was frozen.
-    unseen: Vec<(PublicKeyHash, u32)>,
-    levels: BTreeSet<u32>,
-    signed: u32,
+    enabled_keys: BTreeSet<PublicKeyHash>,
+    /// The keys that attest at every level.
+    regular_keys: BTreeMap<PublicKeyHash, LastAttestation>,
+    /// Levels at the start of the drill that no other node replied to. This node may have served
+    /// them just before it was paused.
+    unobserved: Vec<(PublicKeyHash, u32)>,
+    attested_levels: BTreeSet<u32>,
+    signatures: usize,
     slowest: Duration,
     /// The time between the last attestation and the start of the drill.
     head_start: Duration,
-    /// The longest time between attestations of consecutive levels. Unlike `slowest`, this includes any time that a
-    /// request spent waiting for the frozen node before the load balancer retried it.
+    /// The longest time between attestations of consecutive levels. Unlike `slowest`, this includes
+    /// any time that a request spent at the paused node before the load balancer retried it.
     longest_gap: Option<Duration>,
+}
+
+struct LastAttestation {
+    level: u32,
+    /// Zero for an attestation from before the drill.
+    at: Duration,
 }
 
 impl Tally {
     pub(super) fn new(roster: &Roster, head_start: Duration) -> Self {
-        let regular = roster.keys.iter().filter_map(|key| {
-            let levels = Vec::from_iter(key.attested.iter().map(|level| level.get()));
-            let is_row = levels.len() > 1
-                && levels.is_sorted_by(|new, old| new.checked_sub(1) == Some(*old));
-            let is_recent = key.attested_s.is_some_and(|age_s| age_s <= LEVEL_S);
-            Some((key.key, (*levels.first()?, Duration::ZERO))).filter(|_| is_row && is_recent)
-        });
-        let keys = roster.keys.iter().map(|key| key.key).collect();
+        let mut regular_keys = BTreeMap::new();
+        for key in &roster.keys {
+            if attests_every_level(key)
+                && let Some(level) = key.attested.first()
+            {
+                let last = LastAttestation {
+                    level: level.get(),
+                    at: Duration::ZERO,
+                };
+                regular_keys.insert(key.key, last);
+            }
+        }
+
         Self {
-            keys,
-            regular: regular.collect(),
-            unseen: Vec::new(),
-            levels: BTreeSet::new(),
-            signed: 0,
+            enabled_keys: roster.keys.iter().map(|key| key.key).collect(),
+            regular_keys,
+            unobserved: Vec::new(),
+            attested_levels: BTreeSet::new(),
+            signatures: 0,
             slowest: Duration::ZERO,
             head_start,
             longest_gap: None,
         }
     }
 
-    /// Notes an answer, or a moment without one. Returns the result as soon as it is known.
-    pub(super) fn add(
+    /// Records a reply, or just the passing of time. Returns the verdict as soon as it is known.
+    pub(super) fn update(
         &mut self,
-        answer: Option<Answer>,
+        reply: Option<Answer>,
         now: Duration,
     ) -> Option<Result<(), String>> {
-        let lost = |last: u32| Some(Err(lost(last.saturating_add(1))));
-        if let Some(Answer {
-            key,
-            place: Some((kind, level)),
-            took,
-            error,
-        }) = answer.filter(|it| self.keys.contains(&it.key))
-        {
-            if let Some(error) = error {
-                return Some(Err(format!(
-                    "the {} of level {level} got no signature: {error}",
-                    kind.name()
-                )));
-            }
-            (self.signed, self.slowest) = (self.signed.saturating_add(1), self.slowest.max(took));
-            if kind == Kind::Attestation {
-                self.levels.insert(level.get());
-                match self.regular.get_mut(&key) {
-                    Some(last) if last.1.is_zero() && level.get().saturating_sub(last.0) == 2 => {
-                        self.unseen.push((key, last.0.saturating_add(1)));
-                        *last = (level.get(), now);
-                    }
-                    Some((last, _)) if level.get().saturating_sub(*last) > 1 => return lost(*last),
-                    Some(last) if level.get() > last.0 => {
-                        let gap = if last.1.is_zero() {
-                            now.saturating_add(self.head_start)
-                        } else {
-                            now.saturating_sub(last.1)
-                        };
-                        self.longest_gap = self.longest_gap.max(Some(gap));
-                        *last = (level.get(), now);
-                    }
-                    Some(_) | None => {}
-                }
-            }
-        }
-        if let Some((last, _)) = self
-            .regular
-            .values()
-            .find(|(_, at)| now.saturating_sub(*at) > SILENCE)
-        {
-            return lost(*last);
-        }
-        let is_even = self
-            .regular
-            .values()
-            .all(|(last, _)| self.levels.last() == Some(last));
-        match self.levels.len() {
-            LEVELS.. if now >= SHORTEST && is_even => Some(Ok(())),
-            _ if now < LONGEST => None,
-            0 => Some(Err(
-                "no other node got an attestation. A small baker may have had no turn, so try again".to_owned()
-            )),
-            _ => Some(Ok(())),
+        let recorded = match reply {
+            Some(reply) => self.record_reply(reply, now),
+            None => Ok(()),
+        };
+        match recorded {
+            Ok(()) => self.verdict(now),
+            Err(reason) => Some(Err(reason)),
         }
     }
 
-    /// Checks that the cluster has attested the first levels that no other node got, if it still lists them.
-    pub(super) fn check_start(&self, after: &Roster) -> Result<(), String> {
-        let is_lost = |(key, level): &&(PublicKeyHash, u32)| {
-            let listed = after
+    fn record_reply(&mut self, reply: Answer, now: Duration) -> Result<(), String> {
+        let Some((kind, level)) = reply.place else {
+            return Ok(());
+        };
+        if !self.enabled_keys.contains(&reply.key) {
+            return Ok(());
+        }
+        if let Some(error) = reply.error {
+            return Err(format!(
+                "the {} at level {level} was not signed: {error}",
+                kind.name()
+            ));
+        }
+
+        self.signatures = self.signatures.saturating_add(1);
+        self.slowest = self.slowest.max(reply.took);
+        if kind == Kind::Attestation {
+            self.record_attestation(reply.key, level.get(), now)?;
+        }
+        Ok(())
+    }
+
+    fn record_attestation(
+        &mut self,
+        key: PublicKeyHash,
+        level: u32,
+        now: Duration,
+    ) -> Result<(), String> {
+        self.attested_levels.insert(level);
+        let Some(last) = self.regular_keys.get_mut(&key) else {
+            return Ok(());
+        };
+
+        let is_first = last.at.is_zero();
+        let expected_level = last.level.saturating_add(1);
+        match level.saturating_sub(last.level) {
+            // A retry, or the same request from a second baker.
+            0 => return Ok(()),
+            1 => {
+                let gap = if is_first {
+                    now.saturating_add(self.head_start)
+                } else {
+                    now.saturating_sub(last.at)
+                };
+                self.longest_gap = self.longest_gap.max(Some(gap));
+            }
+            2 if is_first => self.unobserved.push((key, expected_level)),
+            _ => return Err(missed(expected_level)),
+        }
+
+        *last = LastAttestation { level, at: now };
+        Ok(())
+    }
+
+    fn verdict(&self, now: Duration) -> Option<Result<(), String>> {
+        for last in self.regular_keys.values() {
+            if now.saturating_sub(last.at) > ATTESTATION_GAP_MAX {
+                return Some(Err(missed(last.level.saturating_add(1))));
+            }
+        }
+
+        let is_level_complete = self
+            .regular_keys
+            .values()
+            .all(|last| self.attested_levels.last() == Some(&last.level));
+        if self.attested_levels.len() >= TARGET_LEVELS && now >= DURATION_MIN && is_level_complete {
+            return Some(Ok(()));
+        }
+        if now < DURATION_MAX {
+            return None;
+        }
+
+        if self.attested_levels.is_empty() {
+            let reason = "no other node received an attestation request. A small baker may have \
+                          had no rights at these levels";
+            return Some(Err(reason.to_owned()));
+        }
+        Some(Ok(()))
+    }
+
+    /// Checks that the cluster attested the unobserved levels, if the roster goes back that far.
+    pub(super) fn check_unobserved_levels(&self, roster: &Roster) -> Result<(), String> {
+        for &(hash, level) in &self.unobserved {
+            // The roster lists the newest level first.
+            let closest = roster
                 .keys
                 .iter()
-                .filter(|it| it.key == *key)
-                .flat_map(|it| &it.attested);
-            listed
-                .map(|it| it.get())
-                .find(|it| it <= level)
-                .is_some_and(|it| it != *level)
-        };
-        self.unseen
-            .iter()
-            .find(is_lost)
-            .map_or(Ok(()), |(_, level)| Err(lost(*level)))
+                .filter(|key| key.key == hash)
+                .flat_map(|key| &key.attested)
+                .find(|attested| attested.get() <= level);
+            if closest.is_some_and(|attested| attested.get() != level) {
+                return Err(missed(level));
+            }
+        }
+        Ok(())
     }
-}
-
-fn lost(level: u32) -> String {
-    format!("no other node got the attestation of level {level}")
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.levels.is_empty() {
-            return out.write_str("The others signed no attestation.");
+        if self.attested_levels.is_empty() {
+            return out.write_str("The other nodes signed no attestations.");
         }
-        let (signed, levels, ms) = (self.signed, and(&self.levels), self.slowest.as_millis());
+
         writeln!(
             out,
-            "The others gave {signed} signatures, and attested level {levels}."
+            "The other nodes returned {} {} and attested {} {}.",
+            self.signatures,
+            number(self.signatures, "signature", "signatures"),
+            number(self.attested_levels.len(), "level", "levels"),
+            and(&self.attested_levels)
         )?;
         if let Some(gap) = self.longest_gap {
             writeln!(
@@ -161,85 +215,129 @@ impl fmt::Display for Tally {
                 gap.as_secs_f64()
             )?;
         }
-        write!(out, "The slowest took {ms} ms in the nodes.")?;
-        match self.regular.is_empty() {
-            true => out.write_str(
-                " Your baker has not attested each level lately, so a request that reached\nno node is not seen.",
-            ),
-            false => Ok(()),
+        write!(
+            out,
+            "The slowest request took {} ms inside the cluster.",
+            self.slowest.as_millis()
+        )?;
+
+        if self.regular_keys.is_empty() {
+            out.write_str(
+                "\nYour baker has not been attesting at every level, so the drill cannot detect \
+                 requests that never reached a node.",
+            )?;
         }
+        Ok(())
     }
+}
+
+fn attests_every_level(key: &RosterKey) -> bool {
+    let is_consecutive = key
+        .attested
+        .is_sorted_by(|newer, older| older.next() == Some(*newer));
+    let is_recent = key.attested_s.is_some_and(|age_s| age_s <= LEVEL_S);
+    key.attested.len() > 1 && is_consecutive && is_recent
+}
+
+fn missed(level: u32) -> String {
+    format!("no other node received the attestation for level {level}")
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tezos::Level;
 
     use super::*;
 
     const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
+    /// Returns a roster with one key that has attested these levels, newest first.
     fn roster(attested: &[u32]) -> Roster {
-        let key = json!({ "key": KEY, "role": "baker", "authorized_keys": [], "bakers": {}, "shared": false, "signs_text": true, "attested": attested, "attested_s": 0 });
-        serde_json::from_value(
-            json!({ "nodes": [], "https": false, "deadline_ms": 2000, "log_format": 3, "keys": [key] }),
-        )
-        .unwrap()
+        let roster = json!({
+            "nodes": [],
+            "https": false,
+            "deadline_ms": 2000,
+            "log_format": 3,
+            "keys": [{
+                "key": KEY,
+                "role": "baker",
+                "authorized_keys": [],
+                "bakers": {},
+                "shared": false,
+                "signs_text": true,
+                "attested": attested,
+                "attested_s": 0,
+            }],
+        });
+        serde_json::from_value(roster).unwrap()
     }
 
-    /// Returns the second at which a drill ends and its result. `before` are the last levels, the newest first.
-    fn drill(before: &[u32], answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
-        play(&mut Tally::new(&roster(before), Duration::ZERO), answers)
+    fn drill(attested: &[u32], replies: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
+        play(&mut Tally::new(&roster(attested), Duration::ZERO), replies)
     }
 
-    fn play(tally: &mut Tally, answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
-        let at = |second| {
-            let answer = answers.iter().find(|(at, ..)| *at == second).map(|(_, level, error)| {
-                let took = Duration::ZERO;
-                json!({ "key": KEY, "place": ["attestation", level], "took": took, "error": error })
-            });
-            let answer = answer.map(|it| serde_json::from_value(it).unwrap());
-            Some((second, tally.add(answer, Duration::from_secs(second))?))
-        };
-        (0..=20).find_map(at).unwrap()
+    /// Plays replies of the form `(second, level, error)`. Returns the second at which the drill
+    /// ends, and its verdict.
+    fn play(tally: &mut Tally, replies: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
+        for second in 0..=20 {
+            let reply = replies
+                .iter()
+                .find(|(at, ..)| *at == second)
+                .map(|&(_, level, error)| Answer {
+                    key: KEY.parse().unwrap(),
+                    place: Some((Kind::Attestation, Level::new(level).unwrap())),
+                    took: Duration::ZERO,
+                    error: error.map(str::to_owned),
+                });
+            if let Some(verdict) = tally.update(reply, Duration::from_secs(second)) {
+                return (second, verdict);
+            }
+        }
+        panic!("no verdict after 20 seconds");
     }
 
     #[test]
-    fn a_drill_ends_at_the_first_loss() {
-        let lost = |level| {
+    fn a_drill_ends_at_the_first_missed_attestation() {
+        let missed = |level| {
             Err(format!(
-                "no other node got the attestation of level {level}"
+                "no other node received the attestation for level {level}"
             ))
         };
         assert_eq!(
             drill(&[9, 8], &[(6, 10, None), (12, 11, None), (18, 12, None)]),
             (18, Ok(()))
         );
-        assert_eq!(drill(&[9, 8], &[]), (11, lost(10)));
-        assert_eq!(drill(&[9, 8], &[(6, 10, None)]), (17, lost(11)));
+        assert_eq!(drill(&[9, 8], &[]), (11, missed(10)));
+        assert_eq!(drill(&[9, 8], &[(6, 10, None)]), (17, missed(11)));
         assert_eq!(
             drill(&[9, 8], &[(1, 10, None), (2, 12, None)]),
-            (2, lost(11))
+            (2, missed(11))
         );
-        let refused = drill(&[9, 8], &[(6, 10, Some("no leader"))]);
+
+        let failure = "the attestation at level 10 was not signed: no leader".to_owned();
         assert_eq!(
-            refused,
-            (
-                6,
-                Err("the attestation of level 10 got no signature: no leader".to_owned())
-            )
+            drill(&[9, 8], &[(6, 10, Some("no leader"))]),
+            (6, Err(failure))
         );
     }
 
     #[test]
-    fn the_frozen_node_may_have_signed_the_first_level() {
+    fn a_level_signed_just_before_the_pause_is_not_a_miss() {
         let mut tally = Tally::new(&roster(&[9, 8]), Duration::ZERO);
         assert_eq!(
             play(&mut tally, &[(1, 11, None), (2, 12, None), (3, 13, None)]),
             (5, Ok(()))
         );
-        assert_eq!(tally.check_start(&roster(&[13, 12, 11, 10, 9])), Ok(()));
-        assert_eq!(tally.check_start(&roster(&[13, 12, 11, 9])), Err(lost(10)));
+
+        assert_eq!(
+            tally.check_unobserved_levels(&roster(&[13, 12, 11, 10, 9])),
+            Ok(())
+        );
+        assert_eq!(
+            tally.check_unobserved_levels(&roster(&[13, 12, 11, 9])),
+            Err(missed(10))
+        );
     }
 
     #[test]
@@ -256,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_baker_needs_one_signature() {
+    fn a_small_baker_passes_with_one_attestation() {
         assert_eq!(drill(&[9, 5], &[(12, 11, None)]), (20, Ok(())));
         assert!(drill(&[9, 5], &[]).1.is_err());
     }

@@ -1,419 +1,326 @@
 //! Creates this machine's node, and introduces it to the node that invited it.
+//!
+//! Joining takes two requests to the inviter. The first fetches the cluster's members and settings,
+//! from which we create the node. The second registers that node's fingerprint. The inviter adds it
+//! to the cluster once all new nodes have registered and the operator has confirmed them.
 
+mod inherit;
+mod inviter;
 mod old_node;
 
-use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::time::Duration;
 
 use node::cluster::MemberSpec;
-use node::config::Config;
-use node::exit::{Exit, ExitError};
-use node::octez_node::OctezNode;
-use node::ops::heartbeat_url;
-use node::peers::invitation::{Code, Guest, Refusal, Visit, Welcome, firewall};
-use node::peers::tls_transport::key_at;
-use node::peers::{guests, resolver};
+use node::exit::ExitError;
+use node::peers::invitation::{Guest, Visit, Welcome};
 use raft_store::replica::system_clock;
 use rules::names::{Address, NodeName, PEERS_PORT, Version};
 use status::Status;
 use status::words::duration;
-use tokio::net::lookup_host;
-use tokio::time::timeout;
 
+use self::inviter::InviterClient;
 use super::host::{self, HostOptions};
-use super::invite::ADDING;
+use super::invite::wait::ADD_TIMEOUT;
 use super::onboarding::device::{self, SignerChoice};
-use super::onboarding::secrets;
-use super::settings::{self, NewSettings};
-use super::{backups, next_steps};
+use super::onboarding::hsm;
+use super::{backups, next_steps, reconfigure, with_progress};
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::network::address_towards;
-use crate::ui::output::note;
-use crate::ui::{Prompt, prompt};
+use crate::ui::{Prompt, Style, Text, output, prompt};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const VISIT_TIMEOUT: Duration = Duration::from_secs(30);
-const CLOCK_DIFFERENCE_MAX_S: u64 = 10;
+const CLOCK_SKEW_MAX_S: u64 = 10;
 
 /// The join command as it was pasted, and the choices for this machine.
 pub(crate) struct Join {
-    pub(crate) host: String,
+    pub(crate) inviter: String,
     pub(crate) code: Vec<String>,
-    pub(crate) place: HostOptions,
+    pub(crate) host: HostOptions,
     pub(crate) signer: Option<SignerChoice>,
     pub(crate) prompt: Prompt,
 }
 
-/// The way to the inviting node.
-struct InviterClient {
-    /// The peer addresses of that node and of this one.
-    host: Address,
-    own: Address,
-    code: Code,
+/// How this machine presents itself to the inviter.
+struct Endpoint {
+    advertised: Address,
+    listen: SocketAddr,
+    preferred_name: Option<NodeName>,
 }
 
 impl Join {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
-        let (host, code) = read_line(&format!("{} {}", self.host, self.code.join(" ")))?;
-        let address = self.own_address(&host).await?;
+        let inviter = InviterClient::parse(&format!("{} {}", self.inviter, self.code.join(" ")))?;
+        let source_ip = inviter.source_ip().await?;
+        let ip = self.host.address.unwrap_or(source_ip);
+
         let mut status = machine.status().await.ok();
         let is_member = match &status {
-            Some(status) => old_node::is_member_with(machine, status, &host).await?,
+            Some(status) => old_node::is_peer_of(status, &inviter.address).await,
             None => false,
         };
-        let (own, listen, wish) = if machine.file.exists() {
-            if !is_member && settings::follow_address(machine, &self.place, self.prompt).await? {
+        if !is_member && machine.file.exists() {
+            if let Some(status) = &status {
+                old_node::check_can_leave(machine, status).await?;
+            }
+            let has_moved = reconfigure::update_address(machine, &self.host, self.prompt).await?;
+            if has_moved {
                 status = None;
             }
-            let config = machine.config()?;
-            (
-                config.peers_address,
-                config.peers_listen,
-                self.place.name.clone().or(config.name),
-            )
-        } else {
-            if host.ip() == Some(address) && host.port() == PEERS_PORT {
-                return Err(ExitError::failed(format!(
-                    "{address} is an address of this machine, so it cannot lead to the first one. There, run\n\
-                     `quorate setup --address IP`, with an address that this machine can reach."
-                )));
-            }
-            host::check_address(address)?;
-            let listen = SocketAddr::new(address, PEERS_PORT);
-            (listen.into(), listen, self.place.wish())
+        }
+
+        // The inviter connects back to test the firewall, so something must be listening. If the
+        // port is taken, that is this machine's existing node, which serves just as well.
+        let endpoint = self.endpoint(machine, &inviter.address, ip)?;
+        let listener = TcpListener::bind(endpoint.listen);
+        let request = Visit::Ask {
+            address: endpoint.advertised.clone(),
+            name: endpoint.preferred_name,
         };
-        let way = InviterClient { host, own, code };
-        // The other node connects back. If this port is in use, the node of this machine answers.
-        let listener = TcpListener::bind(listen);
-        let welcome = way
-            .visit(Visit::Ask {
-                address: way.own.clone(),
-                name: wish,
-            })
-            .await;
+        let response = inviter.send(&endpoint.advertised, request).await;
         drop(listener);
+
+        let welcome = match (response, &status) {
+            (Ok(welcome), _) => welcome,
+            // Repeating a successful join isn't an error, although the code is no longer valid.
+            (Err(_), Some(status)) if is_member => {
+                show_already_joined(status.own_name());
+                return Ok(());
+            }
+            (Err(error), _) => return Err(error),
+        };
+        check_version(&welcome.host, &welcome.version)?;
+        check_clock(&welcome.host, welcome.now_s, system_clock()().as_secs())?;
+
         if let Some(status) = &status
-            && is_member
-            && welcome.is_err()
+            && let Some(registered) = find_registration(status, &welcome)
         {
-            note(&format!(
-                "This machine is {} already. Nothing was changed.",
-                status.own_name()
-            ));
-            return Ok(());
+            show_already_joined(&registered.name);
+            return finish(machine, &welcome).await;
         }
-        let welcome = welcome?;
-        check_fits(
-            &welcome.host,
-            (&welcome.version, welcome.now_s),
-            system_clock()().as_secs(),
-        )?;
-        let member = status
-            .and_then(|status| status.member.parse::<MemberSpec>().ok())
-            .map(|own| own.member());
-        if let Some(own) = welcome
-            .guests
-            .iter()
-            .find(|guest| Some(&guest.member) == member.as_ref())
-        {
-            note(&format!(
-                "This machine is {} already. Nothing was changed.",
-                own.name
-            ));
-            return show_next(machine, &welcome).await;
+
+        self.check_signer_choice(machine, &welcome)?;
+        if !machine.file.exists() {
+            inherit::write_config(machine, &welcome, &inviter.address, ip).await?;
         }
-        self.create(machine, &way, &welcome, address).await?;
-        way.arrive(machine, welcome.name).await
+        self.create_node(machine, &welcome).await?;
+        self.connect_keystores(machine, &welcome).await?;
+
+        let welcome = register(machine, &inviter, &endpoint.advertised, welcome.name).await?;
+        finish(machine, &welcome).await
     }
 
-    /// Returns the address of this machine on the way to the inviting node.
-    async fn own_address(&self, host: &Address) -> Result<IpAddr> {
-        let own = lookup_host(&**host)
-            .await
-            .ok()
-            .and_then(|mut all| all.find_map(address_towards));
-        let no_way = format!(
-            "this machine finds no way to {}. Copy the line again, and check the network.",
-            host.short()
-        );
-        own.map(|own| self.place.address.unwrap_or(own))
-            .ok_or_else(|| ExitError::failed(no_way))
+    fn endpoint(&self, machine: &Machine, inviter: &Address, ip: IpAddr) -> Result<Endpoint> {
+        if machine.file.exists() {
+            let config = machine.config()?;
+            return Ok(Endpoint {
+                advertised: config.peers_address,
+                listen: config.peers_listen,
+                preferred_name: self.host.name.clone().or(config.name),
+            });
+        }
+
+        if inviter.ip() == Some(ip) && inviter.port() == PEERS_PORT {
+            return Err(ExitError::failed(format!(
+                "cannot reach the first node at {ip}, because that is this machine's own address.\n\
+                 On the first node, run `quorate setup --address IP` with an address that this \
+                 machine can reach."
+            )));
+        }
+        host::check_address(ip)?;
+
+        let listen = SocketAddr::new(ip, PEERS_PORT);
+        Ok(Endpoint {
+            advertised: listen.into(),
+            listen,
+            preferred_name: self.host.preferred_name(),
+        })
     }
 
-    async fn create(
-        &self,
-        machine: &Machine,
-        way: &InviterClient,
-        welcome: &Welcome,
-        address: IpAddr,
-    ) -> Result<()> {
-        let keys = Vec::from_iter(welcome.device_keys.iter().copied());
-        let must_ask = !keys.is_empty() && self.signer.is_none() && machine.signers().is_empty();
-        if must_ask && !prompt::has_terminal() {
+    fn must_ask_about_device(&self, machine: &Machine, welcome: &Welcome) -> bool {
+        !welcome.device_keys.is_empty() && self.signer.is_none() && machine.signers().is_empty()
+    }
+
+    fn check_signer_choice(&self, machine: &Machine, welcome: &Welcome) -> Result<()> {
+        if self.must_ask_about_device(machine, welcome) && !prompt::has_terminal() {
             return Err(prompt::missing(
                 "--signer ADDRESS, or --signer none if this machine has no device",
             ));
         }
-        if keys.is_empty() && matches!(self.signer, Some(SignerChoice::At(_))) {
+
+        if welcome.device_keys.is_empty() && matches!(self.signer, Some(SignerChoice::At(_))) {
             return Err(ExitError::failed(format!(
-                "{} knows no key in a device. Join without --signer. When the keys are enrolled,\n\
-                 run here: quorate setup --signer ADDRESS",
+                "{} reports no keys in hardware signers. Join without --signer, and once the keys \
+                 are enrolled, run `quorate setup --signer ADDRESS` on this machine.",
                 welcome.host
             )));
         }
-        if !machine.file.exists() {
-            let chain = octez_node(welcome, &way.host).await;
-            settings::write(
-                machine,
-                &NewSettings {
-                    name: &welcome.name,
-                    address,
-                    octez_node: chain.as_ref(),
-                    heartbeat_url: welcome.heartbeat_url.as_ref(),
-                    baker: welcome.baker,
-                    times: &welcome.times,
-                },
-            )?;
+        Ok(())
+    }
+
+    async fn create_node(&self, machine: &Machine, welcome: &Welcome) -> Result<()> {
+        old_node::confirm_retiring(machine, welcome, self.prompt).await?;
+
+        let needs_rename = match machine.config()?.name {
+            Some(name) => name != welcome.name,
+            None => self.host.name.is_some(),
+        };
+        if needs_rename {
+            output::paragraph(&format!("This node will be named {}.", welcome.name));
+            reconfigure::set(machine, "name", &welcome.name, self.prompt)?;
         }
-        old_node::give_up(machine, welcome, self.prompt).await?;
-        let name = machine.config()?.name;
-        if name.map_or_else(|| self.place.name.is_some(), |name| name != welcome.name) {
-            note(&format!("This machine gets the name {}.", welcome.name));
-            settings::set(machine, "name", &welcome.name, self.prompt)?;
+        inherit::warn_about_settings(&machine.config()?, welcome).await;
+
+        if let Some(old_dir) = machine.create(&welcome.members).await? {
+            next_steps::show_retired_node(&old_dir);
         }
-        name_differences(&machine.config()?, welcome).await;
-        if let Some(old) = machine.create(&welcome.members).await? {
-            next_steps::show_put_aside(&old);
-        }
-        let question = "This cluster signs with devices. A machine without one only votes.\nIs the key in a device on this machine?";
-        if must_ask && !device::ask(machine, question, &keys).await? {
-            SignerChoice::VotesOnly
-                .apply(machine, &[], Prompt::AssumeYes)
+        Ok(())
+    }
+
+    /// Prepares for the keys that can't simply be copied: those in devices, shares and HSMs.
+    async fn connect_keystores(&self, machine: &Machine, welcome: &Welcome) -> Result<()> {
+        let device_keys: Vec<_> = welcome.device_keys.iter().copied().collect();
+        if let Some(choice) = &self.signer {
+            choice
+                .apply(machine, &device_keys, Prompt::AssumeYes)
                 .await?;
-        } else if let Some(choice) = &self.signer {
-            choice.apply(machine, &keys, Prompt::AssumeYes).await?;
+        } else if self.must_ask_about_device(machine, welcome) {
+            let question = "This cluster uses hardware signers. A node without one can vote but \
+                            not sign.\nIs the key in a device on this machine?";
+            let has_device = device::offer(machine, question, &device_keys).await?;
+            if !has_device {
+                device::make_voting_only(machine, Prompt::AssumeYes).await?;
+            }
         }
+
         if welcome.has_shares {
-            note(&format!(
-                "{} has a share of a key. This machine needs its own, from a new split: see shared-key.md.",
+            output::paragraph(&format!(
+                "{} uses a threshold key. This node needs its own share from a new split; see \
+                 \"Replace a node\" in shared-key.md.",
                 welcome.host
             ));
         }
+
         if welcome.has_hsm && prompt::has_terminal() && !machine.config()?.keystores.is_empty() {
-            note(&format!(
-                "{} signs with an HSM. Its PIN stays there.",
+            output::paragraph(&format!(
+                "{} signs with an HSM. Its PIN is never sent to other nodes.",
                 welcome.host
             ));
-            if !secrets::connect_hsm(machine).await? {
-                note("This machine votes, but cannot sign with the keys in that HSM.");
+            let has_hsm = hsm::offer(machine).await?;
+            if !has_hsm {
+                output::paragraph(
+                    "This node will vote, but cannot sign with the keys in that HSM.",
+                );
             }
         }
         Ok(())
     }
 }
 
-impl InviterClient {
-    /// Takes a place for the node that runs now.
-    async fn arrive(&self, machine: &Machine, name: NodeName) -> Result<()> {
-        let own: MemberSpec = machine
-            .node()?
-            .status()
-            .await?
-            .member
-            .parse()
-            .map_err(ExitError::failed)?;
-        let guest = Guest {
-            name,
-            member: own.member(),
-        };
-        let welcome = self.visit(Visit::Arrive(guest.clone())).await?;
-        note(&format!(
-            "This machine is {}, and {} knows it.",
-            guest.describe(),
-            welcome.host
-        ));
-        show_next(machine, &welcome).await
-    }
-
-    async fn visit(&self, visit: Visit) -> Result<Welcome> {
-        let Self { host, own, code } = self;
-        let silent = |error: io::Error| {
-            ExitError::failed(firewall(
-                "this machine",
-                own,
-                (host, host.port()),
-                &error.to_string(),
-            ))
-        };
-        let tcp = resolver::connect(host, CONNECT_TIMEOUT)
-            .await
-            .map_err(silent)?;
-        let answer = timeout(VISIT_TIMEOUT, guests::visit(tcp, code, &visit)).await;
-        let short = host.short();
-        Err(ExitError::failed(
-            match answer.map_err(|elapsed| silent(elapsed.into()))? {
-                Ok(Ok(welcome)) => return Ok(welcome),
-                Ok(Err(Refusal::Text(what))) => what,
-                Ok(Err(Refusal::Unreachable { unreachable })) => {
-                    firewall("the other nodes", host, (own, own.port()), &unreachable)
-                }
-                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                    format!(
-                        "{short} has sent an answer that no intact node sends ({error}).\nIt may be hacked. Do not join it."
-                    )
-                }
-                Err(_other) if key_at(host).await.is_none() => format!(
-                    "what answers at {host} is not the port of a node for other nodes, usually {PEERS_PORT}.\nCopy the line again as it was printed."
-                ),
-                Err(_code) => {
-                    format!(
-                        "this code is not valid any more. On {short}, run `quorate invite`,\nand use the new line."
-                    )
-                }
-            },
-        ))
-    }
-}
-
-/// Reads the printed line, also with the prompt and the command in front of it.
-fn read_line(line: &str) -> Result<(Address, Code)> {
-    let wrong =
-        |what: String| ExitError::new(Exit::Config, format!("{what}. Copy the whole line again."));
-    let mut words = line
-        .rsplit("quorate join ")
-        .next()
-        .unwrap_or(line)
-        .split_whitespace();
-    let host = Address::typed(words.next().unwrap_or_default(), PEERS_PORT)
-        .map_err(|what| wrong(what.to_owned()))?;
-    Ok((
-        host,
-        words
-            .collect::<String>()
-            .parse()
-            .map_err(|error| wrong(format!("the code {error}")))?,
-    ))
-}
-
-fn check_fits(host: &str, (version, its_s): (&Version, u64), now_s: u64) -> Result<()> {
+fn check_version(inviter: &str, version: &Version) -> Result<()> {
     let own = Version::own();
-    let what = match now_s.abs_diff(its_s) {
-        _ if own != *version => format!("this is Quorate {own}. Install {version}, as on {host}."),
-        ..=CLOCK_DIFFERENCE_MAX_S => return Ok(()),
-        seconds => format!(
-            "the clocks here and on {host} differ by {}. On both, run: timedatectl set-ntp true",
-            duration(seconds)
-        ),
-    };
-    Err(ExitError::failed(what))
-}
-
-/// Names each setting that must be the same on all nodes, and that this one has not got or cannot use.
-async fn name_differences(config: &Config, welcome: &Welcome) {
-    let differs =
-        |(name, own): &(String, String)| welcome.settings.get(name).is_some_and(|mark| mark != own);
-    for (name, _) in config.common_settings().into_iter().filter(differs) {
-        note(&match name.as_str() {
-            "[times]" => format!(
-                "[times] differs from that of {}. Write the same into node.toml here.",
-                welcome.host
-            ),
-            _ => format!(
-                "`{name}` differs from that of {}. Afterwards, run here:\n  quorate setup --{} URL",
-                welcome.host,
-                name.replace('_', "-")
-            ),
-        });
-    }
-    if let Some(url) = &config.heartbeat_url
-        && let Err(error) = heartbeat_url::request(url).await
-    {
-        note(&format!(
-            "When this node leads, you get a false alarm: {error}"
-        ));
-    }
-}
-
-/// Returns the octez-node of the inviting machine. If it runs there, this one needs another address for it.
-async fn octez_node(welcome: &Welcome, host: &Address) -> Option<OctezNode> {
-    if welcome.has_secret_octez_node {
-        note(&format!(
-            "The address of the octez-node of {} may contain a secret, so it stays there.",
-            welcome.host
-        ));
-    }
-    let (setting, host) = (welcome.octez_node.as_ref()?.setting(), host.host());
-    let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"]
-        .into_iter()
-        .find(|local| setting.contains(local))
-    else {
-        return setting.parse().ok();
-    };
-    for node in [
-        setting.parse(),
-        setting
-            .replace(local, &format!("//{host}"))
-            .parse::<OctezNode>(),
-    ]
-    .into_iter()
-    .flatten()
-    {
-        if node.head().await.is_ok() {
-            return Some(node);
-        }
-    }
-    note(&format!(
-        "The octez-node of {} answers only there. This node signs without it.",
-        welcome.host
-    ));
-    None
-}
-
-async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<()> {
-    match (welcome.missing, welcome.is_confirmed) {
-        (1.., _) if welcome.members.len() == 1 => {
-            note("Now run the same line on the third machine.")
-        }
-        (1.., _) => note("Now run the same line on the next machine."),
-        (0, false) => note(&format!("Now answer the question on {}.", welcome.host)),
-        (0, true) => {
-            // The script continues with a cluster that is ready. A key in an HSM may never come, and no share does.
-            let has_keys = |status: &Status| {
-                status
-                    .nodes
-                    .iter()
-                    .all(|node| node.lacks().next().is_none())
-            };
-            let has_spare = |status: &Status| {
-                status.may_fail > Some(0)
-                    || status.nodes.iter().filter(|it| !it.votes_only).count() < 2
-            };
-            let is_ready = |status: &Status| {
-                let all_vote = status.me.is_some()
-                    && status
-                        .nodes
-                        .iter()
-                        .all(|node| node.votes && node.status.stays());
-                all_vote
-                    && !status.settling
-                    && (welcome.has_hsm
-                        || welcome.has_shares
-                        || has_keys(status) && has_spare(status))
-            };
-            let status = machine.status_when(ADDING, is_ready).await?;
-            if !is_ready(&status) {
-                return Err(ExitError::failed(format!(
-                    "the cluster is not ready yet. On {}, run: quorate check",
-                    welcome.host
-                )));
-            }
-            backups::back_up(machine).await;
-            next_steps::show_status(machine, &machine.node()?.status().await?)?;
-        }
+    if own != *version {
+        return Err(ExitError::failed(format!(
+            "this is Quorate {own}, but a new node must run the same version as its inviter. \
+             Install {version}, as on {inviter}."
+        )));
     }
     Ok(())
+}
+
+fn check_clock(inviter: &str, remote_s: u64, local_s: u64) -> Result<()> {
+    let skew_s = local_s.abs_diff(remote_s);
+    if skew_s > CLOCK_SKEW_MAX_S {
+        return Err(ExitError::failed(format!(
+            "the clocks on this machine and {inviter} differ by {}. On both, run: timedatectl \
+             set-ntp true",
+            duration(skew_s)
+        )));
+    }
+    Ok(())
+}
+
+/// Finds the running node among those that have already used the invitation.
+fn find_registration<'a>(status: &Status, welcome: &'a Welcome) -> Option<&'a Guest> {
+    let member = status.member.parse::<MemberSpec>().ok()?.member();
+    welcome.guests.iter().find(|guest| guest.member == member)
+}
+
+fn show_already_joined(name: &str) {
+    output::paragraph(&format!(
+        "This machine has already joined as {name}. Nothing was changed."
+    ));
+}
+
+/// Claims one of the invitation's slots for the node that is now running.
+async fn register(
+    machine: &Machine,
+    inviter: &InviterClient,
+    own_address: &Address,
+    name: NodeName,
+) -> Result<Welcome> {
+    let status = machine.node()?.status().await?;
+    let spec: MemberSpec = status.member.parse().map_err(ExitError::failed)?;
+    let guest = Guest {
+        name,
+        member: spec.member(),
+    };
+
+    let welcome = inviter
+        .send(own_address, Visit::Arrive(guest.clone()))
+        .await?;
+    output::eprint(&Text::new(
+        Style::Success,
+        format!("Connected to {} as {}.", welcome.host, guest.describe()),
+    ));
+    Ok(welcome)
+}
+
+/// Shows the operator's next step. If there is none, waits until the cluster is ready, so that a
+/// script can use it as soon as the last `join` returns.
+async fn finish(machine: &Machine, welcome: &Welcome) -> Result<()> {
+    if welcome.missing > 0 {
+        let ordinal = if welcome.members.len() == 1 {
+            "third"
+        } else {
+            "next"
+        };
+        output::paragraph(&format!(
+            "Now run the same command on the {ordinal} machine."
+        ));
+        return Ok(());
+    }
+    if !welcome.is_confirmed {
+        output::paragraph(&format!("Now return to {} to confirm.", welcome.host));
+        return Ok(());
+    }
+
+    let ready = machine.status_when(ADD_TIMEOUT, |status| is_ready(status, welcome));
+    let status = with_progress("Joining the cluster", ready).await?;
+    if !is_ready(&status, welcome) {
+        return Err(ExitError::failed(format!(
+            "the cluster is not ready yet. On {}, run: quorate check",
+            welcome.host
+        )));
+    }
+
+    backups::back_up(machine).await;
+    next_steps::show_status(machine, &machine.node()?.status().await?)
+}
+
+fn is_ready(status: &Status, welcome: &Welcome) -> bool {
+    let nodes = &status.nodes;
+    let all_vote = nodes.iter().all(|node| node.votes && node.status.stays());
+    if status.me.is_none() || !all_vote || status.settling {
+        return false;
+    }
+
+    // Shares are never sent, and an HSM may refuse to export its keys, so don't wait for either.
+    if welcome.has_hsm || welcome.has_shares {
+        return true;
+    }
+
+    let all_have_keys = nodes.iter().all(|node| node.lacks().next().is_none());
+    let can_be_redundant = nodes.iter().filter(|node| !node.votes_only).count() > 1;
+    all_have_keys && (status.may_fail > Some(0) || !can_be_redundant)
 }
 
 #[cfg(test)]
@@ -421,16 +328,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_version_or_a_wrong_clock_is_refused() {
-        let other = check_fits("n1", (&"9.0.0".parse().unwrap(), 100), 100);
-        assert!(
-            other
-                .unwrap_err()
-                .what
-                .ends_with("Install 9.0.0, as on n1.")
-        );
-        let fits =
-            [89, 90, 110, 111].map(|now_s| check_fits("n1", (&Version::own(), 100), now_s).is_ok());
-        assert_eq!(fits, [false, true, true, false]);
+    fn a_different_version_is_refused() {
+        let error = check_version("n1", &"9.0.0".parse().unwrap()).unwrap_err();
+        assert!(error.what.ends_with("Install 9.0.0, as on n1."));
+
+        assert_eq!(check_version("n1", &Version::own()), Ok(()));
+    }
+
+    #[test]
+    fn clock_skew_above_ten_seconds_is_refused() {
+        let accepted = [89, 90, 110, 111].map(|now_s| check_clock("n1", 100, now_s).is_ok());
+        assert_eq!(accepted, [false, true, true, false]);
     }
 }

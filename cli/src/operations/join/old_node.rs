@@ -1,6 +1,5 @@
-//! Decides whether `quorate join` may put aside the node that this machine has.
+//! Decides whether `quorate join` can retire the node that is already on this machine.
 
-use node::admin::WatermarkExport;
 use node::exit::ExitError;
 use node::peers::invitation::Welcome;
 use node::peers::tls_transport::key_at;
@@ -12,92 +11,124 @@ use status::Status;
 use crate::Result;
 use crate::local::machine::{Machine, NEVER_RETURNS};
 use crate::operations::key::enrolled;
+use crate::operations::with_progress;
 use crate::ui::Prompt;
 
-/// Asks before a node is given up that may still be of use. It is an error if its cluster needs it.
-pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, prompt: Prompt) -> Result<()> {
-    if machine.has_node() && !is_useless(machine, welcome).await? {
-        let question =
-            "This machine has a node of another cluster. It can never return there. Put it aside?";
-        prompt.require(question, "the old node stays as it is.")?;
+const DECLINED: &str = "the existing node was left in place.";
+
+/// Returns whether the running node is in the same cluster as the inviter.
+pub(super) async fn is_peer_of(status: &Status, inviter: &str) -> bool {
+    match with_progress("Contacting the cluster", key_at(inviter)).await {
+        Some(fingerprint) => status
+            .nodes
+            .iter()
+            .any(|node| node.fingerprint == fingerprint),
+        None => status.nodes.iter().any(|node| *node.address == *inviter),
     }
-    if let Ok(status) = machine.status().await
-        && status.nodes.len() > 1
-        && !status.has_given_way()
-        && let Some(may_fail) = status.may_fail
-    {
-        let name = status.own_name();
-        if may_fail == 0 {
-            return Err(ExitError::failed(format!(
-                "this machine is {name}, and no node of its cluster may fail now. Nothing was changed.\n\
-                     `quorate check` says which node to start or replace first."
-            )));
-        }
-        let question = format!("{name} runs here, and works. It can never return. Put it aside?");
-        prompt.require(&question, "the node stays as it is.")?;
-    }
-    Ok(())
 }
 
-/// Returns whether the running node is in one cluster with `host`. It is an error if another cluster needs it.
-pub(super) async fn is_member_with(machine: &Machine, status: &Status, host: &str) -> Result<bool> {
-    let key = key_at(host).await;
-    if status
-        .nodes
-        .iter()
-        .any(|node| key.map_or(*node.address == *host, |key| key == node.fingerprint))
-    {
-        return Ok(true);
-    }
+/// Refuses to take the running node away from a different cluster that depends on it.
+pub(super) async fn check_can_leave(machine: &Machine, status: &Status) -> Result<()> {
     if status.may_fail.is_none() || status.has_given_way() {
-        return Ok(false);
+        return Ok(());
     }
-    let (name, (keys, _)) = (status.own_name(), enrolled::enabled(machine).await?);
-    let others: Vec<_> = status
+
+    let name = status.own_name();
+    let (keys, _) = enrolled::enabled(machine).await?;
+    let peers: Vec<_> = status
         .nodes
         .iter()
         .filter(|node| status.me != Some(node.id))
         .map(|node| &node.name)
         .collect();
-    let next = match (others.as_slice(), keys.first()) {
-        ([first, .., last], _) => {
-            format!("on {first} first: quorate cluster remove {name} {last}")
-        }
-        (_, Some(key)) => format!("here first: quorate key disable {key}"),
-        (_, None) => return Ok(false),
+
+    // Nodes are removed in pairs, to keep their number odd.
+    let fix = if let [first, .., last] = peers.as_slice() {
+        format!("on {first} first: quorate cluster remove {name} {last}")
+    } else if let Some(key) = keys.first() {
+        format!("here first: quorate key disable {key}")
+    } else {
+        return Ok(());
     };
     Err(ExitError::failed(format!(
-        "this machine is {name} of a cluster that needs it. Nothing was changed.\nTo move it to another one, run {next}"
+        "this machine is {name} in another cluster, which still needs it. Nothing was changed.\n\
+         To move it anyway, run this {fix}"
     )))
 }
 
-/// Returns whether no cluster but the inviting one can miss the old node. It is not started to find that out: its
-/// cluster may have been recovered elsewhere.
-async fn is_useless(machine: &Machine, welcome: &Welcome) -> Result<bool> {
-    let (node, dir) = (machine.node()?, machine.config()?.data_dir);
-    let old: WatermarkExport = match node.status().await {
+/// Asks before retiring a node that may still be useful, and refuses if its cluster needs it.
+pub(super) async fn confirm_retiring(
+    machine: &Machine,
+    welcome: &Welcome,
+    prompt: Prompt,
+) -> Result<()> {
+    if machine.has_node() && !is_expendable(machine, welcome).await? {
+        prompt.require(
+            "This machine has a node from another cluster. Retire that node permanently?",
+            DECLINED,
+        )?;
+    }
+
+    let Ok(status) = machine.status().await else {
+        return Ok(());
+    };
+    if status.nodes.len() <= 1 || status.has_given_way() {
+        return Ok(());
+    }
+
+    let name = status.own_name();
+    match status.may_fail {
+        None => Ok(()),
+        Some(0) => Err(ExitError::failed(format!(
+            "cannot retire {name}, because its cluster has no fault tolerance. Nothing was \
+             changed.\n\
+             Run `quorate status` to see which node to start or replace first."
+        ))),
+        Some(_) => prompt.require(
+            &format!("{name} is running on this machine and has a quorum. Retire it permanently?"),
+            DECLINED,
+        ),
+    }
+}
+
+/// Returns whether the old node matters to no cluster other than the inviting one.
+///
+/// We never start the node to find out, because its cluster may have been recovered elsewhere.
+async fn is_expendable(machine: &Machine, welcome: &Welcome) -> Result<bool> {
+    let node = machine.node()?;
+    let data_dir = machine.config()?.data_dir;
+    let export = match node.status().await {
         Ok(status) if status.me.is_none() => return Ok(true),
         Ok(_) => node.watermarks().await?,
-        Err(_off) => match machine.export_disk() {
+        Err(_stopped) => match machine.export_disk() {
             Ok(export) => export,
-            Err(error) => {
-                return Ok(NEVER_RETURNS.contains(&error.exit)
-                    || !matches!(
-                        DataDir::cluster_at(&dir),
-                        None | Some(ClusterState::Bound(_))
-                    ));
+            Err(error) if NEVER_RETURNS.contains(&error.exit) => return Ok(true),
+            Err(_) => {
+                let cluster = DataDir::cluster_at(&data_dir);
+                let may_be_member = matches!(cluster, None | Some(ClusterState::Bound(_)));
+                return Ok(!may_be_member);
             }
         },
     };
-    let stays = |voter: &Member| {
+
+    let stays_with_inviter = |voter: &Member| {
         welcome
             .members
             .iter()
             .any(|member| member.fingerprint == voter.fingerprint)
     };
-    if old.voters.get(&old.node).is_some_and(stays) {
-        let what = "this line is for another machine: the cluster still needs this one.\nTo start it, run: quorate setup";
-        return Err(ExitError::failed(what));
+    if export
+        .voters
+        .get(&export.node)
+        .is_some_and(stays_with_inviter)
+    {
+        return Err(ExitError::failed(
+            "this invitation is for another machine: the cluster still needs this node.\n\
+             To start it, run: quorate setup",
+        ));
     }
-    Ok(old.voters.values().any(stays) || old.voters.len() == 1 && old.keys.is_empty())
+
+    let is_from_same_cluster = export.voters.values().any(stays_with_inviter);
+    let was_never_used = export.voters.len() == 1 && export.keys.is_empty();
+    Ok(is_from_same_cluster || was_never_used)
 }

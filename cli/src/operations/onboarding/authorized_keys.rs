@@ -1,5 +1,6 @@
-//! Finds the keys that must sign the requests of a baker, or asks for one.
+//! Chooses the authorized keys, with which a baker authenticates its requests.
 
+use node::admin::KeyReports;
 use node::exit::ExitError;
 use rules::state::Policy;
 use status::words::and;
@@ -7,110 +8,118 @@ use tezos::PublicKey;
 
 use super::baker::Baker;
 use crate::Result;
-use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
-use crate::operations::parse::{authorized_keys, item};
-use crate::ui::output::note;
-use crate::ui::{Prompt, prompt};
+use crate::operations::{next_steps, parse};
+use crate::ui::{Prompt, output, prompt};
 
-const EVERYBODY: &str = "Everybody who reaches a node may ask for signatures.";
+const UNAUTHENTICATED: &str =
+    "Request authentication is off: anyone who can reach a node can request signatures.";
 
-fn of_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
-    authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
-}
-
-/// Returns the keys that must sign requests. A new key is as closed as it was, or as the other keys here are: octez
-/// gets one list for the whole cluster. For the first key of a cluster, this asks a person. Scripts for earlier
-/// versions name none, so they only get a warning.
-pub(crate) async fn authorized(
-    machine: &Machine,
+/// Chooses the authorized keys when the operator hasn't named any.
+///
+/// A key keeps the protection that it had in a local octez-signer. It also inherits from the keys
+/// that are already enrolled, because Octez fetches a single list for the whole cluster. We ask
+/// only for the cluster's first key.
+pub(super) async fn infer(
+    reports: &KeyReports,
     baker: &Baker,
-    predecessors: &[Policy],
-    given: &[Option<PublicKey>],
+    predecessor: Option<&Policy>,
     prompt: Prompt,
 ) -> Result<Vec<PublicKey>> {
-    let may_ask = prompt.is_attended();
-    let reports = machine.node()?.keys().await?;
-    let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
-    if let Some(shared) = baker
+    // A threshold key signs only for the bakers that the nodes were told to trust.
+    if let Some(key) = baker.keys.iter().find(|key| reports.is_shared(key.hash)) {
+        return Ok(reports.bakers_of(key.hash).to_vec());
+    }
+
+    let mut keys: Vec<_> = Wallet::here()
+        .iter()
+        .filter(|wallet| belongs_to(wallet, baker))
+        .filter_map(read_from_wallet)
+        .flatten()
+        .collect();
+
+    let enrolled: Vec<_> = reports
         .keys
         .iter()
-        .find(|key| given.is_empty() && reports.is_shared(key.hash))
-    {
-        keys = reports.bakers_of(shared.hash).to_vec();
-    } else if given.is_empty() {
-        let has_key = |wallet: &&Wallet| {
-            baker.keys.iter().any(|key| {
-                wallet
-                    .aliases()
-                    .iter()
-                    .flatten()
-                    .any(|it| it.key == key.hash)
-            })
-        };
-        keys.extend(
-            Wallet::here()
-                .iter()
-                .filter(has_key)
-                .filter_map(of_wallet)
-                .flatten(),
-        );
-        let mut policies = reports
-            .keys
-            .into_iter()
-            .filter_map(|key| key.enrolled)
-            .peekable();
-        if may_ask && keys.is_empty() && policies.peek().is_none() {
-            keys.extend(ask(baker).await?);
-        }
-        match predecessors.first() {
-            // The cluster's other keys may belong to other bakers.
-            Some(predecessor) => keys.extend_from_slice(&predecessor.authorized_keys),
-            None => keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys)),
-        }
-        keys.sort_by_key(PublicKey::hash);
-        keys.dedup();
+        .filter_map(|key| key.enrolled.as_ref())
+        .collect();
+    if prompt.is_attended() && keys.is_empty() && enrolled.is_empty() {
+        keys.extend(ask(baker).await?);
     }
-    note(&match keys.is_empty() {
-        true if may_ask || !given.is_empty() => EVERYBODY.to_owned(),
-        true => format!(
-            "WARNING: {EVERYBODY}\nSee \"Request authentication\" in funds.md, and `--authorized-key`."
-        ),
-        false => format!(
-            "Only {} may ask for signatures.",
-            and(keys.iter().map(PublicKey::hash))
-        ),
-    });
+
+    // Prefer the baker's own previous key, since the others may belong to different bakers.
+    if let Some(predecessor) = predecessor {
+        keys.extend_from_slice(&predecessor.authorized_keys);
+    } else {
+        for key in enrolled {
+            keys.extend_from_slice(&key.policy.authorized_keys);
+        }
+    }
+
+    keys.sort_by_key(PublicKey::hash);
+    keys.dedup();
     Ok(keys)
 }
 
-/// The secret key is made on the baker's machine, so that no node ever has it.
+/// Says who will be able to request signatures.
+pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
+    if !keys.is_empty() {
+        // The operator pasted the public key, but other screens show its hash.
+        let names = and(keys.iter().map(|key| format!("{key} ({})", key.hash())));
+        output::paragraph(&format!("Only {names} can request signatures."));
+    } else if is_deliberate {
+        output::paragraph(UNAUTHENTICATED);
+    } else {
+        // This can't be an error, because scripts for earlier versions don't pass the option.
+        output::danger(&format!(
+            "{UNAUTHENTICATED} See `--authorized-key`, and \"Request authentication\" in funds.md."
+        ));
+    }
+}
+
+fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
+    let hashes = baker.hashes();
+    wallet
+        .aliases()
+        .iter()
+        .flatten()
+        .any(|alias| hashes.contains(&alias.key))
+}
+
+fn read_from_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
+    parse::authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
+}
+
+/// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.
 async fn ask(baker: &Baker) -> Result<Option<PublicKey>> {
-    note(
-        "\nYour baker signs its requests, so that nobody else gets signatures.\n\
-         On its machine, install Quorate, and create a key for that:\n\n    quorate connect --request-key\n",
+    next_steps::show_command(
+        "\nTo keep anyone else from requesting signatures, your baker authenticates with an \
+         authorized key. Install Quorate on the baker host, and create one there:",
+        "quorate connect --request-key",
     );
-    let read = async |text: &str| {
-        let next = "Paste what that command has printed. Type none to let everybody ask.";
-        let key = item(text).map_err(|what| ExitError::failed(format!("{what}.\n{next}")))?;
-        key.iter().try_for_each(|key| check(key, baker))?;
-        Ok(key)
-    };
+
     prompt::ask(
-        "Its public key (edpk...)",
+        "\nAuthorized key (edpk...)",
         None,
         "--authorized-key PUBLIC_KEY",
-        read,
+        async |text| parse_answer(text, baker),
     )
     .await
 }
 
-fn check(key: &PublicKey, baker: &Baker) -> Result<()> {
-    match baker.address == key.hash() || baker.hashes().contains(&key.hash()) {
-        true => Err(ExitError::failed(format!(
-            "{} is a key of your baker. Create another one to sign its requests.",
-            key.hash()
-        ))),
-        false => Ok(()),
+fn parse_answer(text: &str, baker: &Baker) -> Result<Option<PublicKey>> {
+    let key = parse::item::<PublicKey>(text).map_err(|error| {
+        ExitError::failed(format!(
+            "{error}.\nPaste the key that the command printed, or type none to skip authentication."
+        ))
+    })?;
+
+    if let Some(hash) = key.as_ref().map(PublicKey::hash)
+        && (hash == baker.address || baker.hashes().contains(&hash))
+    {
+        return Err(ExitError::failed(format!(
+            "{hash} is one of your baking keys.\nCreate a separate key for authentication."
+        )));
     }
+    Ok(key)
 }

@@ -1,137 +1,69 @@
-//! The questions for the octez-node and the baker.
+//! Asks which baker to sign for, and looks up its keys on the chain.
 
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::state::KeyRole;
 use status::BakerKey;
-use tezos::{ChainId, PublicKey, PublicKeyHash};
+use tezos::PublicKeyHash;
 
 use crate::Result;
-use crate::local::octez::Program;
 use crate::local::wallets::Wallet;
 use crate::operations::parse::key_hash;
-use crate::ui::output::note;
-use crate::ui::prompt::{self, remark};
+use crate::operations::with_progress;
+use crate::ui::{output, prompt};
 
-/// A baker, and the keys that the chain names for it.
 pub(crate) struct Baker {
     pub(crate) address: PublicKeyHash,
+    /// Initially, all of its active and pending keys. Later steps drop those they won't enroll.
     pub(crate) keys: Vec<BakerKey>,
-    /// The keys that must sign its requests, once they are known.
-    pub(crate) authorized: Vec<PublicKey>,
-}
-
-/// Returns the octez-node of the option, or one that octez uses on this machine.
-pub(crate) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>> {
-    if let Some(given) = given {
-        let found = OctezNode::find(given).await;
-        return found
-            .map(Some)
-            .map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
-    }
-    let programs = Program::all();
-    let others = programs
-        .iter()
-        .filter(|program| program.is_baker && !program.has_own_network())
-        .filter_map(|it| it.option(["--endpoint", "-E"]));
-    let others =
-        Vec::from_iter(others.chain(Wallet::all(&programs).iter().filter_map(Wallet::endpoint)));
-    for address in ["127.0.0.1".to_owned()].into_iter().chain(others) {
-        if let Ok(node) = OctezNode::find(&address).await
-            && node.head().await.is_ok()
-        {
-            return Ok(Some(node));
-        }
-    }
-    Ok(None)
-}
-
-/// Shows the chain of an octez-node, and asks for one if none is known.
-pub(crate) async fn chain(known: Option<OctezNode>) -> Result<OctezNode> {
-    let show = async |node: OctezNode| {
-        remark(&match node.head().await? {
-            (ChainId::MAINNET, level) => format!("Mainnet, level {level}"),
-            (chain, level) => format!("Not Mainnet, but the test network {chain}, level {level}"),
-        });
-        Ok(node)
-    };
-    if let Some(node) = known {
-        note(&format!("Your octez-node is at {}.", node.name()));
-        return show(node).await;
-    }
-    let check = async |text: &str| show(OctezNode::find(text).await?).await;
-    prompt::ask(
-        "Address of your octez-node",
-        None,
-        "--octez-node ADDRESS",
-        check,
-    )
-    .await
-}
-
-/// Asks for an octez-node on the same chain as one that is unavailable.
-pub(crate) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode> {
-    let check = async |text: &str| {
-        let replacement = OctezNode::find(text).await?;
-        let (chain, _head) = replacement.head().await?;
-        if chain != unavailable.chain() {
-            let expected = unavailable.chain();
-            return Err(ExitError::failed(format!(
-                "That octez-node is on {chain}, but your baker is on {expected}."
-            )));
-        }
-        Ok(replacement)
-    };
-    prompt::ask(
-        "Address of another octez-node",
-        None,
-        "--octez-node ADDRESS",
-        check,
-    )
-    .await
 }
 
 impl Baker {
-    /// Shows the keys of a baker, and asks for one if none is known.
-    pub(crate) async fn ask(
-        chain: &OctezNode,
-        known: Option<PublicKeyHash>,
-        default: Option<PublicKeyHash>,
+    /// Looks up the `given` baker, or asks for one and offers the `suggested` address.
+    pub(crate) async fn choose(
+        octez_node: &OctezNode,
+        given: Option<PublicKeyHash>,
+        suggested: Option<PublicKeyHash>,
     ) -> Result<Self> {
-        let check = async |text: &str| {
-            let unknown =
-                || ExitError::failed("There is no baker with this address. Copy it again.");
-            let address = key_hash(text)
-                .map_err(|what| ExitError::failed(format!("{what}. Copy it again.")))?;
-            let keys = chain
-                .keys_of(address)
-                .await
-                .map_err(|error| match error.status {
-                    // That is how an octez-node says it.
-                    Some(404 | 500) => unknown(),
-                    Some(_) | None => error.into(),
-                })?;
-            keys.iter().for_each(|key| remark(&describe(key)));
-            (!keys.is_empty())
-                .then_some(Self {
-                    address,
-                    keys,
-                    authorized: Vec::new(),
-                })
-                .ok_or_else(unknown)
-        };
-        if let Some(address) = known {
-            note(&format!("Your baker is {address}."));
-            return check(&address.to_string()).await;
+        if let Some(address) = given {
+            output::paragraph(&format!("Your baker is {address}."));
+            return Self::look_up_and_show(octez_node, address).await;
         }
-        let default = default.or_else(|| Wallet::here().iter().find_map(Wallet::baker));
+
+        let default = suggested
+            .or_else(|| Wallet::here().iter().find_map(Wallet::baker))
+            .map(|address| address.to_string());
+        let check = async |text: &str| {
+            let address = key_hash(text)
+                .map_err(|error| ExitError::failed(format!("{error}. Copy it again.")))?;
+            Self::look_up_and_show(octez_node, address).await
+        };
         prompt::ask(
             "Address of your baker (tz...)",
-            default.map(|key| key.to_string()),
+            default,
             "--baker tz...",
             check,
         )
         .await
+    }
+
+    async fn look_up_and_show(octez_node: &OctezNode, address: PublicKeyHash) -> Result<Self> {
+        let keys = match with_progress("Querying octez-node", octez_node.keys_of(address)).await {
+            Ok(keys) => keys,
+            // Octez responds with one of these if the address isn't a registered delegate.
+            Err(error) if matches!(error.status, Some(404 | 500)) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+        if keys.is_empty() {
+            return Err(ExitError::failed(
+                "There is no baker with this address. Copy it again.",
+            ));
+        }
+
+        for key in &keys {
+            prompt::remark(&describe(key));
+        }
+        Ok(Self { address, keys })
     }
 
     pub(crate) fn hashes(&self) -> Vec<PublicKeyHash> {
@@ -140,13 +72,13 @@ impl Baker {
 }
 
 fn describe(key: &BakerKey) -> String {
-    let it = key.pending.map_or_else(
-        || "It".to_owned(),
-        |cycle| format!("From cycle {cycle} on, it"),
-    );
-    match key.role {
-        KeyRole::Baker => format!("{it} signs with this key itself."),
-        KeyRole::Consensus => format!("{it} signs with the consensus key {}.", key.hash),
-        KeyRole::Companion => format!("{it} also needs the companion key {}.", key.hash),
+    let description = match key.role {
+        KeyRole::Baker => "Consensus key: same as the manager key".to_owned(),
+        KeyRole::Consensus => format!("Consensus key: {}", key.hash),
+        KeyRole::Companion => format!("Companion key: {}", key.hash),
+    };
+    match key.pending {
+        Some(cycle) => format!("{description} (from cycle {cycle})"),
+        None => description,
     }
 }

@@ -1,4 +1,7 @@
-//! Finds the signer of a device on this machine, and connects the node to it. A machine without one only votes.
+//! Connects the node to a hardware signer, or makes it a voting-only node if it has none.
+//!
+//! The node doesn't talk to a device directly. It uses an upstream signer on the same machine, such
+//! as octez-signer or Signatory, which this module finds and adds to `node.toml`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,18 +26,48 @@ use crate::local::process::Process;
 use crate::local::{node_toml, runtime, user};
 use crate::operations::check::devices::check_new;
 use crate::operations::key::enrolled;
-use crate::operations::settings;
-use crate::ui::Prompt;
+use crate::operations::{reconfigure, settings};
 use crate::ui::prompt::{self, remark};
+use crate::ui::{Progress, Prompt};
 
-/// How long a signer may take for a public key. In the wrong protocol, it may never answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// A signer may never respond if we have guessed the wrong protocol.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The value of `--signer`.
 #[derive(Clone, Debug)]
 pub(crate) enum SignerChoice {
     At(SignerAddress),
     VotesOnly,
+}
+
+impl SignerChoice {
+    /// Configures the node, given the keys that its cluster keeps in devices.
+    pub(crate) async fn apply(
+        &self,
+        machine: &Machine,
+        keys: &[PublicKeyHash],
+        prompt: Prompt,
+    ) -> Result<()> {
+        match self {
+            Self::At(address) => connect(machine, address, keys, prompt).await,
+            Self::VotesOnly => make_voting_only(machine, prompt).await,
+        }
+    }
+
+    pub(crate) async fn apply_to_enrolled_keys(
+        &self,
+        machine: &Machine,
+        prompt: Prompt,
+    ) -> Result<()> {
+        let status = machine.status().await?;
+        let (mut keys, _) = enrolled::enabled(machine).await?;
+
+        // If no node reports a device, those that had one may be lost, so we try every key.
+        if keys.iter().any(|key| status.is_in_device(key)) {
+            keys.retain(|key| status.is_in_device(key));
+        }
+        self.apply(machine, &keys, prompt).await
+    }
 }
 
 impl FromStr for SignerChoice {
@@ -44,202 +77,231 @@ impl FromStr for SignerChoice {
         if tezos::typed::trim(text).eq_ignore_ascii_case("none") {
             return Ok(Self::VotesOnly);
         }
+
         let address: SignerAddress = text.parse()?;
-        address.check_port().map(|()| Self::At(address))
+        address.check_port()?;
+        Ok(Self::At(address))
     }
 }
 
-impl SignerChoice {
-    /// Applies it to a node whose cluster has these keys in devices.
-    pub(crate) async fn apply(
-        &self,
-        machine: &Machine,
-        keys: &[PublicKeyHash],
-        prompt: Prompt,
-    ) -> Result<()> {
-        match self {
-            Self::At(address) => connect(machine, address, keys, prompt).await,
-            Self::VotesOnly => vote_only(machine, prompt).await,
-        }
-    }
-
-    /// Applies it to a node with enrolled keys.
-    pub(crate) async fn apply_later(&self, machine: &Machine, prompt: Prompt) -> Result<()> {
-        let (status, (mut keys, _)) = (machine.status().await?, enrolled::enabled(machine).await?);
-        // The nodes with devices may be lost.
-        if keys.iter().any(|key| status.is_in_device(key)) {
-            keys.retain(|key| status.is_in_device(key));
-        }
-        self.apply(machine, &keys, prompt).await
-    }
-}
-
-/// Returns the addresses at which a signer may listen. Other programs are not asked.
-fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
-    // We only suggest these addresses, so a promising name is reason enough to try a process.
-    let signers =
-        Process::all().filter(|process| process.name().is_some_and(|name| name.contains("sign")));
-    let named = signers.flat_map(|process| Listener::of(process.0));
-    let is_usual = |port| port == SignerAddress::PORT || SignerAddress::USUAL_PORTS.contains(&port);
-    let listeners = named.chain(
-        Listener::all()
-            .into_iter()
-            .filter(|it| is_usual(it.address.port())),
-    );
-    let sockets = listeners.filter_map(|Listener { address, .. }| match address.ip() {
-        ip if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => {
-            Some(SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())))
-        }
-        ip => (ip.is_ipv6() && ip.is_loopback()).then_some(address),
-    });
-    let ports = sockets.flat_map(|it| [SignerAddress::Http(it), SignerAddress::Tcp(it)]);
-    let programs = Program::all()
-        .into_iter()
-        .filter_map(|it| it.address()?.parse().ok());
-    ports.chain(programs).chain(machine.signers()).collect()
-}
-
-/// Returns the signers that know a key. It asks as the user of the node, because a firewall may let in no other.
-fn having(
+/// Asks whether the first of `keys` is in a device, and returns whether a signer was connected.
+pub(crate) async fn offer(
     machine: &Machine,
-    signers: &BTreeSet<SignerAddress>,
-    key: PublicKeyHash,
-) -> Result<Vec<SignerAddress>> {
-    user::on_own_thread(|| {
-        user::become_owner(&machine.config()?)?;
-        let has = async |signer: &SignerAddress| {
-            timeout(PATIENCE, signer.public_key(key))
-                .await
-                .ok()?
-                .ok()
-                .map(|_| signer.clone())
-        };
-        Ok(runtime()?
-            .block_on(join_all(signers.iter().map(has)))
-            .into_iter()
-            .flatten()
-            .collect())
-    })
-}
-
-/// Returns a signer of this machine that knows a key, if possible one that is not at a usual port.
-pub(crate) fn find(machine: &Machine, key: PublicKeyHash) -> Result<Option<SignerAddress>> {
-    Ok(having(machine, &candidates(machine), key)?
-        .into_iter()
-        .min_by_key(|it| it.check_port().is_err()))
-}
-
-/// Asks whether the first key is in a device, and connects to its signer. Returns whether it has.
-pub(crate) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash]) -> Result<bool> {
+    question: &str,
+    keys: &[PublicKeyHash],
+) -> Result<bool> {
     let Some(key) = keys.first() else {
         return Ok(false);
     };
     if !Prompt::in_person().agrees(question)? {
         return Ok(false);
     }
-    // Only after the yes, because such a device shows a dialog for a key that it lacks.
-    let has_cable = matches!(address_towards(SignerAddress::CABLE), Some(IpAddr::V4(own)) if own.is_link_local());
-    let cable = BTreeSet::from_iter(has_cable.then_some(SignerAddress::Tcp(SignerAddress::CABLE)));
-    let found = match find(machine, *key)? {
-        Some(found) if found.check_port().is_ok() => Some(found),
-        other => having(machine, &cable, *key)?.pop().or(other),
-    };
-    remark(&match found.as_ref().map(|it| (it, it.check_port())) {
-        Some((address, Ok(()))) => format!("The signer at {address} knows it."),
-        Some((address, Err(why))) => {
-            format!(
-                "{address} answers with it. If that is the signer of the device, and no load balancer:\n{why}."
-            )
-        }
-        None => {
-            "No signer here has it. Start one as /usr/share/doc/quorate/devices.md says.".to_owned()
-        }
-    });
-    let usual = SignerAddress::Http((Ipv4Addr::LOCALHOST, SignerAddress::PORT).into());
-    let default = Some(
-        found
-            .filter(|it| it.check_port().is_ok())
-            .unwrap_or(usual)
-            .to_string(),
-    );
-    let check = async |text: &str| match text.parse().map_err(ExitError::failed)? {
-        SignerChoice::At(address) => connect(machine, &address, keys, Prompt::in_person())
-            .await
-            .map(|()| true),
-        SignerChoice::VotesOnly => Ok(false),
+
+    let default = suggest_signer(machine, *key)?.to_string();
+    let check = async |text: &str| {
+        let SignerChoice::At(address) = text.parse().map_err(ExitError::failed)? else {
+            return Ok(false);
+        };
+        connect(machine, &address, keys, Prompt::in_person()).await?;
+        Ok(true)
     };
     prompt::ask(
-        "Address of its signer (or none)",
-        default,
+        "Signer address (or none)",
+        Some(default),
         "--signer ADDRESS",
         check,
     )
     .await
 }
 
-/// Adds a signer to `node.toml`, if it passes its checks. It gets those of the keys that it knows, and must know one.
-pub(crate) async fn connect(
+/// Reports which signer has the key, and returns the address to offer as the default.
+fn suggest_signer(machine: &Machine, key: PublicKeyHash) -> Result<SignerAddress> {
+    let mut found = find(machine, key)?;
+
+    // A device on a USB network link shows a dialog when it's asked for a key that it lacks. That
+    // is why `find` leaves it out, and we probe it only once the operator has said there is one.
+    let is_usable = found
+        .as_ref()
+        .is_some_and(|signer| signer.check_port().is_ok());
+    if !is_usable && has_usb_link() {
+        let device = BTreeSet::from([SignerAddress::Tcp(SignerAddress::CABLE)]);
+        found = signers_with_key(machine, &device, key)?.pop().or(found);
+    }
+
+    let recommended = SignerAddress::Http((Ipv4Addr::LOCALHOST, SignerAddress::PORT).into());
+    let Some(address) = found else {
+        remark(
+            "No signer on this machine has the key.\n\
+             To start one, see /usr/share/doc/quorate/devices.md.",
+        );
+        return Ok(recommended);
+    };
+    if let Err(problem) = address.check_port() {
+        remark(&format!(
+            "Found the key at {address}. If that is the device's signer rather than a load \
+             balancer, it needs another port:\n{problem}."
+        ));
+        return Ok(recommended);
+    }
+
+    remark(&format!("Found the key at {address}."));
+    Ok(address)
+}
+
+fn has_usb_link() -> bool {
+    let source = address_towards(SignerAddress::CABLE);
+    matches!(source, Some(IpAddr::V4(ip)) if ip.is_link_local())
+}
+
+/// Finds a local signer that has the key, preferring one on a port that the node accepts.
+pub(super) fn find(machine: &Machine, key: PublicKeyHash) -> Result<Option<SignerAddress>> {
+    let signers = signers_with_key(machine, &candidates(machine), key)?;
+    Ok(signers
+        .into_iter()
+        .min_by_key(|signer| signer.check_port().is_err()))
+}
+
+/// Returns the addresses where a signer is likely to be, so that we don't probe unrelated programs.
+fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
+    // We only suggest these addresses, so a promising name is reason enough to try a process.
+    let by_name = Process::all()
+        .filter(|process| process.name().is_some_and(|name| name.contains("sign")))
+        .flat_map(|process| Listener::of(process.0));
+    let by_port = Listener::all().into_iter().filter(|listener| {
+        let port = listener.address.port();
+        port == SignerAddress::PORT || SignerAddress::USUAL_PORTS.contains(&port)
+    });
+    let from_arguments = Program::all()
+        .into_iter()
+        .filter_map(|program| program.address()?.parse().ok());
+
+    by_name
+        .chain(by_port)
+        .filter_map(|listener| loopback_address(listener.address))
+        .flat_map(|socket| [SignerAddress::Http(socket), SignerAddress::Tcp(socket)])
+        .chain(from_arguments)
+        .chain(machine.signers())
+        .collect()
+}
+
+/// Returns the address at which a listener can be reached through localhost, if any.
+fn loopback_address(listen: SocketAddr) -> Option<SocketAddr> {
+    let ip = listen.ip();
+    if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST {
+        Some((Ipv4Addr::LOCALHOST, listen.port()).into())
+    } else if ip.is_ipv6() && ip.is_loopback() {
+        Some(listen)
+    } else {
+        None
+    }
+}
+
+/// Probes the signers as the node's user, because a firewall may reject every other user.
+fn signers_with_key(
+    machine: &Machine,
+    signers: &BTreeSet<SignerAddress>,
+    key: PublicKeyHash,
+) -> Result<Vec<SignerAddress>> {
+    let _progress = Progress::start("Looking for a hardware signer");
+    user::on_own_thread(|| {
+        user::become_owner(&machine.config()?)?;
+
+        let probes = signers.iter().map(async |signer| {
+            match timeout(PROBE_TIMEOUT, signer.public_key(key)).await {
+                Ok(Ok(_)) => Some(signer.clone()),
+                Ok(Err(_)) | Err(_) => None,
+            }
+        });
+        let found = runtime()?.block_on(join_all(probes));
+        Ok(found.into_iter().flatten().collect())
+    })
+}
+
+/// Adds a signer to `node.toml` for those of the `keys` that it has, which must be at least one.
+pub(super) async fn connect(
     machine: &Machine,
     address: &SignerAddress,
     keys: &[PublicKeyHash],
     prompt: Prompt,
 ) -> Result<()> {
     check_new(machine, address)?;
-    let (config, mut new) = (machine.config()?, Vec::new());
-    for key in keys {
-        match config.devices().find(|device| device.keys.contains(key)) {
-            None => new.push(*key),
-            Some(device) if device.address == *address => {}
-            Some(device) => {
-                let (other, file) = (&device.address, machine.file.display());
-                return Err(ExitError::failed(format!(
-                    "this node asks {other} for {key}.\nIf that signer has moved, change `address` in {file}, and restart the node."
-                )));
-            }
-        }
-    }
+    let new_keys = unconfigured_keys(machine, address, keys)?;
+    let Some(first_key) = new_keys.first() else {
+        return Ok(());
+    };
+
     let signer = BTreeSet::from([address.clone()]);
-    let (known, unknown): (Vec<_>, Vec<_>) = new
-        .iter()
-        .partition(|key| having(machine, &signer, **key).is_ok_and(|found| !found.is_empty()));
-    if known.is_empty() {
-        return unknown.first().map_or(Ok(()), |key: &PublicKeyHash| {
-            Err(ExitError::failed(format!(
-                "no signer at {address} answers with {key}.\nStart it, unlock its device, and check the protocol: http:// or tcp://.\n\
-                 The user of the node must be allowed to ask it."
-            )))
-        });
-    }
-    unknown.iter().for_each(|key| {
-        remark(&format!(
-            "It does not answer with {key}, so this node will not ask it for that key."
-        ))
+    let (available, missing): (Vec<&PublicKeyHash>, Vec<_>) = new_keys.iter().partition(|key| {
+        signers_with_key(machine, &signer, **key).is_ok_and(|found| !found.is_empty())
     });
-    settings::check_spare(&machine.status().await?, prompt)?;
+    if available.is_empty() {
+        return Err(ExitError::failed(format!(
+            "cannot find {first_key} at {address}.\n\
+             Start the signer, unlock its device, and check the protocol (http or tcp).\n\
+             The node's user must be allowed to connect to it."
+        )));
+    }
+    for key in missing {
+        remark(&format!("Skipping {key}, which this signer lacks."));
+    }
+    reconfigure::confirm_restart(&machine.status().await?, prompt)?;
 
     let mut keystore = Table::from_iter([("backend", "signer"), ("address", &address.to_string())]);
-    let keys = Array::from_iter(known.iter().map(ToString::to_string));
+    let keys = Array::from_iter(available.iter().map(ToString::to_string));
     keystore.insert("keys", keys.into());
-    settings::try_keystore(machine, keystore).await?;
-    remark("It passes its check. Let nothing else ask it: devices.md has a firewall rule.");
+    reconfigure::add_keystore(machine, keystore).await?;
+
+    remark(
+        "Connected to the signer. Any other client could use it to double sign.\n\
+         See devices.md for a firewall rule that admits only Quorate.",
+    );
     Ok(())
 }
 
-/// Removes the empty keystore that `setup` or `join` has written.
-async fn vote_only(machine: &Machine, prompt: Prompt) -> Result<()> {
+/// Returns the keys that have no signer in `node.toml` yet. Fails if one has a different signer.
+fn unconfigured_keys(
+    machine: &Machine,
+    address: &SignerAddress,
+    keys: &[PublicKeyHash],
+) -> Result<Vec<PublicKeyHash>> {
     let config = machine.config()?;
-    if !config.keystores.is_empty() {
-        let is_ours = settings::has_only_default_keystore(machine)?;
-        if !is_ours || secret_files(&config.keystores).next().is_some() {
+    let mut unconfigured = Vec::new();
+    for key in keys {
+        let Some(device) = config.devices().find(|device| device.keys.contains(key)) else {
+            unconfigured.push(*key);
+            continue;
+        };
+
+        if device.address != *address {
             return Err(ExitError::failed(format!(
-                "this node may have keys. If it should only vote, remove each [[keystore]]\nfrom {}, and restart it.",
+                "this node already uses {} for {key}.\n\
+                 If that signer has moved, change `address` in {}, and restart the node.",
+                device.address,
                 machine.file.display()
             )));
         }
-        settings::check_spare(&machine.status().await?, prompt)?;
+    }
+    Ok(unconfigured)
+}
+
+/// Removes the empty keystore that `setup` or `join` created.
+pub(crate) async fn make_voting_only(machine: &Machine, prompt: Prompt) -> Result<()> {
+    let config = machine.config()?;
+    if !config.keystores.is_empty() {
+        let is_default = settings::has_only_default_keystore(machine)?;
+        if !is_default || secret_files(&config.keystores).next().is_some() {
+            return Err(ExitError::failed(format!(
+                "this node may have keys. To make it a voting-only node anyway, remove each \
+                 [[keystore]] from {}, and restart it.",
+                machine.file.display()
+            )));
+        }
+
+        reconfigure::confirm_restart(&machine.status().await?, prompt)?;
         settings::edit(machine, node_toml::remove_keystores)?;
         machine.restart().await?;
     }
-    remark("This machine only votes.");
+
+    remark("This is a voting-only node.");
     Ok(())
 }

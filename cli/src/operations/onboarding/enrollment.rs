@@ -9,13 +9,13 @@ use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use status::BakerKey;
-use tezos::{OperationName, PublicKey};
+use tezos::{OperationName, PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::authorized_keys;
 use super::baker::Baker;
 use super::secrets::KeySources;
-use crate::activation::{EntryPoint, Preflight};
+use crate::activation::{EntryPoint, Hazard, Preflight};
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
@@ -23,74 +23,46 @@ use crate::local::stopping::stop_instruction;
 use crate::operations::key::silence::first_level;
 use crate::operations::next_steps;
 use crate::operations::parse::KeyRef;
-use crate::ui::output::note;
-use crate::ui::{Prompt, prompt, terminal};
+use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
 use crate::{Result, keys_file};
 
 const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keys that are stored on this node but not enrolled yet. The old signer can keep baking in the meantime.
+/// Roughly how long the preflight check considers a signature recent. Only the countdown uses this.
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
+
+/// Keys that are being prepared for enrollment. The old signer can keep baking in the meantime.
 pub(crate) struct PendingEnrollment<'a> {
     machine: &'a Machine,
     octez_node: OctezNode,
+    /// The baker, with only the keys to enroll.
     baker: Baker,
-    /// The policies that the new keys inherit from.
+    /// The policies that the new keys inherit from, starting with the active consensus key's.
     predecessors: Vec<Policy>,
+    authorized_keys: Vec<PublicKey>,
     preflight: Preflight,
     prompt: Prompt,
 }
 
 impl<'a> PendingEnrollment<'a> {
-    /// Stores those of the baker's keys that aren't enrolled yet. Returns `None` if there are none.
-    pub(crate) async fn prepare(
+    /// Starts with those of the baker's keys that aren't enrolled yet.
+    pub(super) async fn new(
         machine: &'a Machine,
-        secrets: &KeySources,
-        authorized: &[Option<PublicKey>],
-        prompt: Prompt,
         octez_node: OctezNode,
         mut baker: Baker,
-    ) -> Result<Option<Self>> {
+        prompt: Prompt,
+    ) -> Result<Self> {
         let reports = machine.node()?.keys().await?;
-        let predecessors = predecessors(&baker, &reports);
+        let predecessors = baker
+            .keys
+            .iter()
+            .filter_map(|key| reports.enrolled(key.hash))
+            .filter(|key| key.enabled)
+            .map(|key| key.policy.clone())
+            .collect();
         baker
             .keys
             .retain(|key| reports.enrolled(key.hash).is_none());
-
-        let mut preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
-            .with_octez_nodes(slice::from_ref(&octez_node));
-        preflight.check_other_clusters(&baker.hashes()).await?;
-
-        secrets.store(machine, &mut baker, &[], prompt).await?;
-        if baker.keys.is_empty() {
-            return Ok(None);
-        }
-
-        // Ask now, because any later question would add to the baker's downtime.
-        baker.authorized =
-            authorized_keys::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
-        Ok(Some(Self {
-            machine,
-            octez_node,
-            baker,
-            predecessors,
-            preflight,
-            prompt,
-        }))
-    }
-
-    /// Prepares keys that the chain doesn't list for the baker yet. The caller must store them before it enrolls them.
-    pub(crate) async fn of_new_keys(
-        machine: &'a Machine,
-        octez_node: OctezNode,
-        mut baker: Baker,
-        keys: Vec<BakerKey>,
-        authorized: &[Option<PublicKey>],
-        prompt: Prompt,
-    ) -> Result<Self> {
-        let predecessors = predecessors(&baker, &machine.node()?.keys().await?);
-        baker.keys = keys;
-        baker.authorized =
-            authorized_keys::authorized(machine, &baker, &predecessors, authorized, prompt).await?;
 
         let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
             .with_octez_nodes(slice::from_ref(&octez_node));
@@ -99,68 +71,117 @@ impl<'a> PendingEnrollment<'a> {
             octez_node,
             baker,
             predecessors,
+            authorized_keys: Vec::new(),
             preflight,
             prompt,
         })
     }
 
-    pub(crate) fn keys(&self) -> &[BakerKey] {
-        &self.baker.keys
+    /// Switches to keys that the chain doesn't list yet. The caller must store them.
+    pub(super) fn with_new_keys(mut self, keys: Vec<BakerKey>) -> Self {
+        self.baker.keys = keys;
+        self
+    }
+
+    pub(super) fn hashes(&self) -> Vec<PublicKeyHash> {
+        self.baker.hashes()
+    }
+
+    /// Obtains the secret keys, after checking that no other cluster is using them.
+    pub(super) async fn store_keys(&mut self, sources: &KeySources) -> Result<()> {
+        self.preflight.check_other_clusters(&self.hashes()).await?;
+        sources
+            .store(self.machine, &mut self.baker, &[], self.prompt)
+            .await
+    }
+
+    pub(super) async fn choose_authorized_keys(
+        &mut self,
+        given: &[Option<PublicKey>],
+    ) -> Result<()> {
+        let reports = self.machine.node()?.keys().await?;
+        self.authorized_keys = if given.is_empty() {
+            let predecessor = self.predecessors.first();
+            authorized_keys::infer(&reports, &self.baker, predecessor, self.prompt).await?
+        } else {
+            given.iter().flatten().cloned().collect()
+        };
+
+        let is_deliberate = self.prompt.is_attended() || !given.is_empty();
+        authorized_keys::show(&self.authorized_keys, is_deliberate);
+        Ok(())
     }
 
     /// Returns whether both the chain and the operator say that the old signer has stopped.
-    pub(crate) async fn ask_if_old_signer_is_off(&mut self) -> Result<bool> {
-        let Some(signature) = self
-            .preflight
-            .signature_to_wait_for(&self.baker.hashes())
-            .await?
-        else {
+    pub(crate) async fn ask_if_old_signer_has_stopped(&mut self) -> Result<bool> {
+        let Some(signature) = self.preflight.signature_to_wait_for(&self.hashes()).await? else {
             return self.prompt.agrees(self.question());
         };
 
-        prompt::remark(&format!(
-            "{signature}\nIf that is Quorate on another machine, stop here: this machine needs the line\n\
-             that `quorate setup` shows there. If it is your old signer, leave it on."
+        output::paragraph(&format!(
+            "\n{signature}\n\
+             If that is your old signer, leave it running for now. If it is Quorate on another \
+             machine, press Ctrl-C, and use the command that `quorate setup` prints there instead."
         ));
         Ok(false)
     }
 
-    /// Tells the operator to stop the old signer, and waits until its signatures stop appearing on the chain.
-    pub(crate) async fn wait_for_old_signer(&mut self, introduction: &str) -> Result<()> {
-        note(&format!(
-            "\n{introduction}Now stop your baker, then the old signer for good.{}\n\
-             Waiting until the chain shows no signature for a minute...",
-            self.stop_instructions().await?
-        ));
-        while self
-            .preflight
-            .signature_to_wait_for(&self.baker.hashes())
-            .await?
-            .is_some()
-        {
-            sleep(CHAIN_POLL_INTERVAL).await;
+    /// Tells the operator to stop the old signer, and waits until its signatures stop appearing on
+    /// the chain.
+    pub(crate) async fn wait_for_old_signer(&mut self) -> Result<()> {
+        let commands = self.stop_commands().await?;
+        output::paragraph("\nNow stop your baker, and then permanently disable the old signer.");
+        if commands.is_empty() {
+            next_steps::show_command(
+                "For instructions, run this on their host:",
+                "quorate connect --show",
+            );
+        } else {
+            output::eprint(&Text::new(Style::Command, commands));
         }
+
+        output::paragraph("\nWaiting until the chain shows no signature for a minute.");
+        self.wait_for_quiet_period().await?;
 
         // Whatever was typed during the wait is not an answer to the next question.
         if self.prompt.is_attended() {
             terminal::discard_input();
         }
-        let declined =
-            "the key is not enrolled. When the old signer is off, run the same command again.";
-        self.prompt.require(self.question(), declined)
+        self.prompt.require(
+            self.question(),
+            "the key was not enrolled. Once the old signer is disabled, run this command again.",
+        )
+    }
+
+    async fn wait_for_quiet_period(&mut self) -> Result<()> {
+        let message = "Watching the chain";
+        let progress = Progress::start(message);
+
+        while let Some(signature) = self.preflight.signature_to_wait_for(&self.hashes()).await? {
+            if let Hazard::RecentSignature { age_s } = signature {
+                progress.update(
+                    message,
+                    QUIET_PERIOD.checked_sub(Duration::from_secs(age_s)),
+                );
+            }
+            sleep(CHAIN_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Enrolls all keys with the same first level.
     pub(crate) async fn enroll(mut self) -> Result<()> {
-        let hashes = self.baker.hashes();
+        let hashes = self.hashes();
         let clearance = self.preflight.clear(&hashes).await?;
-        let chains = Chains::Listed([first_level(&self.octez_node).await?].into());
 
+        let _progress = Progress::start("Enrolling the keys");
+        let chains = Chains::Listed([first_level(&self.octez_node).await?].into());
         self.machine.found_cluster().await?;
         let node = self.machine.node()?;
         let reports = node.keys().await?;
 
-        // Companion keys go first, because an interrupted `setup` takes an enrolled consensus key to mean that it's done.
+        // Companion keys go first, because a resumed `setup` takes an enrolled consensus key to
+        // mean that this step is done.
         self.baker
             .keys
             .sort_by_key(|key| key.role != KeyRole::Companion);
@@ -176,8 +197,7 @@ impl<'a> PendingEnrollment<'a> {
         for command in commands {
             clearance.propose(&node, command).await?;
         }
-
-        next_steps::show_first_level(self.machine, &self.octez_node, &hashes).await
+        next_steps::finish_enrollment(self.machine, &self.octez_node, &hashes).await
     }
 
     fn policy(&self, key: &BakerKey, reports: &KeyReports) -> Edit {
@@ -194,12 +214,14 @@ impl<'a> PendingEnrollment<'a> {
         if can_sign_operations {
             policy.operations = Some([OperationName::FailingNoop].into());
         }
-        // The roles must match, so that a manager key's right to move funds never passes to a consensus key.
-        if let Some(predecessor) = self
+
+        // The roles must match, so that a manager key's right to move funds never passes to a
+        // consensus key.
+        let predecessor = self
             .predecessors
             .iter()
-            .find(|predecessor| predecessor.role == key.role)
-        {
+            .find(|predecessor| predecessor.role == key.role);
+        if let Some(predecessor) = predecessor {
             policy.kinds = Some(predecessor.kinds.clone());
             // `deterministic` isn't inherited, because it is safe only for some keystores.
             if predecessor.signatures == SignatureMode::Recorded && !reports.is_shared(key.hash) {
@@ -210,62 +232,52 @@ impl<'a> PendingEnrollment<'a> {
                 policy.ballots = Some(predecessor.ballots.clone());
             }
         }
-        if !self.baker.authorized.is_empty() {
-            policy.authorized_keys = Some(self.baker.authorized.clone());
-        }
 
+        if !self.authorized_keys.is_empty() {
+            policy.authorized_keys = Some(self.authorized_keys.clone());
+        }
         keys_file::add_defaults(&mut policy, key.hash, reports);
         policy
     }
 
     fn question(&self) -> &'static str {
         if self.machine.signers().is_empty() {
-            "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?"
+            "\nIf another signer uses this key, you can be slashed for double signing.\n\
+             Is the old signer stopped, and will it stay off after a reboot?"
         } else {
-            "\nIf a baker has this key, or asks its device or another signer directly, you get slashed.\n\
-             Is each such way closed, also after a reboot?"
+            "\nYou can be slashed for double signing if a baker bypasses Quorate by using a copy \
+             of this key, its device or another signer.\n\
+             Have you ruled that out, even after a reboot?"
         }
     }
 
     /// Lists the commands that stop the local programs that use these keys, bakers first.
-    async fn stop_instructions(&self) -> Result<String> {
-        let keys = self.baker.hashes();
+    async fn stop_commands(&self) -> Result<String> {
+        let _progress = Progress::start("Looking for other signers");
+        let keys = self.hashes();
         let programs = Program::all();
         let node = LocalNode::running(&self.machine.config()?, &self.machine.node()?.keys().await?);
 
-        let has_key = |baker: &&Program| {
-            stored_keys(baker)
-                .iter()
-                .flatten()
-                .any(|key| keys.contains(key))
-        };
+        let sightings = old_signer::search(&programs, &[], &keys, &node).await;
+        let signers = sightings
+            .iter()
+            .filter(|sighting| !matches!(sighting, Sighting::Opaque(_)))
+            .filter_map(Sighting::program);
         let bakers = programs
             .iter()
-            .filter(|program| program.is_baker && (program.pid.is_some() || program.is_enabled));
-        let mut signers = old_signer::search(&programs, &[], &keys, &node).await;
-        signers.retain(|sighting| !matches!(sighting, Sighting::Opaque(_)));
+            .filter(|program| program.is_baker && (program.pid.is_some() || program.is_enabled))
+            .filter(|baker| {
+                stored_keys(baker)
+                    .iter()
+                    .flatten()
+                    .any(|key| keys.contains(key))
+            });
 
-        let users = bakers
-            .filter(has_key)
-            .chain(signers.iter().filter_map(Sighting::program));
-        let steps = BTreeSet::from_iter(
-            users.map(|program| (!program.is_baker, stop_instruction(program))),
-        );
-        if steps.is_empty() {
-            return Ok(" This shows how, on their machine:\n    quorate connect --show".to_owned());
-        }
-        Ok(steps.into_iter().map(|(_, step)| step).collect())
+        // The set removes duplicates, and `false` sorts first.
+        let commands: BTreeSet<_> = bakers
+            .chain(signers)
+            .map(|program| (!program.is_baker, stop_instruction(program)))
+            .collect();
+        Ok(commands.into_iter().map(|(_, command)| command).collect())
     }
-}
-
-/// Returns the policies of the baker's enabled keys, starting with the active consensus key.
-fn predecessors(baker: &Baker, reports: &KeyReports) -> Vec<Policy> {
-    let enrolled = baker
-        .keys
-        .iter()
-        .filter_map(|key| reports.enrolled(key.hash));
-    enrolled
-        .filter(|key| key.enabled)
-        .map(|key| key.policy.clone())
-        .collect()
 }

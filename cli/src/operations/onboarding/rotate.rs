@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
-use node::input::{self, WRITTEN_BYTES_MAX};
 use node::keys::password::{Password, read_passwords};
 use raft_store::disk;
 use rules::state::KeyRole;
@@ -16,14 +15,13 @@ use tezos::{Curve, OperationName, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
-use super::{add, secrets, send};
+use super::{add, chain, secrets, send};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::user;
 use crate::operations::key::secret_input::SecretInput;
-use crate::operations::next_steps::show_baker;
-use crate::ui::output::{self, note};
-use crate::ui::{Prompt, prompt};
+use crate::operations::next_steps;
+use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
 
 /// The new keys, in the order in which they are registered.
 const ROLES: [(&str, KeyRole); 2] = [
@@ -63,67 +61,68 @@ impl NewKey {
 impl Rotate {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
         add::require_cluster(machine).await?;
-        let chain = add::octez_node(machine, self.octez_node.as_deref()).await?;
-        let baker = Baker::ask(&chain, self.baker.or(machine.config()?.baker), None).await?;
+        let octez_node = chain::choose_octez_node(machine, self.octez_node.as_deref()).await?;
+        let baker =
+            Baker::choose(&octez_node, self.baker.or(machine.config()?.baker), None).await?;
         let manager = baker.address;
 
-        let new = if self.generate {
+        let new_keys = if self.generate {
             generate_keys()?
         } else {
             self.read_keys()?
         };
         let reports = machine.node()?.keys().await?;
-        if let Some(what) = objection(&new, &baker, &reports) {
+        if let Some(reason) = objection(&new_keys, &baker, &reports) {
             return Err(ExitError::new(
                 Exit::Config,
-                format!("{what}.\nNothing was changed."),
+                format!("{reason}.\nNothing was changed."),
             ));
         }
 
-        let unenrolled = Vec::from_iter(
-            new.iter()
-                .filter(|new| reports.enrolled(new.key.hash).is_none()),
-        );
+        // An earlier run may already have enrolled some of the keys.
+        let unenrolled: Vec<_> = new_keys
+            .iter()
+            .filter(|new| reports.enrolled(new.key.hash).is_none())
+            .collect();
         if !unenrolled.is_empty() {
-            let keys = unenrolled.iter().map(|new| new.key).collect();
-            let enrollment = PendingEnrollment::of_new_keys(
-                machine,
-                chain,
-                baker,
-                keys,
-                &self.authorized_key,
-                self.prompt,
-            )
-            .await?;
-
-            let names = and(unenrolled
-                .iter()
-                .map(|new| format!("the {} key {}", new.name, new.key.hash)));
-            let question = format!(
-                "\nThis enrolls {names}.\nCan you confirm that no other signer or baker has a copy?"
-            );
-            self.prompt.require(&question, "nothing was changed.")?;
+            let mut enrollment = PendingEnrollment::new(machine, octez_node, baker, self.prompt)
+                .await?
+                .with_new_keys(unenrolled.iter().map(|new| new.key).collect());
+            enrollment
+                .choose_authorized_keys(&self.authorized_key)
+                .await?;
+            self.confirm(&unenrolled)?;
 
             if self.generate {
-                self.save_keys(&new)?;
+                self.save_keys(&new_keys)?;
             }
-            unenrolled
-                .iter()
-                .try_for_each(|new| secrets::store_key(machine, &new.secret))?;
+            for new in unenrolled {
+                secrets::store_key(machine, &new.secret)?;
+            }
             machine.node()?.reload(false).await?;
             enrollment.enroll().await?;
         }
 
-        // The operator must not register a key that has no failover, so the next steps come only after this.
-        send::send_and_report(machine, self.prompt)
-            .await
-            .map_err(|error| {
-                ExitError::new(
-                    error.exit,
-                    format!("{error}\nThen run this command again, without `--generate`, to see the next steps."),
-                )
-            })?;
-        show_next_steps(machine, manager, &new, &reports).await
+        // The operator must not register a key that has no failover, so we show the next steps only
+        // once every node has the keys.
+        if let Err(error) = send::send_and_report(machine, self.prompt).await {
+            let message = format!(
+                "{error}\nThen run this command again, without `--generate`, to see the next steps."
+            );
+            return Err(ExitError::new(error.exit, message));
+        }
+        show_next_steps(machine, manager, &new_keys, &reports).await
+    }
+
+    fn confirm(&self, keys: &[&NewKey]) -> Result<()> {
+        let names = keys
+            .iter()
+            .map(|new| format!("the {} key {}", new.name, new.key.hash));
+        let question = format!(
+            "\nThis enrolls {}.\nCan you confirm that no other signer or baker has a copy?",
+            and(names)
+        );
+        self.prompt.require(&question, "nothing was changed.")
     }
 
     /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
@@ -131,11 +130,12 @@ impl Rotate {
         let path = self.wallet.join("secret_keys");
         user::check_links(&path)?;
         if disk::exists(&path).map_err(ExitError::io)? {
-            let what = format!(
-                "{} already exists. To use its keys, omit `--generate`. Otherwise, choose another directory",
+            let message = format!(
+                "{} already exists. To use its keys, omit `--generate`. Otherwise, choose another \
+                 directory",
                 path.display()
             );
-            return Err(ExitError::new(Exit::Config, what));
+            return Err(ExitError::new(Exit::Config, message));
         }
 
         let password = self.new_password()?;
@@ -148,7 +148,7 @@ impl Rotate {
         disk::create_dir(&self.wallet).map_err(ExitError::io)?;
         let text = format!("{:#}\n", json!(entries));
         disk::write_atomically(&path, &[text.as_bytes()]).map_err(ExitError::io)?;
-        note(&format!(
+        output::paragraph(&format!(
             "Saved the new keys in {}. Keep that file offline, and don't lose its password.",
             path.display()
         ));
@@ -176,12 +176,8 @@ impl Rotate {
     }
 
     fn read_keys(&self) -> Result<Vec<NewKey>> {
-        let path = if self.wallet.is_dir() {
-            self.wallet.join("secret_keys")
-        } else {
-            self.wallet.clone()
-        };
-        let text = input::file(&path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)?;
+        let path = secrets::secret_keys_path(&self.wallet);
+        let text = secrets::read_secret_keys(&path)?;
 
         let mut keys = Vec::new();
         for (name, role) in ROLES {
@@ -190,22 +186,23 @@ impl Rotate {
             }
         }
         if keys.is_empty() {
-            let what = format!(
+            let message = format!(
                 "{} has no key named `consensus` or `companion`; see new-keys.md",
                 path.display()
             );
-            return Err(ExitError::new(Exit::Config, what));
+            return Err(ExitError::new(Exit::Config, message));
         }
         Ok(keys)
     }
 }
 
 fn generate_keys() -> Result<Vec<NewKey>> {
-    let generate = |(name, role)| {
+    let mut keys = Vec::new();
+    for (name, role) in ROLES {
         let secret = SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?;
-        Ok(NewKey::new(name, role, secret))
-    };
-    ROLES.into_iter().map(generate).collect()
+        keys.push(NewKey::new(name, role, secret));
+    }
+    Ok(keys)
 }
 
 /// Returns the reason why these keys can't succeed the baker's current ones, if there is one.
@@ -220,48 +217,47 @@ fn objection(new: &[NewKey], baker: &Baker, reports: &KeyReports) -> Option<Stri
         return Some("the consensus key and the companion key must be different".to_owned());
     }
 
-    new.iter().find_map(
-        |NewKey {
-             key: BakerKey { hash, role, .. },
-             ..
-         }| {
-            let is_active = *hash == baker.address
-                || baker
-                    .keys
-                    .iter()
-                    .any(|key| key.hash == *hash && key.pending.is_none());
-            let why = match reports.enrolled(*hash) {
-                _ if is_active => {
-                    "is already in use. To move it into Quorate, run `quorate key add`"
-                }
-                _ if hash.curve() == Curve::P256 => {
-                    "is a tz3 key, and baking with one puts you at risk of slashing"
-                }
-                _ if *role == KeyRole::Companion && hash.curve() != Curve::Bls12_381 => {
-                    "can't be a companion key, which must be tz4"
-                }
-                Some(enrolled) if !enrolled.enabled => {
-                    "has been disabled. Generate a new key, or run `quorate key enable`"
-                }
-                Some(enrolled) if enrolled.policy.role != *role => {
-                    "is already enrolled with a different role"
-                }
-                Some(_) | None => return None,
-            };
-            Some(format!("{hash} {why}"))
-        },
-    )
+    new.iter().find_map(|new| {
+        let reason = objection_to_key(&new.key, baker, reports)?;
+        Some(format!("{} {reason}", new.key.hash))
+    })
+}
+
+fn objection_to_key(key: &BakerKey, baker: &Baker, reports: &KeyReports) -> Option<&'static str> {
+    let is_active = baker
+        .keys
+        .iter()
+        .any(|current| current.hash == key.hash && current.pending.is_none());
+    if is_active || key.hash == baker.address {
+        return Some("is already in use. To move it into Quorate, run `quorate key add`");
+    }
+
+    if key.hash.curve() == Curve::P256 {
+        return Some("is a tz3 key, and baking with one puts you at risk of slashing");
+    }
+    if key.role == KeyRole::Companion && key.hash.curve() != Curve::Bls12_381 {
+        return Some("can't be a companion key, which must be tz4");
+    }
+
+    let enrolled = reports.enrolled(key.hash)?;
+    if !enrolled.enabled {
+        return Some("has been disabled. Generate a new key, or run `quorate key enable`");
+    }
+    if enrolled.policy.role != key.role {
+        return Some("is already enrolled with a different role");
+    }
+    None
 }
 
 async fn show_next_steps(
     machine: &Machine,
     manager: PublicKeyHash,
-    new: &[NewKey],
+    new_keys: &[NewKey],
     reports: &KeyReports,
 ) -> Result<()> {
-    let options = Vec::from_iter(new.iter().map(|new| format!(" --key {}", new.key.hash))).concat();
-    show_baker(machine, "Now", &options)?;
-    note("\nIf you run two bakers, do that on both hosts.");
+    let hashes: Vec<_> = new_keys.iter().map(|new| new.key.hash).collect();
+    next_steps::show_connect(machine, "Now", &hashes)?;
+    output::paragraph("\nIf you run two bakers, do that on both hosts.");
 
     let registering = BTreeSet::from([
         OperationName::UpdateConsensusKey,
@@ -272,42 +268,52 @@ async fn show_next_steps(
         .filter(|key| key.enabled)
         .map(|key| &key.policy.operations);
     if let Some(allowed) = allowed {
-        note("\nQuorate holds your manager key. To let it register keys, run here:\n");
-        output::line(&allow_only(manager, allowed.union(&registering)));
+        output::paragraph("\nQuorate holds your manager key. To let it register keys, run here:\n");
+        print_command(&allow_only(manager, allowed.union(&registering)));
     }
 
-    note("\nThen register the keys in the same cycle, from the wallet with your manager key:\n");
-    for NewKey { name, key, secret } in new {
-        // We give the public key rather than an alias, for which Octez stores whichever key a node has sent.
+    output::paragraph(
+        "\nThen register the keys in the same cycle, from the wallet with your manager key:\n",
+    );
+    for NewKey { name, key, secret } in new_keys {
+        // We give the public key rather than an alias, for which Octez stores whichever key a node
+        // has sent.
         let mut command = format!(
-            "    octez-client set {name} key for {manager} to text:unencrypted:{}",
+            "octez-client set {name} key for {manager} to text:unencrypted:{}",
             secret.public_key()
         );
         if key.hash.curve() == Curve::Bls12_381 {
-            command = format!(
-                "{command} --{name}-key-pop {}",
-                machine.node()?.prove(key.hash).await?
-            );
+            let _progress = Progress::start("Creating the proof of possession");
+            let proof = machine.node()?.prove(key.hash).await?;
+            command.push_str(&format!(" --{name}-key-pop {proof}"));
         }
-        output::line(&command);
+        print_command(&command);
     }
 
     if let Some(allowed) = allowed {
-        note(
-            "\nFinally, revoke that permission, because an attacker on the baker host could use it to take your tez:\n",
+        output::paragraph(
+            "\nFinally, revoke that permission, because an attacker on the baker host could use it \
+             to take your tez:\n",
         );
-        output::line(&allow_only(manager, allowed.difference(&registering)));
+        print_command(&allow_only(manager, allowed.difference(&registering)));
     }
     Ok(())
 }
 
+/// Returns the command that restricts a key to these operations.
 fn allow_only<'a>(
     key: PublicKeyHash,
     operations: impl Iterator<Item = &'a OperationName>,
 ) -> String {
-    let names = Vec::from_iter(operations.map(ToString::to_string)).join(",");
-    format!(
-        "    quorate key edit {key} --operation {}",
-        if names.is_empty() { "none" } else { &names }
-    )
+    let names: Vec<_> = operations.map(ToString::to_string).collect();
+    let list = if names.is_empty() {
+        "none".to_owned()
+    } else {
+        names.join(",")
+    };
+    format!("quorate key edit {key} --operation {list}")
+}
+
+fn print_command(command: &str) {
+    output::print(&Text::new(Style::Command, format!("    {command}")));
 }

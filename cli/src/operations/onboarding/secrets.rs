@@ -1,260 +1,298 @@
-//! Gets the secret keys of a baker into this node: from files, from the terminal, or by a connection to an HSM or a
-//! device.
+//! Makes a baker's secret keys available to this node, by importing them from files or the
+//! terminal, or by connecting to an HSM or a hardware signer.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
 use node::input::{self, WRITTEN_BYTES_MAX};
-use node::keys::delivery::tokens;
-use raft_store::disk;
-use status::BakerKey;
 use tezos::{PublicKeyHash, SecretKey};
-use toml_edit::Table;
 use zeroize::Zeroizing;
 
 use super::baker::Baker;
 use super::device::{self, SignerChoice};
+use super::hsm;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
 use crate::local::worker::Task;
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::key::secret_text::continues;
-use crate::operations::settings;
 use crate::ui::prompt::{self, remark};
 use crate::ui::{Prompt, output};
 
-const IN_DEVICE: &str = "Is the key in a device, such as TezSign or a Ledger, or behind Signatory?";
-
 /// Where to look for secret keys before asking for them.
 pub(crate) struct KeySources {
-    pub(crate) secret_key_file: Vec<PathBuf>,
+    pub(crate) secret_key_files: Vec<PathBuf>,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) signer: Option<SignerChoice>,
 }
 
+/// Why a key is wanted. The operator can skip any key that isn't active.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Need {
+    Active,
+    /// The baker switches to the key in a future cycle.
+    Pending,
+    /// The key appears only in the backup that is being recovered.
+    InBackup,
+}
+
 impl KeySources {
-    /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`. So
-    /// may the other keys of a `backup`.
+    /// Obtains each of the baker's keys and `backup_keys` that this node lacks. Keys that the
+    /// operator skips are removed from `baker`.
     pub(crate) async fn store(
         &self,
         machine: &Machine,
         baker: &mut Baker,
-        backup: &[PublicKeyHash],
+        backup_keys: &[PublicKeyHash],
         prompt: Prompt,
     ) -> Result<()> {
-        let texts = self.secret_key_file.iter().map(|path| {
-            let path = if path.is_dir() {
-                &path.join("secret_keys")
-            } else {
-                path
-            };
-            input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
-        });
-        let texts: Vec<_> = texts.collect::<Result<_, _>>()?;
-        let others = Vec::from_iter(
-            backup
-                .iter()
-                .filter(|key| !baker.hashes().contains(key))
-                .map(|key| {
-                    let without =
-                        format!("No node can sign with {key} until you run `quorate key import`.");
-                    (
-                        *key,
-                        Some((
-                            format!("The backup also has {key}. Add its secret key now?"),
-                            without,
-                        )),
-                    )
-                }),
-        );
-        let is_only = baker.hashes() == [baker.address] && others.is_empty();
-        let own = Vec::from_iter(baker.keys.iter().map(|BakerKey { hash, pending, .. }| {
-            let without = format!("Before {hash} is active, run `quorate key add`.");
-            (
-                *hash,
-                pending.map(|_| (format!("{hash} is not active yet. Add it now?"), without)),
-            )
-        }));
-        let all = Vec::from_iter(own.iter().chain(&others).map(|(hash, _)| *hash));
+        let files = self
+            .secret_key_files
+            .iter()
+            .map(|path| read_secret_keys(&secret_keys_path(path)))
+            .collect::<Result<Vec<_>>>()?;
+        let wanted = wanted_keys(baker, backup_keys);
+        let hashes: Vec<_> = wanted.iter().map(|(hash, _)| *hash).collect();
+
         match &self.signer {
             Some(SignerChoice::At(address)) => {
-                device::connect(machine, address, &all, prompt).await?
+                device::connect(machine, address, &hashes, prompt).await?
             }
-            Some(SignerChoice::VotesOnly) if !all.is_empty() => {
+            Some(SignerChoice::VotesOnly) if !hashes.is_empty() => {
                 return Err(ExitError::failed(
-                    "a node that only votes cannot add a key. Run this on a machine with a device.",
+                    "a voting-only node cannot add keys. Run this on a machine with a device.",
                 ));
             }
             Some(SignerChoice::VotesOnly) | None => {}
         }
-        for (done, (hash, optional)) in own.into_iter().chain(others).enumerate() {
-            if is_loaded(machine, hash).await? {
+
+        for (index, (hash, need)) in wanted.into_iter().enumerate() {
+            let is_loaded = try_load(machine, hash).await?;
+            if is_loaded {
                 continue;
             }
-            let rest = all.get(done..).unwrap_or_default();
-            let found = texts
+
+            // Take the first match, or else the last file's error.
+            let found = files
                 .iter()
                 .map(|text| self.find(text, None, hash))
                 .reduce(Result::or);
             match found {
-                Some(Ok(secret)) => import(machine, &secret)?,
-                _ if let Some((question, without)) = &optional
-                    && (!prompt::has_terminal() || !Prompt::in_person().agrees(question)?) =>
-                {
-                    remark(without);
-                    baker.keys.retain(|other| other.hash != hash);
+                Some(Ok(secret)) => {
+                    import(machine, &secret)?;
+                    continue;
                 }
-                Some(Err(error)) if optional.is_none() => {
+                Some(Err(error)) if need == Need::Active => {
                     return Err(ExitError::new(
                         error.exit,
                         format!("--secret-key-file: {error}"),
                     ));
                 }
-                None if !prompt::has_terminal() && self.signer.is_some() => {
-                    return Err(ExitError::failed(format!(
-                        "that signer does not have {hash}. Unlock it there, and try again."
-                    )));
-                }
-                None if !prompt::has_terminal() => {
-                    return Err(prompt::missing("--secret-key-file FILE"));
-                }
-                _ if is_only => self.ask(machine, hash, rest, "Its secret key").await?,
-                _ => {
-                    self.ask(machine, hash, rest, &format!("The secret key of {hash}"))
-                        .await?
-                }
+                Some(Err(_)) | None => {}
             }
+
+            let is_skipped = offer_to_skip(hash, need)?;
+            if is_skipped {
+                baker.keys.retain(|key| key.hash != hash);
+                continue;
+            }
+            if !prompt::has_terminal() {
+                return Err(self.not_found(hash));
+            }
+
+            let label = if hashes == [baker.address] {
+                "Your baker's secret key".to_owned()
+            } else {
+                format!("The secret key of {hash}")
+            };
+            let remaining = hashes.get(index..).unwrap_or_default();
+            self.ask(machine, hash, remaining, &label).await?;
         }
         Ok(())
     }
 
-    fn find(&self, text: &str, name: Option<&str>, key: PublicKeyHash) -> Result<SecretKey> {
-        SecretInput::find(text, name, key, self.password_file.as_deref(), "")
+    fn find(&self, text: &str, alias: Option<&str>, key: PublicKeyHash) -> Result<SecretKey> {
+        SecretInput::find(text, alias, key, self.password_file.as_deref(), "")
     }
 
-    /// Asks for one key. A device may have all that are `left`, of which this is the first.
+    fn not_found(&self, key: PublicKeyHash) -> ExitError {
+        if self.signer.is_none() {
+            return prompt::missing("--secret-key-file FILE");
+        }
+        ExitError::failed(format!(
+            "that signer does not have {key}. Unlock it there, and try again."
+        ))
+    }
+
+    /// Asks for one key until the node has it. A device is set up for all `remaining` keys at once,
+    /// starting with this one.
     async fn ask(
         &self,
         machine: &Machine,
         key: PublicKeyHash,
-        left: &[PublicKeyHash],
-        what: &str,
+        remaining: &[PublicKeyHash],
+        label: &str,
     ) -> Result<()> {
-        for wallet in Wallet::here() {
-            if let (Some(name), Some(text)) = (wallet.secret_of(key), wallet.text("secret_keys"))
-                && Prompt::in_person()
-                    .agrees(&format!("{what} is in {}. Use it?", wallet.0.display()))?
-            {
-                match self.find(&text, Some(&name), key) {
-                    Ok(secret) => return import(machine, &secret),
-                    Err(error) => remark(&error.what),
-                }
+        if let Some(secret) = self.offer_wallets(key, label)? {
+            return import(machine, &secret);
+        }
+        if device::find(machine, key)?.is_some() {
+            let is_loaded = offer_device(machine, key, remaining).await?;
+            if is_loaded {
+                return Ok(());
             }
         }
-        let is_in_device = async || {
-            Ok::<_, ExitError>(
-                device::ask(machine, IN_DEVICE, left).await? && is_loaded(machine, key).await?,
-            )
-        };
-        if device::find(machine, key)?.is_some() && is_in_device().await? {
-            return Ok(());
-        }
-        output::note("Is the key in a device or an HSM? Then only press Enter.");
+
+        output::paragraph(
+            "\nPaste the secret key, or press Enter if it is in a hardware signer or an HSM.",
+        );
         loop {
-            let text = prompt::pasted(&format!("{what} (paste it; nothing is shown): "), |text| {
+            let text = prompt::pasted(&format!("{label} (hidden): "), |text| {
                 !text.trim().is_empty() && continues(text)
             })?;
             if text.trim().is_empty() {
-                if is_in_device().await? {
+                let is_loaded =
+                    offer_device(machine, key, remaining).await? || offer_hsm(machine, key).await?;
+                if is_loaded {
                     return Ok(());
                 }
-                if !connect_hsm(machine).await? {
-                    continue;
-                }
-                if is_loaded(machine, key).await? {
-                    remark("The HSM has the right key.");
-                    return Ok(());
-                }
-                remark(
-                    "The HSM does not have this key. hsm.md says how to import or seal it.\nA pasted key goes into a key file.",
-                );
                 continue;
             }
-            let next = " Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command.";
-            match SecretInput::find(&text, None, key, self.password_file.as_deref(), next) {
+
+            let advice = "\nPaste that key, or press Ctrl-C and choose another baker with --baker.";
+            match SecretInput::find(&text, None, key, self.password_file.as_deref(), advice) {
                 Ok(secret) => return import(machine, &secret),
                 Err(error) => remark(&error.what),
             }
         }
     }
-}
 
-async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
-    let loaded = machine.node()?.reload(false).await?;
-    let is_loaded = loaded.keys.iter().any(|loaded| loaded.hash() == key);
-    // Nobody should paste the secret key because its device is unplugged.
-    match !is_loaded
-        && machine
-            .config()?
-            .devices()
-            .any(|device| device.keys.contains(&key))
-    {
-        true => Err(ExitError::failed(loaded.errors.join("\n"))),
-        false => Ok(is_loaded),
+    /// Offers to read the key from each local Octez wallet that contains it.
+    fn offer_wallets(&self, key: PublicKeyHash, label: &str) -> Result<Option<SecretKey>> {
+        for wallet in Wallet::here() {
+            let Some(alias) = wallet.secret_of(key) else {
+                continue;
+            };
+            let Some(text) = wallet.text("secret_keys") else {
+                continue;
+            };
+
+            let question = format!("{label} is in {}. Use it?", wallet.0.display());
+            if Prompt::in_person().agrees(&question)? {
+                match self.find(&text, Some(&alias), key) {
+                    Ok(secret) => return Ok(Some(secret)),
+                    Err(error) => remark(&error.what),
+                }
+            }
+        }
+        Ok(None)
     }
 }
 
+fn wanted_keys(baker: &Baker, backup_keys: &[PublicKeyHash]) -> Vec<(PublicKeyHash, Need)> {
+    let from_chain = baker.keys.iter().map(|key| match key.pending {
+        Some(_) => (key.hash, Need::Pending),
+        None => (key.hash, Need::Active),
+    });
+    let from_backup = backup_keys
+        .iter()
+        .filter(|key| !baker.hashes().contains(key))
+        .map(|key| (*key, Need::InBackup));
+    from_chain.chain(from_backup).collect()
+}
+
+/// Returns whether to continue without a key. Without a terminal, all optional keys are skipped.
+fn offer_to_skip(key: PublicKeyHash, need: Need) -> Result<bool> {
+    let (question, reminder) = match need {
+        Need::Active => return Ok(false),
+        Need::Pending => (
+            format!("{key} is not active yet. Add it now?"),
+            format!("Run `quorate key add` before {key} activates."),
+        ),
+        Need::InBackup => (
+            format!("The backup also has {key}. Add its secret key now?"),
+            format!("No node can sign with {key} until you run `quorate key import`."),
+        ),
+    };
+    if prompt::has_terminal() && Prompt::in_person().agrees(&question)? {
+        return Ok(false);
+    }
+
+    remark(&reminder);
+    Ok(true)
+}
+
+/// Offers to connect a hardware signer, and returns whether the node now has the key.
+async fn offer_device(
+    machine: &Machine,
+    key: PublicKeyHash,
+    remaining: &[PublicKeyHash],
+) -> Result<bool> {
+    let question = "Is the key in a device, such as TezSign or a Ledger, or behind Signatory?";
+    let is_connected = device::offer(machine, question, remaining).await?;
+    if !is_connected {
+        return Ok(false);
+    }
+    try_load(machine, key).await
+}
+
+/// Offers to connect an HSM, and returns whether the node now has the key.
+async fn offer_hsm(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
+    let is_connected = hsm::offer(machine).await?;
+    if !is_connected {
+        return Ok(false);
+    }
+
+    let is_loaded = try_load(machine, key).await?;
+    if is_loaded {
+        remark("Found the key in the HSM.");
+    } else {
+        remark(
+            "The HSM does not have this key. To import or seal it, see hsm.md.\n\
+             If you paste the key here, it will be stored in a key file instead.",
+        );
+    }
+    Ok(is_loaded)
+}
+
+/// Reloads the node's keystores, and returns whether one of them has the key.
+async fn try_load(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
+    let response = machine.node()?.reload(false).await?;
+    if response.keys.iter().any(|loaded| loaded.hash() == key) {
+        return Ok(true);
+    }
+
+    // Don't invite the operator to paste a secret key just because its device is unplugged.
+    let config = machine.config()?;
+    if config.devices().any(|device| device.keys.contains(&key)) {
+        return Err(ExitError::failed(response.errors.join("\n")));
+    }
+    Ok(false)
+}
+
 fn import(machine: &Machine, secret: &SecretKey) -> Result<()> {
-    remark("This is the right one.");
+    remark("The key matches.");
     store_key(machine, secret)
 }
 
-pub(crate) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<()> {
-    // A secret key has no plain text here. The empty password is always tried.
+/// Stores a key in the node's first keystore.
+pub(super) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<()> {
+    // `SecretKey` has no plaintext encoding, so we use the empty password, which the importer
+    // always tries.
     let text = Zeroizing::new(secret.encrypt(b"").map_err(ExitError::io)?.to_string());
     Task::ImportKey.run_with_input(&machine.file, text.as_bytes())
 }
 
-/// Asks for the HSM of this machine, and adds it to `node.toml` if the node can log in. Returns whether it has one now.
-pub(crate) async fn connect_hsm(machine: &Machine) -> Result<bool> {
-    let config = machine.config()?;
-    while tokens(&machine.config()?).next().is_none() {
-        let module = prompt::read_line("PKCS#11 library of your HSM (or Enter for none): ")?;
-        if module.is_empty() {
-            return Ok(false);
-        }
-        if input::check_not_secret(&module).is_err() {
-            remark(
-                "That is a secret key, and your screen shows it now. Clear that, and its history, afterwards.",
-            );
-            return Ok(false);
-        }
-        let Some(module) = input::argument(&module)
-            .ok()
-            .filter(|path| path.is_absolute() && path.is_file())
-        else {
-            remark("There is no such file. Type its whole path.");
-            continue;
-        };
-        let token = prompt::read_line("Label of its token: ")?;
-        let pin = prompt::password("Its PIN (nothing is shown; Enter for none): ")?;
-        let mut keystore = Table::from_iter([
-            ("backend", "pkcs11"),
-            ("module", &module.to_string_lossy()),
-            ("token", &token),
-        ]);
-        let pin_file = disk::free_path(&machine.beside("pin-"));
-        if !pin.as_bytes().is_empty() {
-            settings::write_secret(&pin_file, pin.as_bytes(), &config.data_dir)?;
-            keystore.insert("pin_file", pin_file.display().to_string().into());
-        }
-        if let Err(error) = settings::try_keystore(machine, keystore).await {
-            disk::remove(&pin_file).map_err(ExitError::io)?;
-            remark(&format!(
-                "{error}\nAn HSM locks after a few wrong PINs. For that, and if its library needs a device, a directory or a variable, see hsm.md."
-            ));
-        }
+/// Resolves a path that names either a key file or an Octez wallet directory.
+pub(super) fn secret_keys_path(path: &Path) -> PathBuf {
+    if path.is_dir() {
+        path.join("secret_keys")
+    } else {
+        path.to_owned()
     }
-    Ok(true)
+}
+
+pub(super) fn read_secret_keys(path: &Path) -> Result<Zeroizing<String>> {
+    input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
 }

@@ -5,93 +5,147 @@ use std::collections::BTreeSet;
 use node::exit::ExitError;
 use rules::member::Fingerprint;
 use status::words::and;
+use status::{NodeReport, Status};
+use tezos::PublicKeyHash;
 
 use crate::Result;
+use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::operations::key::check::print_missing;
-use crate::operations::key::enrolled::enabled;
+use crate::operations::key::enrolled;
 use crate::operations::next_steps::show_health;
-use crate::ui::Prompt;
 use crate::ui::prompt::number;
+use crate::ui::{Progress, Prompt};
 
-/// Runs `quorate key send`.
+/// Sends the missing keys, and then shows the cluster's health.
 pub(crate) async fn send_and_report(machine: &Machine, prompt: Prompt) -> Result<()> {
     send(machine, &[], prompt).await?;
     show_health(machine).await
 }
 
-/// Gives the other nodes the enabled keys that they lack. Asks first, unless the operator has `confirmed` these nodes.
+/// Sends the other nodes the enabled keys that they lack. Asks first, unless the operator has
+/// already `confirmed` all recipients.
 pub(crate) async fn send(
     machine: &Machine,
     confirmed: &[Fingerprint],
     prompt: Prompt,
 ) -> Result<()> {
-    let (node, status, (keys, _)) = (
-        machine.node()?,
-        machine.status().await?,
-        enabled(machine).await?,
-    );
-    let (shared, keys): (Vec<_>, Vec<_>) = keys
-        .into_iter()
-        .partition(|key| status.shared_keys.contains(key));
-    let mut failures = Vec::new();
-    if !print_missing(&node, &shared).await {
-        failures.push("no share is ever sent. Import each one on its own node.".to_owned());
-    }
-    let (in_devices, keys): (Vec<_>, Vec<_>) =
-        keys.into_iter().partition(|key| status.is_in_device(key));
-    if !print_missing(&node, &in_devices).await {
-        failures.push("the key is enrolled, but each node above needs a working device, or must only vote.\nQuorate stores nothing of such a key, so it cannot send it.".to_owned());
-    }
-    let (mut lacking, mut wanted) = (Vec::new(), BTreeSet::new());
-    for report in node.key_status(&keys).await? {
-        let Some(other) = status
-            .nodes
-            .iter()
-            .find(|node| node.id == report.node && !node.votes_only)
-        else {
-            continue;
-        };
-        let missing = report.keys.iter().filter(|key| key.error.is_some());
-        wanted.extend(missing.clone().map(|key| key.key));
-        match missing.count() > 0 {
-            _ if report.error.is_some() => failures.push(format!(
-                "{} does not answer. When it does, run `quorate key send`.",
-                other.name
-            )),
-            true if status.me == Some(other.id) => failures.push(
-                "this node lacks a key. Run `quorate key send` on one that has it.".to_owned(),
-            ),
-            true => lacking.push(other),
-            false => {}
+    let node = machine.node()?;
+    let status = machine.status().await?;
+    let (enabled, _) = enrolled::enabled(machine).await?;
+    let Plan {
+        recipients,
+        keys,
+        mut failures,
+    } = Plan::new(&node, &status, enabled).await?;
+
+    if !recipients.is_empty() {
+        if machine.config()?.keystores.is_empty() {
+            return Err(ExitError::failed(
+                "this is a voting-only node. Run `quorate key send` on a node that has the keys.",
+            ));
         }
+
+        let keys = Vec::from_iter(keys);
+        let fingerprints: Vec<_> = recipients.iter().map(|node| node.fingerprint).collect();
+        if !fingerprints.iter().all(|node| confirmed.contains(node)) {
+            confirm(&recipients, &keys, prompt)?;
+        }
+
+        failures.extend(node.send_keys(&fingerprints, &keys).await?);
     }
-    let keys = Vec::from_iter(wanted);
-    let nodes: Vec<_> = lacking.iter().map(|node| node.fingerprint).collect();
-    if !nodes.is_empty() && machine.config()?.keystores.is_empty() {
-        return Err(ExitError::failed(
-            "this node only votes. Run `quorate key send` on one that has the keys.",
-        ));
+
+    if !failures.is_empty() {
+        return Err(ExitError::failed(failures.join("\n")));
     }
-    if !nodes.iter().all(|node| confirmed.contains(node)) {
-        let names = and(lacking
-            .iter()
-            .map(|node| format!("{} at {}", node.name, node.address.short())));
-        let question = format!(
-            "\nSend the secret {} of {}\nto {names}?",
-            number(keys.len(), "key", "keys"),
-            and(&keys)
-        );
-        prompt.require(
-            &question,
-            "nothing was sent. `quorate key send` asks again.",
-        )?;
+    Ok(())
+}
+
+fn confirm(recipients: &[&NodeReport], keys: &[PublicKeyHash], prompt: Prompt) -> Result<()> {
+    let names = recipients
+        .iter()
+        .map(|node| format!("{} at {}", node.name, node.address.short()));
+    let question = format!(
+        "\nSend the secret {} of {} to {}?",
+        number(keys.len(), "key", "keys"),
+        and(keys),
+        and(names)
+    );
+    prompt.require(
+        &question,
+        "nothing was sent. To send the keys later, run: quorate key send",
+    )
+}
+
+/// Which keys to send where.
+#[derive(Default)]
+struct Plan<'a> {
+    recipients: Vec<&'a NodeReport>,
+    keys: BTreeSet<PublicKeyHash>,
+    /// The problems that sending can't fix. They don't keep us from sending the rest.
+    failures: Vec<String>,
+}
+
+impl<'a> Plan<'a> {
+    /// Asks every node which keys it lacks, and prints the missing keys that can't be sent.
+    async fn new(
+        node: &AdminClient,
+        status: &'a Status,
+        enabled: Vec<PublicKeyHash>,
+    ) -> Result<Self> {
+        let _progress = Progress::start("Checking the keys on each node");
+        let (threshold_keys, full_keys): (Vec<_>, Vec<_>) = enabled
+            .into_iter()
+            .partition(|key| status.shared_keys.contains(key));
+        let (device_keys, sendable_keys): (Vec<_>, Vec<_>) = full_keys
+            .into_iter()
+            .partition(|key| status.is_in_device(key));
+        let mut plan = Self::default();
+
+        let has_all_shares = print_missing(node, &threshold_keys).await;
+        if !has_all_shares {
+            plan.failures
+                .push("key shares are never sent. Import each one on its own node.".to_owned());
+        }
+
+        let has_all_devices = print_missing(node, &device_keys).await;
+        if !has_all_devices {
+            plan.failures.push(
+                "the key is enrolled, but it is in a hardware signer and cannot be sent. Each node \
+                 above needs a working device, or must become a voting-only node."
+                    .to_owned(),
+            );
+        }
+
+        for report in node.key_status(&sendable_keys).await? {
+            let Some(member) = status
+                .nodes
+                .iter()
+                .find(|node| node.id == report.node && !node.votes_only)
+            else {
+                continue;
+            };
+            let missing: Vec<_> = report
+                .keys
+                .iter()
+                .filter(|key| key.error.is_some())
+                .map(|key| key.key)
+                .collect();
+            plan.keys.extend(&missing);
+
+            if report.error.is_some() {
+                plan.failures.push(format!(
+                    "{} is unreachable. Once it is back, run `quorate key send`.",
+                    member.name
+                ));
+            } else if !missing.is_empty() && status.me == Some(member.id) {
+                plan.failures.push(
+                    "this node lacks a key. Run `quorate key send` on one that has it.".to_owned(),
+                );
+            } else if !missing.is_empty() {
+                plan.recipients.push(member);
+            }
+        }
+        Ok(plan)
     }
-    if !nodes.is_empty() {
-        failures.extend(node.send_keys(&nodes, &keys).await?);
-    }
-    failures
-        .is_empty()
-        .then_some(())
-        .ok_or_else(|| ExitError::failed(failures.join("\n")))
 }

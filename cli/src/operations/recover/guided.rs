@@ -1,4 +1,7 @@
-//! The guided disaster recovery: continues with a new cluster after the old one has lost its quorum for good.
+//! The guided disaster recovery, for a cluster that has lost its quorum for good.
+//!
+//! It creates a one-node cluster from a surviving disk or from backups. `setup` then adds the other
+//! nodes as usual.
 
 use std::path::PathBuf;
 use std::slice;
@@ -19,24 +22,16 @@ use crate::operations::backups::{read, read_each};
 use crate::operations::cluster::forget::forget;
 use crate::operations::key::enrolled;
 use crate::operations::onboarding::add::Add;
-use crate::operations::onboarding::baker::{self, Baker};
-use crate::operations::{next_steps, recovery_files, settings};
+use crate::operations::onboarding::baker::Baker;
+use crate::operations::onboarding::chain;
+use crate::operations::{next_steps, reconfigure, recovery_files, with_progress};
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
-use crate::ui::output::note;
-use crate::ui::{Prompt, prompt};
+use crate::ui::{Progress, Prompt, output, prompt};
 
 const UNCHANGED: &str = "the recovery was not started.";
 
-/// What the operator has asked for.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Goal {
-    /// Whatever this machine needs next.
-    Setup,
-    /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
-    Recovery,
-}
-
-/// Recovers from the disk of the last surviving node, once the operator has confirmed that the others are lost.
+/// Recovers from the disk of the last surviving node, once the operator has confirmed that the
+/// others are lost.
 pub(crate) async fn from_survivor(
     machine: &Machine,
     options: &Add,
@@ -44,24 +39,28 @@ pub(crate) async fn from_survivor(
     backups: &[PathBuf],
 ) -> Result<()> {
     let unreachable = status.nodes.iter().filter(|node| !node.answers());
-    note(&format!(
-        "{} do not answer, so this machine signs nothing.\n\
-         They may still sign, if only the network is down. Look at them first.\n\
-         If they can come back, start them. Nothing is lost, and this machine continues.",
+    output::paragraph(&format!(
+        "No quorum: this node cannot reach {}, so it is not signing.\n\
+         Check those nodes first, because they may still be signing if only the network is down. \
+         If you can restart them, do that instead of a recovery, and signing will resume.",
         and(unreachable.map(|node| node.describe()))
     ));
     if !options.prompt.is_attended() {
         return Err(ExitError::failed(
-            "only a person can say that they are lost. If they are, run `quorate recover` in a terminal, without --yes.",
+            "recovering from this node requires interactive confirmation. If the other nodes are \
+             lost for good, run `quorate recover` in a terminal, without --yes.",
         ));
     }
 
     let octez_node = working_octez_node(machine, options).await?;
-    note(
-        "\nChecking whether the old nodes or another signer are still running. This takes about 20 seconds...",
+    output::paragraph(
+        "\nChecking whether the old nodes or another signer are still running. This takes about 20 \
+         seconds.",
     );
+
+    // Count this node as a surviving disk already: given an export of a second one, there is
+    // nothing to recover.
     let mut exports = read_each(backups)?;
-    // Count this node as a surviving disk already: with an export of a second one, there is nothing to recover.
     exports.push(WatermarkExport {
         from_disk: true,
         ..machine.node()?.watermarks().await?
@@ -69,15 +68,17 @@ pub(crate) async fn from_survivor(
     let old = OldCluster::new(exports)?;
     let keys = old.enabled();
 
-    // Everything that can refuse the recovery runs before this node leaves its cluster, which can't be undone.
+    // Everything that can refuse the recovery runs before this node leaves its cluster, which can't
+    // be undone.
     let mut preflight = prepare(machine, &old, &octez_node, options.prompt).await?;
     check_peers_unreachable(machine).await?;
     let confirm = async || {
         Prompt::in_person().require(
-            "\nAre the others lost for good? This machine can then sign alone.",
+            "\nRecovery creates a new cluster in which this node signs alone.\n\
+             Are the other nodes lost for good?",
             UNCHANGED,
         )?;
-        confirm_old_nodes_off("them", Prompt::in_person())?;
+        confirm_old_nodes_stopped(Prompt::in_person())?;
         check_peers_unreachable(machine).await
     };
     preflight.clear_with_prompt(&keys, confirm).await?;
@@ -89,14 +90,16 @@ pub(crate) async fn from_survivor(
     machine.create(&[]).await?;
     machine.listen_for_other_clusters().await?;
 
-    // The disk can hold entries that the running node hadn't applied, including new keys and members.
+    // The disk can hold entries that the running node hadn't applied, including new keys and
+    // members.
     let old = read(&recovery_files::pending(machine))?;
     old.check_quorum_lost()?;
     let clearance = preflight.recovering(&old).clear(&old.enabled()).await?;
     finish(machine, &old, &octez_node, &clearance, options.prompt).await
 }
 
-/// Recovers from backups, or resumes an interrupted recovery. Asks for the secret keys that this node lacks.
+/// Recovers from backups, or resumes an interrupted recovery. Asks for the secret keys that this
+/// node lacks.
 pub(crate) async fn from_backups(
     machine: &Machine,
     options: &Add,
@@ -112,7 +115,8 @@ pub(crate) async fn from_backups(
 
     let mut preflight = prepare(machine, old, octez_node, options.prompt).await?;
 
-    // If the backup predates a key rotation, a cluster that is still running has only the baker's current key.
+    // If the backup predates a key rotation, a cluster that is still running has only the baker's
+    // current key.
     baker
         .keys
         .retain(|key| reports.enrolled(key.hash).is_none());
@@ -120,28 +124,26 @@ pub(crate) async fn from_backups(
         .check_other_clusters(&[keys.clone(), baker.hashes()].concat())
         .await?;
     options
-        .secrets
+        .sources
         .store(machine, &mut baker, &old.enabled(), options.prompt)
         .await?;
 
-    note(&format!(
-        "\nRecovering {}:\n{}.",
-        and(old.enabled()),
-        describe_age(old)
-    ));
-    let confirm = async || confirm_old_nodes_off("the old nodes", options.prompt);
+    output::paragraph(&format!("\nRecovering {}.", and(old.enabled())));
+    output::eprint(&describe_age(old));
+    let confirm = async || confirm_old_nodes_stopped(options.prompt);
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
     finish(machine, old, octez_node, &clearance, options.prompt).await?;
 
     for key in baker.hashes().iter().filter(|key| !keys.contains(key)) {
-        note(&format!(
-            "The backup lacks {key}. Run `quorate key add` now."
+        output::warning(&format!(
+            "your baker also needs {key}, which was not recovered. Run `quorate key add` now."
         ));
     }
     Ok(())
 }
 
-/// Reads the backups that the operator has supplied, and checks that a guided recovery can use them.
+/// Reads the backups that the operator has supplied, and checks that a guided recovery can use
+/// them.
 pub(crate) fn check_backups(backups: &[PathBuf]) -> Result<()> {
     let old = read(backups)?;
     if old.keys.is_empty() {
@@ -156,17 +158,19 @@ pub(crate) fn check_backups(backups: &[PathBuf]) -> Result<()> {
 pub(crate) fn needs_backup() -> ExitError {
     ExitError::new(
         Exit::Config,
-        "this machine has no watermarks to recover from. If a node has survived, run this command there.\n\
-         Otherwise, pass your copy of a node's /var/lib/quorate-backups: quorate recover --backup DIR\n\
+        "this machine has no watermarks to recover from. If a node has survived, run this command \
+         there.\n\
+         Otherwise, pass your copy of a node's /var/lib/quorate-backups: quorate recover --backup \
+         DIR\n\
          If you have no backup either, see recovery.md.",
     )
 }
 
-/// Returns an octez-node that responds. The configured one may have been lost in the same disaster as the nodes, in
-/// which case this asks for another.
+/// Returns an octez-node that responds. The configured one may have been lost in the same disaster
+/// as the nodes, in which case this asks for another.
 pub(crate) async fn working_octez_node(machine: &Machine, options: &Add) -> Result<OctezNode> {
-    let configured = options.chain(machine).await?;
-    let Err(error) = configured.head().await else {
+    let configured = chain::choose_octez_node(machine, options.octez_node.as_deref()).await?;
+    let Err(error) = with_progress("Querying octez-node", configured.head()).await else {
         return Ok(configured);
     };
     if !options.prompt.is_attended() {
@@ -175,23 +179,23 @@ pub(crate) async fn working_octez_node(machine: &Machine, options: &Add) -> Resu
         )));
     }
 
-    note(&format!(
+    output::paragraph(&format!(
         "\nQuorate needs the current level of the chain, but {}.",
         error.what
     ));
-    let replacement = baker::ask_replacement(&configured).await?;
+    let replacement = chain::ask_replacement(&configured).await?;
 
     // The chain monitor needs it too, and the nodes that join copy the setting from this one.
     if replacement != configured {
-        settings::check_spare(&machine.status().await?, Prompt::in_person())?;
-        settings::set(
+        reconfigure::confirm_restart(&machine.status().await?, Prompt::in_person())?;
+        reconfigure::set(
             machine,
             "octez_node",
             &replacement.setting(),
             Prompt::AssumeYes,
         )?;
         prompt::remark(&format!(
-            "Saved as `octez_node` in {}. Restarting this node...",
+            "Saved as `octez_node` in {}. Restarting this node.",
             machine.file.display()
         ));
         machine.restart().await?;
@@ -211,7 +215,8 @@ async fn prepare(
     old.check_quorum_lost()?;
     if let Err(error) = old.enrollments(first_levels(octez_node).await?) {
         return Err(ExitError::failed(format!(
-            "{UNCHANGED} This needs `quorate cluster recover`, see recovery.md:\n{error}"
+            "{UNCHANGED} These keys need a manual recovery with `quorate cluster recover` (see \
+             recovery.md):\n{error}"
         )));
     }
 
@@ -232,16 +237,10 @@ async fn finish(
     let config = machine.config()?;
     let node = machine.node()?;
     machine.found_cluster().await?;
-    restore(
-        &config,
-        &node,
-        old,
-        first_levels(octez_node).await?,
-        clearance,
-    )
-    .await?;
+    let first_levels = first_levels(octez_node).await?;
+    restore(&config, &node, old, first_levels, clearance).await?;
 
-    // The surviving node was put aside on this machine, so we know that it can't return.
+    // The surviving node was retired on this machine, so we know that it can't return.
     let old_nodes = node.status().await?.facts.old_nodes;
     let is_listed = old_nodes
         .iter()
@@ -251,10 +250,12 @@ async fn finish(
     }
     recovery_files::archive(machine)?;
 
-    note("");
-    next_steps::show_first_level(machine, octez_node, &enrolled::enabled(machine).await?.0).await?;
+    output::note("");
+    let (keys, _) = enrolled::enabled(machine).await?;
+    next_steps::finish_enrollment(machine, octez_node, &keys).await?;
 
-    // In a terminal, the command now waits for two more machines, and the operator may never see it end.
+    // In a terminal, the command now waits for two more machines, and the operator may never see it
+    // end.
     if prompt.is_attended() {
         next_steps::show_urgent_problems(machine).await?;
     }
@@ -262,6 +263,7 @@ async fn finish(
 }
 
 async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels> {
+    let _progress = Progress::start("Querying octez-node");
     Ok(FirstLevels {
         heads: [octez_node.head().await?].into(),
         given: Vec::new(),
@@ -269,41 +271,47 @@ async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels> {
     })
 }
 
-/// A single machine could only sign with the full key, and would then send it to the machines that join.
+/// A single machine could only sign with the full key, and would then send it to the machines that
+/// join.
 fn check_no_threshold_key(old: &OldCluster) -> Result<()> {
-    let Some(key) = old.shared().next() else {
+    let Some(key) = old.threshold_keys().next() else {
         return Ok(());
     };
     Err(ExitError::failed(format!(
-        "{UNCHANGED} {} is shared, so one machine cannot sign with it.\n\
-         Keep the whole key offline, and see \"Recover from quorum loss\" in shared-key.md.",
+        "{UNCHANGED} {} is a threshold key, so a single node cannot sign with it.\n\
+         Keep the full key offline, and see \"Recover from quorum loss\" in shared-key.md.",
         key.public_key_hash
     )))
 }
 
-/// Checks that this node is really the last one. A peer that is running may only need its connection repaired.
+/// Checks that this node is really the last one. A peer that is running may only need its
+/// connection repaired.
 async fn check_peers_unreachable(machine: &Machine) -> Result<()> {
+    let _progress = Progress::start("Looking for the old nodes");
     let status = machine.node()?.status().await?;
-    for peer in status
+    let peers = status
         .nodes
         .iter()
-        .filter(|node| status.me != Some(node.id))
-    {
+        .filter(|node| status.me != Some(node.id));
+
+    for peer in peers {
         if peer.answers() || key_at(&peer.address).await == Some(peer.fingerprint) {
             let peer = peer.describe();
             return Err(ExitError::failed(format!(
-                "{peer} runs, so {UNCHANGED} See `quorate check` there."
+                "{peer} is still running, so {UNCHANGED} Run `quorate check` there."
             )));
         }
     }
     Ok(())
 }
 
-/// A key can be disabled because another signer is using it, so only a person may override that with a backup.
+/// A key can be disabled because another signer is using it, so only a person may override that
+/// with a backup.
 fn confirm_enabling_again(key: &PublicKeyHash, prompt: Prompt) -> Result<()> {
     let declined = format!(
         "this cluster has disabled {key}, so {UNCHANGED}\n\
-         Run `quorate check` first. To enable the key with the backup's policy, run this in a terminal without --yes."
+         Run `quorate check` first. To enable the key with the backup's policy, run this in a \
+         terminal without --yes."
     );
     if !prompt.is_attended() {
         return Err(ExitError::failed(declined));
@@ -316,10 +324,10 @@ fn confirm_enabling_again(key: &PublicKeyHash, prompt: Prompt) -> Result<()> {
     Prompt::in_person().require(&question, &declined)
 }
 
-fn confirm_old_nodes_off(nodes: &str, prompt: Prompt) -> Result<()> {
-    let question = format!(
-        "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\n\
-         Are they off, and will you delete their disks?"
-    );
-    prompt.require(&question, UNCHANGED)
+fn confirm_old_nodes_stopped(prompt: Prompt) -> Result<()> {
+    prompt.require(
+        "\nIf an old node ever starts again with its data, you can be slashed for double signing.\n\
+         Are the old nodes shut down, and will you erase their disks?",
+        UNCHANGED,
+    )
 }

@@ -1,5 +1,7 @@
 //! Enrolls the keys of a lost cluster in a new one.
 
+use std::mem;
+
 use node::admin::check_no_token_has;
 use node::config::Config;
 use node::exit::ExitError;
@@ -14,50 +16,57 @@ use crate::Result;
 use crate::activation::Clearance;
 use crate::local::AdminClient;
 use crate::recovery::{FirstLevels, OldCluster};
+use crate::ui::{Progress, Text};
 
-/// Records the old cluster as lost, and enrolls its keys. Returns a line describing the result for each key.
-pub(crate) async fn restore(
+/// Records the old cluster as lost, and enrolls its keys. Returns a line describing the result for
+/// each key.
+pub(super) async fn restore(
     config: &Config,
     node: &AdminClient,
     old: &OldCluster,
     first_levels: FirstLevels,
     clearance: &Clearance,
 ) -> Result<Vec<String>> {
+    let _progress = Progress::start("Enrolling the keys");
     let reports = node.keys().await?;
     let mut enrollments = old.enrollments(first_levels.clone())?;
     for enrollment in &mut enrollments {
-        // A recovery must not wait for an upgrade.
-        if enrollment.policy.signatures == SignatureMode::Auto && !reports.auto_signatures_available
-        {
-            enrollment.policy.signatures = SignatureMode::Recorded;
-        }
-        if enrollment.policy.signatures == SignatureMode::Deterministic {
-            let hash = enrollment.public_key.hash();
-            check_no_token_has(hash, &node.key_status(&[hash]).await?)
-                .map_err(ExitError::failed)?;
+        match enrollment.policy.signatures {
+            // A recovery must not wait for an upgrade.
+            SignatureMode::Auto if !reports.auto_signatures_available => {
+                enrollment.policy.signatures = SignatureMode::Recorded;
+            }
+            SignatureMode::Deterministic => {
+                let hash = enrollment.public_key.hash();
+                check_no_token_has(hash, &node.key_status(&[hash]).await?)
+                    .map_err(ExitError::failed)?;
+            }
+            SignatureMode::Auto | SignatureMode::Recorded => {}
         }
     }
 
-    // A key that is already enabled here isn't enrolled again, so its old levels must be closed separately.
+    // A key that is already enabled here isn't enrolled again, so its watermarks must be raised
+    // separately. They are committed with the first `LostCluster` command below.
     let mut signed = Vec::new();
     for hash in old.keys.keys().copied() {
         if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
-            first_levels.check_above(hash, &key.policy.chains)?;
-            let closed = old.closed(hash, &key.policy.chains, &first_levels.heads);
-            signed.extend(closed.map(|(chain, level)| (hash, chain, level)));
+            first_levels.check_enrolled_key(hash, &key.policy.chains)?;
+            for (chain, level) in old.watermarks(hash, &key.policy.chains, &first_levels.heads) {
+                signed.push((hash, chain, level));
+            }
         }
     }
-    threshold::remember(config, node, old).await?;
+    threshold::restore_records(config, node, old).await?;
 
-    // The new nodes must look for the old ones before they sign. This can't be undone, so no check comes after it.
+    // The new nodes must look for the old ones before they sign. This can't be undone, so no check
+    // comes after it.
     for (id, lost) in old.lost.clone() {
-        let signed = std::mem::take(&mut signed);
-        node.propose(OperatorCommand::LostCluster {
+        let command = OperatorCommand::LostCluster {
             id,
             add: Box::new(lost),
-            signed,
-        })
-        .await?;
+            signed: mem::take(&mut signed),
+        };
+        node.propose(command).await?;
     }
 
     let mut results = Vec::new();
@@ -66,12 +75,14 @@ pub(crate) async fn restore(
         if let Some(enrolled) = reports.enrolled(hash) {
             if enrolled.enabled {
                 results.push(format!(
-                    "{hash} is already enrolled, and keeps its first level; the levels of the old cluster are closed"
+                    "{hash} is already enrolled, and keeps its first level; its watermarks now \
+                     cover the old cluster's"
                 ));
                 continue;
             }
             enrollment.generation = enrolled.generation;
         }
+
         results.push(format!("enrolled: {}", describe(&enrollment)));
         clearance
             .propose(node, OperatorCommand::Enroll(Box::new(enrollment)))
@@ -80,41 +91,57 @@ pub(crate) async fn restore(
     Ok(results)
 }
 
-/// Checks that a node is in a new cluster.
-pub(crate) fn check_new(status: &Status, old: &OldCluster) -> Result<()> {
-    let is_lost = |id: &String| old.lost.keys().any(|lost| hex::encode(lost) == *id);
-    match &status.cluster_id {
-        Some(id) if *id == old.id => Err(ExitError::failed(
-            "this node is still in the cluster of the backup; if that cluster has a quorum, there is nothing to \
-             recover. Otherwise, start its other nodes, or create a new cluster with new data directories",
-        )),
-        Some(id) if is_lost(id) => Err(ExitError::failed(
-            "the backup is of a cluster that has replaced this one, so nothing was changed. Switch off the nodes of \
-             this cluster: they do not know what that one has signed. Then start that one, or give its backup to a new cluster",
-        )),
-        Some(_) => Ok(()),
-        None => Err(ExitError::failed(
-            "create a new cluster first, with `quorate cluster bootstrap`",
-        )),
+/// Checks that the node is in a cluster other than the lost one and its predecessors.
+pub(crate) fn check_new_cluster(status: &Status, old: &OldCluster) -> Result<()> {
+    let Some(id) = &status.cluster_id else {
+        return Err(ExitError::failed(
+            "this node is not in a cluster; create a new cluster first, with `quorate cluster \
+             bootstrap`",
+        ));
+    };
+
+    if *id == old.id {
+        return Err(ExitError::failed(
+            "this node is still in the cluster that wrote the backup. If that cluster has a \
+             quorum, there is nothing to recover. Otherwise, start its other nodes, or create a \
+             new cluster with new data directories",
+        ));
     }
+    if old.lost.keys().any(|lost| hex::encode(lost) == *id) {
+        return Err(ExitError::failed(
+            "the backup is from a cluster that has replaced this one, so nothing was changed. Shut \
+             down this cluster's nodes, because their watermarks are outdated. Then start the \
+             newer cluster, or recover its backup into a new one",
+        ));
+    }
+    Ok(())
 }
 
 /// Says how old the backups are, and why that matters.
-pub(crate) fn describe_age(old: &OldCluster) -> String {
-    let age = duration(system_clock()().as_secs().saturating_sub(old.at_s));
-    format!("the newest backup is {age} old; keys that were disabled since then are enabled again")
+pub(super) fn describe_age(old: &OldCluster) -> Text {
+    let age = duration(
+        system_clock()()
+            .as_secs()
+            .saturating_sub(old.backed_up_at_s),
+    );
+    Text::plain(format!(
+        "The newest backup is {age} old. Any key that you have disabled since then will be enabled \
+         again."
+    ))
 }
 
-pub(crate) fn describe(enrollment: &Enrollment) -> String {
+pub(super) fn describe(enrollment: &Enrollment) -> String {
     let hash = enrollment.public_key.hash();
     match &enrollment.policy.chains {
         Chains::Any { first_level } => {
             format!("{hash} signs on any chain from level {first_level}")
         }
         Chains::Listed(listed) => {
-            let chains = listed.iter();
-            let chains = chains.map(|(chain, level)| format!("on {chain} from level {level}"));
-            format!("{hash} signs {}", chains.collect::<Vec<_>>().join(", "))
+            let chains: Vec<_> = listed
+                .iter()
+                .map(|(chain, level)| format!("on {chain} from level {level}"))
+                .collect();
+            format!("{hash} signs {}", chains.join(", "))
         }
     }
 }

@@ -1,5 +1,7 @@
-//! Keeps a shared key shared in a recovery, and its retired splits retired.
+//! Preserves the guarantees of threshold keys across a recovery: no node holds the full key, and
+//! shares from a retired split stay unusable.
 
+use node::admin::ExportedKey;
 use node::config::Config;
 use node::exit::ExitError;
 use node::keys::share::split_again;
@@ -8,71 +10,96 @@ use node::keys::shared_keys::SharedKeys;
 
 use crate::Result;
 use crate::local::{AdminClient, user};
+use crate::operations::cluster::node_name;
 use crate::recovery::OldCluster;
-use crate::ui::output;
+use crate::ui::{Progress, output};
 
-/// Checks that no node has the whole key of a shared one, and that this node has no retired share.
-pub(crate) async fn check(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<()> {
-    for key in old.shared() {
-        let (hash, shares) = (key.public_key_hash, node.shares(false).await?);
-        let split = format!(
-            "on the offline computer, run `{}`, and import the new shares",
+/// Checks that no node holds a threshold key in full, and that this node has no retired share.
+pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<()> {
+    let _progress = Progress::start("Checking the key shares");
+    for key in old.threshold_keys() {
+        let hash = key.public_key_hash;
+        let shares = node.shares(false).await?;
+        let resplit = format!(
+            "run `{}` on the offline computer, and import the new shares",
             split_again(shares.keys().copied())
         );
-        for status in node.key_status(&[hash]).await? {
+
+        for report in node.key_status(&[hash]).await? {
             let holding = shares
-                .get(&status.node)
-                .and_then(|it| it.as_ref().ok()?.holdings.get(&hash));
-            if holding.map_or_else(
-                || status.keys.iter().any(|it| it.deterministic.is_some()),
-                |it| it.has_whole_key,
-            ) {
+                .get(&report.node)
+                .and_then(|response| response.as_ref().ok()?.holdings.get(&hash));
+            let has_full_key = match holding {
+                Some(holding) => holding.has_whole_key,
+                // A node reports this property only for a key that is in one of its keystores.
+                None => report.keys.iter().any(|key| key.deterministic.is_some()),
+            };
+
+            if has_full_key {
+                let name = node_name(&node.status().await?, report.node);
                 return Err(ExitError::failed(format!(
-                    "{hash} is shared, and node {} has its whole key, so nothing was changed. Run `quorate key delete \
-                     {hash}` there. Then, {split}",
-                    status.node
+                    "{hash} is a threshold key, but {name} holds the full key, so nothing was \
+                     changed. Run `quorate key delete {hash}` there. Then {resplit}"
                 )));
             }
         }
-        let own = share_file::stored(&config.keystores)
-            .filter(|(_, share)| share.key() == hash)
-            .last();
-        let Some(((_, own), splits)) = own.zip(key.splits.as_ref()) else {
-            continue;
-        };
-        if splits.retires(&own) {
-            let next = splits
-                .newest
-                .as_ref()
-                .map_or(1, |newest| newest.number.saturating_add(1));
-            return Err(ExitError::failed(format!(
-                "the share of {hash} here is of a retired split, so nothing was changed; {split}. With an older copy \
-                 of the whole key, add `--number {next}`"
-            )));
-        } else if own.split.is_some() && own.split == splits.newest {
-            output::danger(&format!(
-                "the shares of {hash} fit those on the lost disks. Soon, {split}"
-            ));
-        }
+
+        check_local_share(config, key, &resplit)?;
     }
     Ok(())
 }
 
-/// Gives this node what the backups know of shared keys. It tells the others.
-pub(crate) async fn remember(config: &Config, node: &AdminClient, old: &OldCluster) -> Result<()> {
-    let shared = || old.keys.values().filter(|key| key.shared);
-    if shared().next().is_none() {
+fn check_local_share(config: &Config, key: &ExportedKey, resplit: &str) -> Result<()> {
+    let hash = key.public_key_hash;
+    let share = share_file::stored(&config.keystores)
+        .map(|(_, share)| share)
+        .filter(|share| share.key() == hash)
+        .last();
+    let (Some(share), Some(splits)) = (share, &key.splits) else {
+        return Ok(());
+    };
+
+    if splits.retires(&share) {
+        let next_number = match &splits.newest {
+            Some(newest) => newest.number.saturating_add(1),
+            None => 1,
+        };
+        return Err(ExitError::failed(format!(
+            "this node's share of {hash} is from a retired split, so nothing was changed; \
+             {resplit}. If you use an older copy of the full key, add `--number {next_number}`"
+        )));
+    }
+
+    if share.split.is_some() && share.split == splits.newest {
+        output::danger(&format!(
+            "the shares of {hash} can be combined with those on the lost disks. As soon as \
+             possible, {resplit}"
+        ));
+    }
+    Ok(())
+}
+
+/// Copies the history of each key's splits from the backups to this node, which tells its peers.
+pub(super) async fn restore_records(
+    config: &Config,
+    node: &AdminClient,
+    old: &OldCluster,
+) -> Result<()> {
+    let keys: Vec<_> = old.keys.values().filter(|key| key.shared).collect();
+    if keys.is_empty() {
         return Ok(());
     }
-    let store = || {
+
+    user::on_own_thread(|| {
         user::become_owner(config)?;
         SharedKeys::update(config, |records| {
-            for key in shared() {
+            for key in &keys {
                 let splits = &mut records.0.entry(key.public_key_hash).or_default().splits;
                 splits.merge(key.splits.clone().unwrap_or_default(), &key.public_key);
             }
         })
-    };
-    user::on_own_thread(store)?;
-    node.reload(false).await.map(drop)
+    })?;
+
+    node.reload(false).await?;
+    Ok(())
 }

@@ -1,7 +1,9 @@
-//! Rules out the causes of a missing quorum that have a safer remedy than a recovery: a removal, and new addresses.
+//! Rules out the causes of a missing quorum that have a safer remedy than a recovery: the node was
+//! removed, or the addresses have changed.
 //!
-//! A node that moves tells its peers where it is, so a cluster heals itself as long as one address stays the same. When
-//! they all change, for example with a new router, only the operator knows where the nodes are.
+//! A node that moves tells its peers where it is, so a cluster heals itself as long as one address
+//! stays the same. When they all change, for example with a new router, only the operator knows
+//! where the nodes are.
 
 use std::time::Duration;
 
@@ -11,15 +13,16 @@ use node::peers::tls_transport::key_at;
 use rules::names::Address;
 use status::{NodeReport, Status};
 
+use super::Goal;
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::Machine;
 use crate::operations::next_steps::no_quorum;
-use crate::operations::recover::guided::Goal;
-use crate::ui::output::note;
-use crate::ui::{Prompt, prompt};
+use crate::operations::with_progress;
+use crate::ui::{Progress, Prompt, output, prompt};
 
-/// How long two running nodes may take to trust each other, including the attempts at their outdated addresses.
+/// How long two running nodes may take to trust each other, including the attempts at their
+/// outdated addresses.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
@@ -27,8 +30,8 @@ pub(super) fn lacks_quorum(status: &Status) -> bool {
     status.may_fail.is_none() && status.nodes.len() > 1
 }
 
-/// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if the quorum is
-/// back, or if a recovery is the only option left.
+/// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if
+/// the quorum is back, or if a recovery is the only option left.
 pub(super) async fn rule_out_other_causes(
     machine: &Machine,
     goal: Goal,
@@ -51,22 +54,26 @@ pub(super) async fn rule_out_other_causes(
     Preflight::new(&machine.config()?, EntryPoint::Guided, prompt)?
         .check_before_reconnect()
         .await?;
-    let answers = ask_for_addresses(machine, &status).await;
+
+    // A peer that we find may report that this node was removed. The node then exits and the dialog
+    // fails, so check for that before looking at the error.
+    let outcome = ask_for_addresses(machine, &status).await;
     if machine.was_removed() {
         return Err(ExitError::failed(
             "this node was removed from its cluster. To delete it, run: quorate erase",
         ));
     }
-    let has_new_address = answers?;
+    let has_new_address = outcome?;
     let status = machine.status().await?;
 
     // Someone who is in the middle of renumbering the nodes hasn't lost them.
-    let is_renumbering = has_new_address || has_moved && goal == Goal::Setup;
+    let is_renumbering = has_new_address || (has_moved && goal == Goal::Setup);
     if lacks_quorum(&status) && is_renumbering {
         return Err(ExitError::failed(
             "this node has no quorum yet, so it is not signing.\n\
-             Run `quorate setup` on each of the other nodes, which cannot start at a new address without it.\n\
-             Then update your baker's load balancer with `quorate connect`, and run `quorate check` here.",
+             Run `quorate setup` on each of the other nodes, which cannot start at a new address \
+             without it. Then update your baker's load balancer with `quorate connect`, and run \
+             `quorate status` here.",
         ));
     }
     Ok(status)
@@ -74,9 +81,10 @@ pub(super) async fn rule_out_other_causes(
 
 /// Asks where each unreachable peer is now. Returns whether the operator gave a new address.
 async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
-    note(
-        "\nThis node has changed its address and cannot reach a quorum. If the other nodes have moved too,\n\
-         enter their new addresses (`hostname -I` shows them there). Press Enter to keep an address.",
+    output::paragraph(
+        "\nThis node has changed its address and cannot reach a quorum. If the other nodes have \
+         moved too, enter their new addresses (`hostname -I` shows them there). Press Enter to \
+         keep an address.",
     );
 
     let node = machine.node()?;
@@ -92,7 +100,7 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
             continue;
         }
 
-        let question = format!("Where is {} now? Address", peer.name);
+        let question = format!("Current address of {}", peer.name);
         let current = peer.address.short().to_owned();
         let probe = async |typed: &str| probe(typed, peer, status).await;
         let (address, is_running) = prompt::ask(&question, Some(current), "--yes", probe).await?;
@@ -114,6 +122,7 @@ async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool> {
 
         if is_running {
             prompt::remark(&format!("Found {}.", peer.name));
+            let _progress = Progress::start("Reconnecting");
             machine.status_when(RECONNECT_TIMEOUT, is_connected).await?;
         }
     }
@@ -127,8 +136,9 @@ async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Addre
         return Err(ExitError::failed("This is not the address of a machine."));
     }
 
-    // A node can't start at a new address until `setup` has run there, so no response is not an error.
-    let found = key_at(&address).await;
+    // A node can't start at a new address until `setup` has run there, so no response is not an
+    // error.
+    let found = with_progress("Looking for the node", key_at(&address)).await;
     let is_running = found == Some(peer.fingerprint);
     if is_running || found.is_none() || address == peer.address {
         return Ok((address, is_running));
@@ -137,8 +147,8 @@ async fn probe(typed: &str, peer: &NodeReport, status: &Status) -> Result<(Addre
     let occupant = status
         .nodes
         .iter()
-        .find(|node| Some(node.fingerprint) == found);
-    let occupant = occupant.map_or("an unknown node", |node| &node.name);
+        .find(|node| Some(node.fingerprint) == found)
+        .map_or("an unknown node", |node| &node.name);
     Err(ExitError::failed(format!(
         "That is the address of {occupant}, not of {}.",
         peer.name

@@ -1,0 +1,103 @@
+//! Follows an invitation while the new machines connect and are added to the cluster.
+
+use std::time::Duration;
+
+use node::exit::ExitError;
+use node::peers::invitation::{Code, Invitation};
+use status::words::allow_peer;
+use tokio::time::{Instant, sleep};
+
+use crate::Result;
+use crate::local::AdminClient;
+use crate::local::machine::{Machine, PAUSE};
+use crate::operations::{backups, next_steps};
+use crate::ui::{Progress, prompt};
+
+/// How long new nodes can take to become members and receive their keys.
+pub(crate) const ADD_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// New nodes are usually added well within this time, unless a firewall is in the way.
+const FIREWALL_HINT_DELAY: Duration = Duration::from_secs(20);
+
+/// Waits for the nodes that an interrupted command was adding, if there are any.
+pub(crate) async fn finish_adding_nodes(machine: &Machine) -> Result<()> {
+    if let Some(invitation) = machine.node()?.invitation().await?
+        && invitation.is_used()
+        && invitation.finished.is_none()
+    {
+        // The caller's next steps report whatever is still missing.
+        until_added(machine, &invitation.code).await.ok();
+    }
+    Ok(())
+}
+
+/// Waits until enough machines have run the join command, and names each one as it connects.
+pub(super) async fn until_connected(node: &AdminClient, code: &Code) -> Result<Invitation> {
+    let _progress = Progress::start("Waiting for new nodes");
+    let mut announced = Vec::new();
+
+    loop {
+        let invitation = fetch(node, code).await?;
+        for guest in &invitation.guests {
+            if !announced.contains(guest) {
+                prompt::remark(&format!("{} has connected", guest.describe()));
+            }
+        }
+        if invitation.missing() == 0 {
+            return Ok(invitation);
+        }
+
+        announced = invitation.guests;
+        sleep(PAUSE).await;
+    }
+}
+
+/// Waits until the node has added the confirmed machines and sent them the keys.
+pub(super) async fn until_added(machine: &Machine, code: &Code) -> Result<Invitation> {
+    let _progress = Progress::start("Adding the new nodes");
+    let node = machine.node()?;
+    let start = Instant::now();
+    let mut has_shown_hint = false;
+
+    while start.elapsed() < ADD_TIMEOUT {
+        let invitation = fetch(&node, code).await?;
+        if invitation.finished.is_some() {
+            // A recovery looks for the nodes listed in the backup, so that list must be current.
+            backups::back_up(machine).await;
+            return Ok(invitation);
+        }
+
+        if !has_shown_hint && start.elapsed() > FIREWALL_HINT_DELAY {
+            show_firewall_hint(&invitation);
+            has_shown_hint = true;
+        }
+        sleep(PAUSE).await;
+    }
+
+    Err(ExitError::failed(
+        "a new node is not ready yet. The cluster will keep trying to add it; run `quorate check` \
+         to find the cause.\n\
+         If that machine has failed, replace it with `quorate invite NAME`.",
+    ))
+}
+
+fn show_firewall_hint(invitation: &Invitation) {
+    let rules: Vec<_> = invitation
+        .guests
+        .iter()
+        .map(|guest| allow_peer(&guest.member.address))
+        .collect();
+    next_steps::show_command(
+        "This is taking longer than usual. If your nodes have firewalls, run on each:",
+        &rules.join("\n"),
+    );
+}
+
+async fn fetch(node: &AdminClient, code: &Code) -> Result<Invitation> {
+    match node.invitation().await? {
+        Some(invitation) if invitation.code == *code => Ok(invitation),
+        Some(_) | None => Err(ExitError::failed(
+            "the invitation has expired or was revoked. Run the same command again.",
+        )),
+    }
+}

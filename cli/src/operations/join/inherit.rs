@@ -1,0 +1,103 @@
+//! Copies the inviter's settings to a joining node, and warns about those that don't carry over.
+
+use std::net::IpAddr;
+
+use node::config::Config;
+use node::octez_node::OctezNode;
+use node::ops::heartbeat_url;
+use node::peers::invitation::Welcome;
+use rules::names::Address;
+
+use crate::Result;
+use crate::local::machine::Machine;
+use crate::operations::settings::InitialConfig;
+use crate::ui::{Progress, output};
+
+const LOOPBACK_HOSTS: [&str; 3] = ["//127.0.0.1", "//localhost", "//[::1]"];
+
+pub(super) async fn write_config(
+    machine: &Machine,
+    welcome: &Welcome,
+    inviter: &Address,
+    address: IpAddr,
+) -> Result<()> {
+    let octez_node = octez_node(welcome, inviter).await;
+    let config = InitialConfig {
+        name: &welcome.name,
+        address,
+        octez_node: octez_node.as_ref(),
+        heartbeat_url: welcome.heartbeat_url.as_ref(),
+        baker: welcome.baker,
+        times: &welcome.times,
+    };
+    config.write(machine)
+}
+
+/// Warns about settings that should match on all nodes, but differ here or don't work from here.
+pub(super) async fn warn_about_settings(config: &Config, welcome: &Welcome) {
+    for (setting, ours) in config.common_settings() {
+        if welcome
+            .settings
+            .get(&setting)
+            .is_none_or(|theirs| *theirs == ours)
+        {
+            continue;
+        }
+
+        let fix = if setting == "[times]" {
+            "Copy that section into this machine's node.toml.".to_owned()
+        } else {
+            format!(
+                "After joining, run: quorate setup --{} URL",
+                setting.replace('_', "-")
+            )
+        };
+        output::warning(&format!(
+            "`{setting}` differs from the setting on {}. {fix}",
+            welcome.host
+        ));
+    }
+
+    if let Some(url) = &config.heartbeat_url {
+        let _progress = Progress::start("Sending a test ping");
+        if let Err(error) = heartbeat_url::request(url).await {
+            output::warning(&format!(
+                "this node cannot send monitoring pings, so expect a false alarm when it is the \
+                 leader: {error}"
+            ));
+        }
+    }
+}
+
+/// Returns the inviter's octez-node, with an address that makes sense on this machine.
+async fn octez_node(welcome: &Welcome, inviter: &Address) -> Option<OctezNode> {
+    if welcome.has_secret_octez_node {
+        output::paragraph(&format!(
+            "The octez-node URL on {} may contain a secret, so it was not copied.",
+            welcome.host
+        ));
+    }
+
+    let setting = welcome.octez_node.as_ref()?.setting();
+    let Some(loopback) = LOOPBACK_HOSTS.iter().find(|host| setting.contains(**host)) else {
+        return setting.parse().ok();
+    };
+
+    // The inviter runs its own octez-node. Prefer one on this machine, and then try the inviter's.
+    let _progress = Progress::start("Looking for octez-node");
+    let on_inviter = setting.replace(loopback, &format!("//{}", inviter.host()));
+    for candidate in [setting, on_inviter] {
+        if let Ok(octez_node) = candidate.parse::<OctezNode>()
+            && octez_node.head().await.is_ok()
+        {
+            return Some(octez_node);
+        }
+    }
+
+    output::paragraph(&format!(
+        "The octez-node on {} is unreachable from this machine. This node can still sign, but \
+         cannot monitor the chain.",
+        welcome.host
+    ));
+    None
+}

@@ -1,0 +1,123 @@
+//! Sends requests to the node that printed the join command, and diagnoses failures.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use node::exit::{Exit, ExitError};
+use node::peers::invitation::{Code, Refusal, Visit, Welcome, firewall};
+use node::peers::tls_transport::key_at;
+use node::peers::{guests, resolver};
+use rules::names::{Address, PEERS_PORT};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use crate::Result;
+use crate::local::network::address_towards;
+use crate::ui::Progress;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) struct InviterClient {
+    /// The inviter's peer address.
+    pub(super) address: Address,
+    code: Code,
+}
+
+impl InviterClient {
+    /// Parses `ADDRESS CODE`, even if it was pasted along with a shell prompt and `quorate join`.
+    pub(super) fn parse(pasted: &str) -> Result<Self> {
+        let arguments = pasted.rsplit("quorate join ").next().unwrap_or(pasted);
+        let mut words = arguments.split_whitespace();
+
+        let address = Address::typed(words.next().unwrap_or_default(), PEERS_PORT)
+            .map_err(invalid_command)?;
+        let code = words
+            .collect::<String>()
+            .parse()
+            .map_err(|error| invalid_command(&format!("the code {error}")))?;
+        Ok(Self { address, code })
+    }
+
+    /// Returns the local address from which this machine reaches the inviter.
+    pub(super) async fn source_ip(&self) -> Result<IpAddr> {
+        let _progress = Progress::start("Contacting the cluster");
+        if let Ok(mut destinations) = lookup_host(&*self.address).await
+            && let Some(source) = destinations.find_map(address_towards)
+        {
+            return Ok(source);
+        }
+
+        Err(ExitError::failed(format!(
+            "cannot find a route to {}. Check the address and this machine's network connection.",
+            self.address.short()
+        )))
+    }
+
+    /// Sends one request. `own_address` is only used to suggest a firewall rule.
+    pub(super) async fn send(&self, own_address: &Address, request: Visit) -> Result<Welcome> {
+        let _progress = Progress::start("Contacting the cluster");
+        let stream = resolver::connect(&self.address, CONNECT_TIMEOUT)
+            .await
+            .map_err(|error| self.unreachable(own_address, &error))?;
+        let response = timeout(
+            RESPONSE_TIMEOUT,
+            guests::visit(stream, &self.code, &request),
+        )
+        .await
+        .map_err(|elapsed| self.unreachable(own_address, &elapsed.into()))?;
+
+        let message = match response {
+            Ok(Ok(welcome)) => return Ok(welcome),
+            Ok(Err(Refusal::Text(message))) => message,
+            Ok(Err(Refusal::Unreachable { unreachable })) => {
+                let destination = (own_address, own_address.port());
+                firewall("the other nodes", &self.address, destination, &unreachable)
+            }
+            Err(error) => self.diagnose(&error).await,
+        };
+        Err(ExitError::failed(message))
+    }
+
+    fn unreachable(&self, own_address: &Address, error: &io::Error) -> ExitError {
+        let destination = (&self.address, self.address.port());
+        ExitError::failed(firewall(
+            "this machine",
+            own_address,
+            destination,
+            &error.to_string(),
+        ))
+    }
+
+    /// Explains why the exchange failed although the connection succeeded.
+    async fn diagnose(&self, error: &io::Error) -> String {
+        let inviter = self.address.short();
+        if error.kind() == io::ErrorKind::InvalidInput {
+            return format!(
+                "{inviter} sent an invalid response ({error}).\n\
+                 That node may be compromised. Do not join it."
+            );
+        }
+
+        if key_at(&self.address).await.is_none() {
+            return format!(
+                "{} is not a Quorate peer port (usually {PEERS_PORT}).\n\
+                 Copy the command again, exactly as it was printed.",
+                self.address
+            );
+        }
+
+        // A Quorate node is listening there, so it must have rejected the code.
+        format!(
+            "this invitation is no longer valid. On {inviter}, run `quorate invite` for a new one."
+        )
+    }
+}
+
+fn invalid_command(reason: &str) -> ExitError {
+    ExitError::new(
+        Exit::Config,
+        format!("{reason}. Copy the whole command again."),
+    )
+}

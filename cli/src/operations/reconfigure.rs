@@ -1,0 +1,102 @@
+//! Changes the settings of an existing node, with the confirmations and restarts that this takes.
+
+use node::exit::ExitError;
+use status::Status;
+use toml_edit::Table;
+
+use super::host::{HostOptions, needs_private_address};
+use super::settings;
+use crate::Result;
+use crate::local::machine::Machine;
+use crate::local::network::{is_own, is_private};
+use crate::local::node_toml;
+use crate::ui::{Progress, Prompt};
+
+const UNCHANGED: &str = "nothing was changed.";
+
+/// Asks for confirmation, and then sets a top-level field of `node.toml`.
+pub(crate) fn set(machine: &Machine, field: &str, value: &str, prompt: Prompt) -> Result<()> {
+    let question = format!("Change `{field}` in {}?", machine.file.display());
+    prompt.require(&question, UNCHANGED)?;
+
+    settings::edit(machine, |document| node_toml::set(document, field, value))?;
+    Ok(())
+}
+
+/// Adds a keystore and restarts the node. Rolls the change back if the node can't use the keystore.
+pub(crate) async fn add_keystore(machine: &Machine, keystore: Table) -> Result<()> {
+    let _progress = Progress::start("Testing the keystore");
+    let previous = settings::edit(machine, |document| {
+        node_toml::add_keystore(document, keystore)
+    })?;
+
+    let outcome = restart_and_load_keys(machine).await;
+    if outcome.is_err() {
+        settings::replace(machine, &previous)?;
+        restart_and_load_keys(machine).await?;
+    }
+
+    // Either way, give the node time to reconnect to its peers.
+    machine.status().await?;
+    outcome
+}
+
+async fn restart_and_load_keys(machine: &Machine) -> Result<()> {
+    machine.restart().await?;
+    let errors = machine.node()?.reload(false).await?.errors;
+    if !errors.is_empty() {
+        return Err(ExitError::failed(errors.join("\n")));
+    }
+    Ok(())
+}
+
+/// Offers to move the node if the machine has lost its address or `--address` names another one.
+/// Returns whether the node has moved, in which case it is left stopped.
+pub(crate) async fn update_address(
+    machine: &Machine,
+    host: &HostOptions,
+    prompt: Prompt,
+) -> Result<bool> {
+    let config = machine.config()?;
+    let Some(old) = config.peers_address.ip() else {
+        return Ok(false);
+    };
+
+    let has_changed = match host.address {
+        Some(new) => new != old,
+        // Behind NAT, a node advertises a public address that was never its own.
+        None => !is_own(old) && is_private(old),
+    };
+    if !has_changed {
+        return Ok(false);
+    }
+
+    let new = host.choose_address(config.octez_node.as_ref()).await?;
+    if !is_private(new) {
+        return Err(needs_private_address());
+    }
+    let question = format!("Change this node's address from {old} to {new}?");
+    if !prompt.agrees(&question)? {
+        return Ok(false);
+    }
+
+    settings::edit(machine, |document| {
+        node_toml::move_address(document, old, new)
+    })?;
+    machine.stop().await?;
+    Ok(true)
+}
+
+/// Asks before restarting a node whose peers may be unable to sign without it.
+pub(crate) fn confirm_restart(status: &Status, prompt: Prompt) -> Result<()> {
+    let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
+    if !is_needed {
+        return Ok(());
+    }
+
+    prompt.require(
+        "The cluster has no fault tolerance, so signing may stop while this node restarts. \
+         Continue?",
+        UNCHANGED,
+    )
+}

@@ -1,0 +1,93 @@
+//! The manual disaster recovery, into a new cluster that the operator has already created.
+
+use node::config::Config;
+use node::octez_node::OctezNode;
+use status::words::and;
+use tezos::{ChainId, Level};
+
+use super::restore::{check_new_cluster, describe, describe_age, restore};
+use super::threshold;
+use crate::activation::{EntryPoint, Preflight};
+use crate::local::AdminClient;
+use crate::recovery::{FirstLevels, OldCluster};
+use crate::ui::{Progress, Prompt, output};
+use crate::{Result, migrate};
+
+pub(crate) struct ManualRecovery {
+    pub(crate) old: OldCluster,
+    pub(crate) octez_nodes: Vec<OctezNode>,
+    pub(crate) given_levels: Vec<(ChainId, Level)>,
+    pub(crate) margin: u32,
+    pub(crate) prompt: Prompt,
+}
+
+impl ManualRecovery {
+    /// Enrolls the old cluster's keys, and returns a line describing the result for each.
+    pub(crate) async fn run(&self, config: &Config, node: &AdminClient) -> Result<Vec<String>> {
+        check_new_cluster(&node.status().await?, &self.old)?;
+        self.old.check_quorum_lost()?;
+        threshold::check(config, node, &self.old).await?;
+
+        let reports = node.keys().await?;
+        let keys = self.old.keys_to_activate(&reports);
+        let confirm = async || {
+            self.show_plan().await?;
+            self.confirm_old_nodes_stopped()
+        };
+        let clearance = Preflight::new(config, EntryPoint::ManualRecovery, self.prompt)?
+            .with_octez_nodes(&self.octez_nodes)
+            .recovering(&self.old)
+            .clear_with_prompt(&keys, confirm)
+            .await?;
+
+        // Read the head again, as the old nodes may have been signing until the operator answered.
+        let first_levels = self.first_levels().await?;
+        restore(config, node, &self.old, first_levels, &clearance).await
+    }
+
+    async fn show_plan(&self) -> Result<()> {
+        for (hash, key) in &self.old.keys {
+            if !key.enrolled.enabled {
+                output::paragraph(&format!("{hash} was disabled, and will not be enrolled."));
+            }
+        }
+
+        for enrollment in self.old.enrollments(self.first_levels().await?)? {
+            output::line(&describe(&enrollment));
+        }
+        output::print(&describe_age(&self.old));
+        Ok(())
+    }
+
+    fn confirm_old_nodes_stopped(&self) -> Result<()> {
+        let nodes = self
+            .old
+            .voters
+            .iter()
+            .map(|(id, node)| format!("node {id} at {}", node.address));
+        self.prompt.confirm(&format!(
+            "If any node of the old cluster ({}) is running, you can be slashed for double \
+             signing. Are all of them shut down?",
+            and(nodes)
+        ))
+    }
+
+    async fn first_levels(&self) -> Result<FirstLevels> {
+        let _progress = Progress::start("Querying octez-node");
+        let mut heads = Vec::new();
+        for octez_node in &self.octez_nodes {
+            let head = octez_node
+                .head()
+                .await
+                .map_err(|error| error.with_option("--first-level"))?;
+            heads.push(head);
+        }
+
+        Ok(FirstLevels {
+            // If several octez-nodes follow the same chain, some of them may be lagging.
+            heads: migrate::highest(heads),
+            given: self.given_levels.clone(),
+            margin: self.margin,
+        })
+    }
+}

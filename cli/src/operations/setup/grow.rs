@@ -1,0 +1,92 @@
+//! Grows a single node into a cluster of three, and sends the keys to any node that lacks them.
+
+use node::exit::ExitError;
+use status::words::and;
+
+use super::Setup;
+use crate::Result;
+use crate::local::machine::Machine;
+use crate::operations::invite::Invite;
+use crate::operations::next_steps;
+use crate::operations::onboarding::enrollment::PendingEnrollment;
+use crate::operations::onboarding::send;
+use crate::ui::output;
+
+/// Adds the other nodes, and then completes an enrollment that was `deferred` for the old signer.
+pub(super) async fn run(
+    machine: &Machine,
+    setup: &Setup,
+    deferred: Option<PendingEnrollment<'_>>,
+) -> Result<()> {
+    let prompt = setup.add.prompt;
+    let mut new_nodes = Vec::new();
+    let mut failures = Vec::new();
+
+    if machine.status().await?.nodes.len() == 1 {
+        let invite = Invite {
+            nodes: Vec::new(),
+            prompt,
+        };
+        let Some(invitation) = invite.invite(machine, &resume_command(setup)).await? else {
+            next_steps::show_health(machine).await?;
+            return next_steps::show_connect(machine, "When both have joined,", &[]);
+        };
+        new_nodes = invitation.guests;
+        failures = invitation.finished.unwrap_or_default();
+    }
+
+    let status = machine.status().await?;
+    let peers: Vec<_> = status
+        .nodes
+        .iter()
+        .filter(|node| status.me != Some(node.id))
+        .collect();
+    if let Some(unreachable) = peers.iter().find(|node| !node.answers()) {
+        return Err(ExitError::failed(format!(
+            "{} is unreachable. Start it, or replace it with: quorate invite",
+            unreachable.describe()
+        )));
+    }
+    if peers.is_empty() {
+        return Err(ExitError::failed(failures.join("\n")));
+    }
+
+    let mut confirmed = Vec::new();
+    if let Some(mut enrollment) = deferred {
+        let names = and(peers.iter().map(|node| &node.name));
+        output::paragraph(&format!("\n{names} are ready."));
+        enrollment.wait_for_old_signer().await?;
+        enrollment.enroll().await?;
+
+        // The operator agreed earlier in this run that the new nodes would receive these keys.
+        confirmed.extend(new_nodes.iter().map(|node| node.member.fingerprint));
+    }
+
+    let sent = if failures.is_empty() {
+        send::send(machine, &confirmed, prompt).await
+    } else {
+        Err(ExitError::failed(failures.join("\n")))
+    };
+    if sent.is_ok() {
+        next_steps::show_ready(machine).await?;
+    }
+
+    // The baker can connect even if some nodes didn't receive the keys.
+    next_steps::show_connect(machine, "Now", &[])?;
+    sent
+}
+
+/// Returns the subcommand that resumes this setup, with the options that `node.toml` doesn't store.
+fn resume_command(setup: &Setup) -> String {
+    let mut command = "setup".to_owned();
+    if setup.no_key {
+        command.push_str(" --no-key");
+    }
+    for key in &setup.add.authorized_keys {
+        match key {
+            Some(key) => command.push_str(&format!(" --authorized-key {key}")),
+            None => command.push_str(" --authorized-key none"),
+        }
+    }
+    command
+}
