@@ -3,6 +3,7 @@
 //! **Invariant:** no command judges the cluster's health itself, so none can contradict
 //! `quorate status`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -198,6 +199,21 @@ pub(crate) fn show_balancer_update(machine: &Machine, addresses: &str) -> Result
     Ok(())
 }
 
+/// Prints the URL of this node's status page.
+pub(crate) fn show_status_page(machine: &Machine) -> Result<()> {
+    let config = machine.config()?;
+    let url = status_page_url(config.ops_listen, config.signer_address().host());
+    output::eprint(&Text::plain("\nStatus page: ").then(Style::Command, url));
+    Ok(())
+}
+
+fn status_page_url(listen: SocketAddr, advertised_host: &str) -> String {
+    if listen.ip().is_unspecified() {
+        return format!("http://{advertised_host}:{}/", listen.port());
+    }
+    format!("http://{listen}/")
+}
+
 /// Says where the data of this machine's previous node has been moved.
 pub(crate) fn show_retired_node(dir: &Path) {
     output::paragraph(&format!(
@@ -211,5 +227,22 @@ pub(crate) fn show_command(introduction: &str, command: &str) {
     output::paragraph(&format!("{introduction}\n"));
     for line in command.lines() {
         output::eprint(&Text::new(Style::Command, format!("    {line}")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_page_url_never_contains_a_wildcard_address() {
+        for (listen, url) in [
+            ("10.0.0.1:7201", "http://10.0.0.1:7201/"),
+            ("[fd00::1]:7201", "http://[fd00::1]:7201/"),
+            ("0.0.0.0:9000", "http://paris:9000/"),
+            ("[::]:7201", "http://paris:7201/"),
+        ] {
+            assert_eq!(status_page_url(listen.parse().unwrap(), "paris"), url);
+        }
     }
 }

@@ -48,6 +48,11 @@ struct Endpoint {
 
 impl Join {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+        self.join(machine).await?;
+        next_steps::show_status_page(machine)
+    }
+
+    async fn join(&self, machine: &Machine) -> Result<()> {
         let inviter = InviterClient::parse(&format!("{} {}", self.inviter, self.code.join(" ")))?;
         let source_ip = inviter.source_ip().await?;
         let ip = self.host.address.unwrap_or(source_ip);

@@ -52,6 +52,11 @@ pub(crate) struct Setup {
 
 impl Setup {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+        self.run_steps(machine).await?;
+        next_steps::show_status_page(machine)
+    }
+
+    async fn run_steps(&self, machine: &Machine) -> Result<()> {
         // Check the backups before a new machine is asked any questions or given a configuration.
         if self.goal == Goal::Recovery && !machine.file.exists() && !self.has_watermarks(machine) {
             return Err(guided::needs_backup());
