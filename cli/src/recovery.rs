@@ -21,7 +21,7 @@ use rules::command::{Enrollment, IMPORTS_MAX, ImportedWatermark};
 use rules::lost_cluster::{LostCluster, LostNode};
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
-use rules::state::{Chains, Policy};
+use rules::state::{Chains, Policy, SignatureMode};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::{Result, migrate};
@@ -136,6 +136,15 @@ impl OldCluster {
                 .is_none_or(|enrolled| !enrolled.enabled)
         });
         keys
+    }
+
+    pub(crate) fn signature_modes(
+        &self,
+        keys: &[PublicKeyHash],
+    ) -> impl Iterator<Item = SignatureMode> {
+        keys.iter()
+            .filter_map(|hash| self.keys.get(hash))
+            .map(|key| key.enrolled.policy.signatures)
     }
 
     /// Checks that too few disks have survived to simply restart the old cluster.

@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connect;
+mod downgrade;
 pub(crate) mod drill;
 pub(crate) mod erase;
 pub(crate) mod host;

@@ -68,6 +68,7 @@ impl Add {
         enrollment
             .choose_authorized_keys(&self.authorized_keys)
             .await?;
+        enrollment.note_if_irreversible().await?;
         Ok(Some(enrollment))
     }
 }

@@ -21,8 +21,8 @@ use crate::local::octez::Program;
 use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
 use crate::local::stopping::stop_instruction;
 use crate::operations::key::silence::first_level;
-use crate::operations::next_steps;
 use crate::operations::parse::KeyRef;
+use crate::operations::{downgrade, next_steps};
 use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
 use crate::{Result, keys_file};
 
@@ -112,6 +112,17 @@ impl<'a> PendingEnrollment<'a> {
         Ok(())
     }
 
+    pub(super) async fn note_if_irreversible(&self) -> Result<()> {
+        let reports = downgrade::expected_reports(&self.machine.node()?).await?;
+        let modes = self
+            .baker
+            .keys
+            .iter()
+            .filter_map(|key| self.policy(key, &reports).signatures);
+        downgrade::note_if_irreversible(Some(&reports), modes);
+        Ok(())
+    }
+
     /// Returns whether both the chain and the operator say that the old signer has stopped.
     pub(crate) async fn ask_if_old_signer_has_stopped(&mut self) -> Result<bool> {
         let Some(signature) = self.preflight.signature_to_wait_for(&self.hashes()).await? else {
@@ -193,7 +204,6 @@ impl<'a> PendingEnrollment<'a> {
             commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
         }
 
-        keys_file::warnings::note_if_irreversible(&reports, &commands);
         for command in commands {
             clearance.propose(&node, command).await?;
         }

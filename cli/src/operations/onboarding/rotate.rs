@@ -91,6 +91,7 @@ impl Rotate {
             enrollment
                 .choose_authorized_keys(&self.authorized_key)
                 .await?;
+            enrollment.note_if_irreversible().await?;
             self.confirm(&unenrolled)?;
 
             if self.generate {

@@ -24,7 +24,7 @@ use crate::operations::key::enrolled;
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
-use crate::operations::{next_steps, reconfigure, recovery_files, with_progress};
+use crate::operations::{downgrade, next_steps, reconfigure, recovery_files, with_progress};
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 use crate::ui::{Progress, Prompt, output, prompt};
 
@@ -73,6 +73,7 @@ pub(crate) async fn from_survivor(
     let mut preflight = prepare(machine, &old, &octez_node, options.prompt).await?;
     check_peers_unreachable(machine).await?;
     let confirm = async || {
+        downgrade::note_if_irreversible(None, old.signature_modes(&keys));
         Prompt::in_person().require(
             "\nRecovery creates a new cluster in which this node signs alone.\n\
              Are the other nodes lost for good?",
@@ -107,7 +108,7 @@ pub(crate) async fn from_backups(
     octez_node: &OctezNode,
     mut baker: Baker,
 ) -> Result<()> {
-    let reports = machine.node()?.keys().await?;
+    let reports = downgrade::expected_reports(&machine.node()?).await?;
     let keys = old.keys_to_activate(&reports);
     for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
         confirm_enabling_again(key, options.prompt)?;
@@ -130,6 +131,8 @@ pub(crate) async fn from_backups(
 
     output::paragraph(&format!("\nRecovering {}.", and(old.enabled())));
     output::eprint(&describe_age(old));
+    downgrade::note_if_irreversible(Some(&reports), old.signature_modes(&keys));
+
     let confirm = async || confirm_old_nodes_stopped(options.prompt);
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
     finish(machine, old, octez_node, &clearance, options.prompt).await?;

@@ -9,6 +9,7 @@ use super::restore::{check_new_cluster, describe, describe_age, restore};
 use super::threshold;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::AdminClient;
+use crate::operations::downgrade;
 use crate::recovery::{FirstLevels, OldCluster};
 use crate::ui::{Progress, Prompt, output};
 use crate::{Result, migrate};
@@ -32,6 +33,7 @@ impl ManualRecovery {
         let keys = self.old.keys_to_activate(&reports);
         let confirm = async || {
             self.show_plan().await?;
+            downgrade::note_if_irreversible(Some(&reports), self.old.signature_modes(&keys));
             self.confirm_old_nodes_stopped()
         };
         let clearance = Preflight::new(config, EntryPoint::ManualRecovery, self.prompt)?
