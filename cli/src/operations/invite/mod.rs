@@ -282,7 +282,8 @@ async fn confirm(
     let question = match invitation.replaces.len() {
         0 => format!("\nThese machines will receive {access}. Are both of them yours?"),
         1 => format!(
-            "\nThis machine will receive {access} and permanently replace {replaced}. Is it yours?"
+            "\nThe new machine will receive {access} and permanently replace {replaced}. Is it \
+             yours?"
         ),
         _ => format!(
             "\nThese machines will receive {access} and permanently replace {replaced}. Are they \
