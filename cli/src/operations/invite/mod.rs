@@ -1,0 +1,339 @@
+//! Invites new machines, and adds them once the operator has confirmed them.
+//!
+//! The node stores the invitation and does the work of adding the machines and sending them the
+//! keys. This process only creates the invitation, confirms it and watches it, so an interrupted
+//! command can resume.
+
+pub(crate) mod wait;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use node::exit::{Exit, ExitError};
+use node::peers::invitation::{Code, Guest, Invitation};
+use raft_store::replica::system_clock;
+use status::words::and;
+use status::{NodeReport, Status};
+use tezos::PublicKeyHash;
+
+use super::cluster::checks::{check_responding, confirm_stranding};
+use super::key::enrolled;
+use super::next_steps::{self, no_quorum};
+use crate::Result;
+use crate::local::machine::Machine;
+use crate::ui::{Prompt, Style, Text, output, prompt, terminal};
+
+const LIFETIME: Duration = Duration::from_secs(24 * 3600);
+
+/// With `--yes`, the code alone is enough to obtain the secret keys, so it expires sooner.
+const PRECONFIRMED_LIFETIME: Duration = Duration::from_secs(3600);
+
+pub(crate) struct Invite {
+    /// The nodes to replace, by name, address or ID. The default is the unreachable ones.
+    pub(crate) nodes: Vec<String>,
+    /// With `--yes`, whoever uses the invitation is added without confirmation.
+    pub(crate) prompt: Prompt,
+}
+
+impl Invite {
+    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+        let old_nodes = machine.status().await?.facts.nodes;
+        let Some(invitation) = self.invite(machine, "invite").await? else {
+            next_steps::show_status(machine, &machine.node()?.status().await?)?;
+            return next_steps::show_balancer_update(machine, "each new node");
+        };
+
+        let failures = invitation.finished.unwrap_or_default();
+        if failures.is_empty() {
+            next_steps::show_health(machine).await?;
+        }
+
+        let new_addresses: Vec<_> = invitation
+            .guests
+            .iter()
+            .map(|guest| &guest.member.address)
+            .filter(|address| old_nodes.iter().all(|node| node.address != **address))
+            .map(|address| address.short())
+            .collect();
+        if !new_addresses.is_empty() {
+            next_steps::show_balancer_update(machine, &and(new_addresses))?;
+        }
+
+        if !failures.is_empty() {
+            return Err(ExitError::failed(failures.join("\n")));
+        }
+        Ok(())
+    }
+
+    /// Prints the join command, and returns the invitation once the new nodes have been added. With
+    /// `--yes`, returns `None` instead of waiting for them to connect.
+    ///
+    /// `command` is the subcommand that resumes after an interruption.
+    pub(crate) async fn invite(
+        &self,
+        machine: &Machine,
+        command: &str,
+    ) -> Result<Option<Invitation>> {
+        let node = machine.node()?;
+        let status = machine.status().await?;
+        let invitation = self.reuse_or_create(machine, &status).await?;
+
+        if invitation.is_used() {
+            output::paragraph(&format!(
+                "Still adding {} from the previous invitation. If a new machine has failed, press \
+                 Ctrl-C and replace it with `quorate invite NAME`.",
+                and(invitation.guests.iter().map(Guest::describe))
+            ));
+            return wait::until_added(machine, &invitation.code).await.map(Some);
+        }
+
+        let join_command = format!(
+            "quorate join {} {}",
+            machine.config()?.peers_address.short(),
+            invitation.code
+        );
+        let introduction = introduction(&replaced_nodes(&status, &invitation));
+        if self.prompt.assumes_yes() {
+            output::paragraph(&format!("{introduction}\n"));
+            output::line(&join_command);
+            output::eprint(
+                &Text::new(Style::Warning, "\nKeep this command secret.").then(
+                    Style::Plain,
+                    " For up to an hour, anyone who has it and can reach this node can obtain your \
+                 secret keys.",
+                ),
+            );
+            return Ok(None);
+        }
+
+        next_steps::show_command(&introduction, &join_command);
+        output::paragraph(&format!(
+            "\nYou can press Ctrl-C and resume later with `quorate {command}`.\n"
+        ));
+        let full_invitation = wait::until_connected(&node, &invitation.code).await?;
+
+        // Whatever was typed during the wait is not an answer to the next question.
+        terminal::discard_input();
+        confirm(machine, &status, full_invitation, command).await?;
+        wait::until_added(machine, &invitation.code).await.map(Some)
+    }
+
+    /// Reuses the pending invitation if it matches, so that its join command stays valid.
+    async fn reuse_or_create(&self, machine: &Machine, status: &Status) -> Result<Invitation> {
+        let node = machine.node()?;
+        let current = node.invitation().await?;
+        let pending = current
+            .as_ref()
+            .filter(|invitation| invitation.finished.is_none());
+        if let Some(pending) = pending
+            && pending.is_used()
+            && self.nodes.is_empty()
+        {
+            return Ok(pending.clone());
+        }
+
+        let replaces = self.nodes_to_replace(status, pending)?;
+        check_replaceable(status, &replaces)?;
+        if self.prompt == Prompt::Unavailable {
+            return Err(prompt::missing("--yes"));
+        }
+        confirm_stranding(status, &replaces, self.prompt)?;
+
+        let (keys, _) = enrolled::enabled(machine).await?;
+        let confirmed = self.prompt.assumes_yes().then_some(keys);
+        if let Some(pending) = pending
+            && pending.replaces == replaces
+            && pending.confirmed == confirmed
+        {
+            return Ok(pending.clone());
+        }
+
+        let lifetime = if confirmed.is_some() {
+            PRECONFIRMED_LIFETIME
+        } else {
+            LIFETIME
+        };
+        let invitation = Invitation {
+            code: Code::random().map_err(ExitError::io)?,
+            ends_at_s: system_clock()().saturating_add(lifetime).as_secs(),
+            replaces,
+            guests: Vec::new(),
+            confirmed,
+            finished: None,
+        };
+        node.replace_invitation(current.as_ref(), Some(&invitation))
+            .await?;
+        Ok(invitation)
+    }
+
+    /// Returns the named nodes, or else the unreachable ones, or else those that the pending
+    /// invitation replaces.
+    fn nodes_to_replace(
+        &self,
+        status: &Status,
+        pending: Option<&Invitation>,
+    ) -> Result<BTreeSet<u64>> {
+        if !self.nodes.is_empty() {
+            return self
+                .nodes
+                .iter()
+                .map(|name| {
+                    status
+                        .find(name)
+                        .map_err(|error| ExitError::new(Exit::Config, error))
+                })
+                .collect();
+        }
+
+        let mut ids: BTreeSet<_> = members(status)
+            .filter(|node| !node.answers())
+            .map(|node| node.id)
+            .collect();
+        if ids.is_empty()
+            && let Some(pending) = pending
+        {
+            ids.extend(pending.replaces.iter().filter(|id| is_member(status, **id)));
+        }
+        Ok(ids)
+    }
+}
+
+/// Revokes the current invitation, and returns it.
+pub(crate) async fn revoke(machine: &Machine) -> Result<Option<Invitation>> {
+    let node = machine.node()?;
+    let current = node.invitation().await?;
+    node.replace_invitation(None, None).await?;
+    Ok(current)
+}
+
+fn check_replaceable(status: &Status, ids: &BTreeSet<u64>) -> Result<()> {
+    let Some(own_id) = status.me else {
+        return Err(ExitError::failed(
+            "this node is not in a cluster yet. On the first machine, run: quorate setup",
+        ));
+    };
+    if status.may_fail.is_none() {
+        return Err(no_quorum(status));
+    }
+
+    if ids.contains(&own_id) {
+        return Err(ExitError::failed(
+            "a node cannot invite its own replacement. Run this command on another node.",
+        ));
+    }
+    if let Some(id) = ids.iter().find(|id| !is_member(status, **id)) {
+        return Err(ExitError::failed(format!(
+            "node {id} is not a member of the cluster, or is already leaving; see `quorate status`"
+        )));
+    }
+    if ids.is_empty() && members(status).count() > 1 {
+        return Err(ExitError::failed(
+            "all nodes are reachable. To replace one anyway, run: quorate invite NAME",
+        ));
+    }
+
+    check_responding(status, ids)
+}
+
+/// Returns the nodes that aren't being removed.
+fn members(status: &Status) -> impl Iterator<Item = &NodeReport> {
+    status.nodes.iter().filter(|node| node.status.stays())
+}
+
+fn is_member(status: &Status, id: u64) -> bool {
+    members(status).any(|node| node.id == id)
+}
+
+fn replaced_nodes<'a>(status: &'a Status, invitation: &Invitation) -> Vec<&'a NodeReport> {
+    status
+        .nodes
+        .iter()
+        .filter(|node| invitation.replaces.contains(&node.id))
+        .collect()
+}
+
+fn introduction(replaced: &[&NodeReport]) -> String {
+    let names = and(replaced.iter().map(|node| node.describe()));
+    match replaced {
+        [] => "\nAdd two more nodes so that signing continues if one fails. Install Quorate on \
+               both machines, and run this on each:"
+            .to_owned(),
+        [node] if !node.answers() => format!(
+            "{names} is unreachable. To replace it, install Quorate on a new machine, or on the \
+             same one with a new disk, and run:"
+        ),
+        _ => format!("To replace {names}, install Quorate on each new machine, and run:"),
+    }
+}
+
+/// Asks whether the machines that have connected are the operator's, and if so lets the node add
+/// them.
+async fn confirm(
+    machine: &Machine,
+    status: &Status,
+    invitation: Invitation,
+    command: &str,
+) -> Result<()> {
+    let (keys, _) = enrolled::enabled(machine).await?;
+    let access = describe_access(machine, status, &keys).await?;
+    let replaced = and(replaced_nodes(status, &invitation)
+        .iter()
+        .map(|node| &node.name));
+    let question = match invitation.replaces.len() {
+        0 => format!("\nThese machines will receive {access}. Are both of them yours?"),
+        1 => format!(
+            "\nThe new machine will receive {access} and permanently replace {replaced}. Is it \
+             yours?"
+        ),
+        _ => format!(
+            "\nThese machines will receive {access} and permanently replace {replaced}. Are they \
+             yours?"
+        ),
+    };
+
+    if !Prompt::in_person().agrees(&question)? {
+        machine.node()?.replace_invitation(None, None).await?;
+        return Err(ExitError::failed(format!(
+            "nothing was sent, and the invitation has been revoked. For a new one, run: quorate \
+             {command}"
+        )));
+    }
+    check_responding(&machine.status().await?, &invitation.replaces)?;
+
+    // The node rejects this update if the invitation has changed in the meantime, so the answer
+    // applies only to the machines that the operator saw.
+    let confirmed = Invitation {
+        confirmed: Some(keys),
+        ..invitation.clone()
+    };
+    machine
+        .node()?
+        .replace_invitation(Some(&invitation), Some(&confirmed))
+        .await
+}
+
+/// Describes what the operator entrusts to a new node. Shares and keys in devices are never sent.
+async fn describe_access(
+    machine: &Machine,
+    status: &Status,
+    enabled: &[PublicKeyHash],
+) -> Result<&'static str> {
+    // The confirmation also covers keys that are stored now and enrolled later in the same `setup`.
+    let reports = machine.node()?.keys().await?;
+    let has_stored_keys = reports
+        .keys
+        .iter()
+        .any(|key| key.loaded && !status.is_in_device(&key.public_key_hash));
+    let uses_devices = status.nodes.iter().any(|node| !node.device_keys.is_empty());
+
+    let keys_to_send = enabled
+        .iter()
+        .filter(|key| !status.shared_keys.contains(key) && !status.is_in_device(key))
+        .count();
+    Ok(match keys_to_send {
+        0 if uses_devices && !has_stored_keys => "a vote in the cluster",
+        0 if !enabled.is_empty() => "a vote in the cluster (but no key share)",
+        0 | 1 => "your secret key",
+        _ => "your secret keys",
+    })
+}

@@ -1,0 +1,125 @@
+//! Chooses the authorized keys, with which a baker authenticates its requests.
+
+use node::admin::KeyReports;
+use node::exit::ExitError;
+use rules::state::Policy;
+use status::words::and;
+use tezos::PublicKey;
+
+use super::baker::Baker;
+use crate::Result;
+use crate::local::wallets::Wallet;
+use crate::operations::{next_steps, parse};
+use crate::ui::{Prompt, output, prompt};
+
+const UNAUTHENTICATED: &str =
+    "Request authentication is off: anyone who can reach a node can request signatures.";
+
+/// Chooses the authorized keys when the operator hasn't named any.
+///
+/// A key keeps the protection that it had in a local octez-signer. It also inherits from the keys
+/// that are already enrolled, because Octez fetches a single list for the whole cluster. We ask
+/// only for the cluster's first key.
+pub(super) async fn infer(
+    reports: &KeyReports,
+    baker: &Baker,
+    predecessor: Option<&Policy>,
+    prompt: Prompt,
+) -> Result<Vec<PublicKey>> {
+    // A threshold key signs only for the bakers that the nodes were told to trust.
+    if let Some(key) = baker.keys.iter().find(|key| reports.is_shared(key.hash)) {
+        return Ok(reports.bakers_of(key.hash).to_vec());
+    }
+
+    let mut keys: Vec<_> = Wallet::here()
+        .iter()
+        .filter(|wallet| belongs_to(wallet, baker))
+        .filter_map(read_from_wallet)
+        .flatten()
+        .collect();
+
+    let enrolled: Vec<_> = reports
+        .keys
+        .iter()
+        .filter_map(|key| key.enrolled.as_ref())
+        .collect();
+    if prompt.is_attended() && keys.is_empty() && enrolled.is_empty() {
+        keys.extend(ask(baker).await?);
+    }
+
+    // Prefer the baker's own previous key, since the others may belong to different bakers.
+    if let Some(predecessor) = predecessor {
+        keys.extend_from_slice(&predecessor.authorized_keys);
+    } else {
+        for key in enrolled {
+            keys.extend_from_slice(&key.policy.authorized_keys);
+        }
+    }
+
+    keys.sort_by_key(PublicKey::hash);
+    keys.dedup();
+    Ok(keys)
+}
+
+/// Says who will be able to request signatures.
+pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
+    if !keys.is_empty() {
+        // The operator pasted the public key, but other screens show its hash.
+        let names = and(keys.iter().map(|key| format!("{key} ({})", key.hash())));
+        output::paragraph(&format!("Only {names} can request signatures."));
+    } else if is_deliberate {
+        output::paragraph(UNAUTHENTICATED);
+    } else {
+        // This can't be an error, because scripts for earlier versions don't pass the option.
+        output::danger(&format!(
+            "{UNAUTHENTICATED} See `--authorized-key`, and \"Request authentication\" in funds.md."
+        ));
+    }
+}
+
+fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
+    let hashes = baker.hashes();
+    wallet
+        .aliases()
+        .iter()
+        .flatten()
+        .any(|alias| hashes.contains(&alias.key))
+}
+
+fn read_from_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
+    parse::authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
+}
+
+/// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.
+async fn ask(baker: &Baker) -> Result<Option<PublicKey>> {
+    next_steps::show_command(
+        "\nTo keep anyone else from requesting signatures, your baker authenticates with an \
+         authorized key. Install Quorate on the baker host, and create one there:",
+        "quorate connect --request-key",
+    );
+
+    prompt::ask(
+        "\nAuthorized key (edpk...)",
+        None,
+        "--authorized-key PUBLIC_KEY",
+        async |text| parse_answer(text, baker),
+    )
+    .await
+}
+
+fn parse_answer(text: &str, baker: &Baker) -> Result<Option<PublicKey>> {
+    let key = parse::item::<PublicKey>(text).map_err(|error| {
+        ExitError::failed(format!(
+            "{error}.\nPaste the key that the command printed, or type none to skip authentication."
+        ))
+    })?;
+
+    if let Some(hash) = key.as_ref().map(PublicKey::hash)
+        && (hash == baker.address || baker.hashes().contains(&hash))
+    {
+        return Err(ExitError::failed(format!(
+            "{hash} is one of your baking keys.\nCreate a separate key for authentication."
+        )));
+    }
+    Ok(key)
+}
