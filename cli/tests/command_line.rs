@@ -331,7 +331,7 @@ fn a_secret_in_the_wrong_place_is_not_printed_r32() {
 }
 
 #[test]
-fn a_pasted_key_may_have_several_lines() {
+fn a_pasted_key_can_span_several_lines() {
     let dir = TestDir::new();
     assert_eq!(dir.code(&["init"]), Some(0));
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();

@@ -15,12 +15,12 @@ mod invite;
 mod join;
 mod key;
 mod package_files;
+mod pasted;
 mod recover;
 mod run_node;
 mod setup;
 mod shared;
 mod status;
-mod typed;
 mod watermarks;
 mod worker;
 
@@ -121,12 +121,12 @@ enum Command {
 
 /// Runs the command in the arguments of this process.
 pub fn main() -> ExitCode {
-    let arguments = typed::arguments(env::args_os());
+    let arguments = pasted::clean_arguments(env::args_os());
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
             output::note(error.to_string().trim_end());
-            typed::show_hidden(&arguments);
+            pasted::report_invisible_characters(&arguments);
             return ExitCode::from(Exit::Config.code());
         }
         Err(help) => {

@@ -163,13 +163,13 @@ fn the_keys_file_of_every_released_version_is_read_r34() {
 
 /// Arguments arrive with what surrounded them on a web page, in a script from Windows or in another terminal.
 #[test]
-fn every_argument_is_read_as_it_was_pasted() {
+fn pasted_arguments_parse_like_clean_ones() {
     let (key, chain) = ("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx", "NetXdQprcVkpaWU=7");
     let member = |id: u8| format!("n{id}:7101#sha256:{}", hex::encode([id; 32]));
     let clean = |words: &[&str]| format!("{:?}", Cli::try_parse_from(words).unwrap());
     let pasted = |words: &[String]| {
         let words = words.iter().map(std::ffi::OsString::from);
-        let cli = Cli::try_parse_from(typed::arguments(words));
+        let cli = Cli::try_parse_from(pasted::clean_arguments(words));
         format!("{:?}", cli.unwrap_or_else(|error| panic!("{error}")))
     };
     for words in [
@@ -230,7 +230,7 @@ fn every_argument_is_read_as_it_was_pasted() {
 }
 
 #[test]
-fn every_path_finds_the_home_directory_and_refuses_variables() {
+fn every_path_expands_a_tilde_and_rejects_shell_variables() {
     let shell = std::process::Command::new("sh")
         .args(["-c", "echo ~root"])
         .output();
@@ -264,7 +264,7 @@ fn every_path_finds_the_home_directory_and_refuses_variables() {
 
 /// The lists in `tests/released` have options, but not their values.
 #[test]
-fn the_earlier_names_of_values_are_read_r34() {
+fn legacy_value_names_are_accepted_r34() {
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
     for option in [
         "--release after-commit",

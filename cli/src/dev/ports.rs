@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_ports_are_those_of_the_configuration() {
+    fn default_ports_match_the_default_configuration() {
         let ports = Ports::plan(6732, 3).unwrap();
         let ports = ports.iter().map(|node| (node.signer, node.peers, node.ops));
         let expected = [(6732, 7101, 7201), (6733, 7102, 7202), (6734, 7103, 7203)];
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ports_of_a_stopped_node_stay_its_own() {
+    fn reserved_ports_are_not_handed_out_twice() {
         let mut seen = BTreeSet::new();
         for ports in (0..500).flat_map(|_| Ports::plan(0, 3).unwrap()) {
             assert!(ports.all().iter().all(|port| seen.insert(*port)));

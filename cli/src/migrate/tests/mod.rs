@@ -5,12 +5,12 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
 use super::*;
 
-mod octez_back;
-mod octez_baker_in;
-mod octez_in;
-mod quorate_in;
-mod signatory_in;
-mod tacoinfra_in;
+mod octez_baker_import;
+mod octez_export;
+mod octez_import;
+mod quorate_import;
+mod signatory_import;
+mod tacoinfra_import;
 
 const MAINNET: &str = "NetXdQprcVkpaWU";
 const GHOSTNET: &str = "NetXnHfVqm9iesp";

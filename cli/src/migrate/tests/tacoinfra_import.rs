@@ -30,13 +30,13 @@ fn expected() -> [ImportedWatermark; 3] {
 }
 
 #[test]
-fn the_rows_of_a_scan_are_marks() {
+fn a_table_scan_is_imported() {
     let imports = gathered(TZ1, rows("watermarks.json", &scan()).unwrap());
     assert_eq!(imports.unwrap(), expected());
 }
 
 #[test]
-fn the_lines_of_an_export_and_bare_values_are_marks_too() {
+fn an_s3_export_and_untyped_values_are_imported() {
     let lines = [
         row("Baking", 8_012_300, 2),
         row("Preendorsement", 8_012_347, 0),
@@ -52,7 +52,7 @@ fn the_lines_of_an_export_and_bare_values_are_marks_too() {
 }
 
 #[test]
-fn rows_of_signatorys_table_are_watermarks() {
+fn a_signatory_table_is_imported() {
     let text = format!(
         r#"{{"Items": [{{"idx": {{"S": "{MAINNET}/{TZ1}"}}, "request": {{"S": "block"}}, "lvl": {{"N": "9"}}, "round": {{"N": "1"}}}}]}}"#
     );
@@ -69,7 +69,7 @@ fn one_page_of_a_table_is_refused() {
 }
 
 #[test]
-fn a_row_that_is_no_mark_is_refused_by_its_number() {
+fn an_invalid_row_is_reported_with_its_number() {
     let odd = scan().replace(r#"{"N": "8012347"}"#, r#"{"N": "many"}"#);
     let said = rows("watermarks.json", &odd).unwrap_err();
     assert!(
@@ -83,7 +83,7 @@ fn a_row_that_is_no_mark_is_refused_by_its_number() {
 
 /// tacoinfra/remote-signer read a tz4 attestation for level 106 as level 6946816 and round 13789.
 #[test]
-fn a_tz4_vote_that_it_misread_is_refused() {
+fn a_misread_tz4_attestation_level_is_refused() {
     let text = [row("Baking", 105, 0), row("Endorsement", 6_946_816, 13_789)]
         .map(|row| format!("{{\"Item\": {row}}}\n"))
         .concat()
@@ -103,7 +103,7 @@ fn keys_json(ratchet: &str, keys: &str) -> String {
 }
 
 #[test]
-fn keys_json_has_no_marks_and_says_how_to_get_them() {
+fn keys_json_yields_the_command_that_exports_the_table() {
     for keys in [
         format!(r#"["{PUBLIC}:pkcs11_hsm:baking"]"#),
         format!(r#"{{"{TZ1}": {{"private_handle": 7}}}}"#),
@@ -122,14 +122,14 @@ fn keys_json_has_no_marks_and_says_how_to_get_them() {
 }
 
 #[test]
-fn r42_keys_json_of_another_key_is_refused() {
+fn keys_json_for_another_key_is_refused_r42() {
     let keys = format!(r#"{{"{TZ1_OTHER}": {{}}}}"#);
     let said = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]).unwrap_err();
     assert!(said.contains("is not in this file"), "{said}");
 }
 
 #[test]
-fn a_ratchet_in_memory_has_left_no_marks_and_is_refused() {
+fn a_signer_with_in_memory_watermarks_is_refused() {
     let keys = format!(r#"["{PUBLIC}"]"#);
     let said = content("keys.json", &keys_json("mockery", &keys), &[hash(TZ1)]).unwrap_err();
     assert!(said.contains("--watermarks CHAIN=LEVEL"), "{said}");
@@ -137,7 +137,7 @@ fn a_ratchet_in_memory_has_left_no_marks_and_is_refused() {
 
 /// R32. The configuration may contain secret keys, and errors are printed and logged.
 #[test]
-fn no_fault_of_keys_json_repeats_a_secret_key() {
+fn errors_about_keys_json_never_quote_a_secret_key() {
     let keys = format!(r#"["{SECRET}"]"#);
     for text in [
         keys_json("mockery", &keys),

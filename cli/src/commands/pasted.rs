@@ -9,7 +9,7 @@ use crate::ui::output;
 
 /// Returns the arguments without hidden characters, spaces and quotes around them, and with each member of a
 /// cluster as a separate one.
-pub(super) fn arguments(typed: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(super) fn clean_arguments(typed: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     typed.into_iter().flat_map(argument).collect()
 }
 
@@ -35,7 +35,7 @@ fn argument(typed: OsString) -> Vec<OsString> {
 }
 
 /// Names the arguments that have a hidden character, which the error of a wrong argument does not show.
-pub(super) fn show_hidden(arguments: &[OsString]) {
+pub(super) fn report_invisible_characters(arguments: &[OsString]) {
     let texts = arguments.iter().filter_map(|argument| argument.to_str());
     for text in texts.filter(|text| text.contains(is_hidden)) {
         output::error(&format!(

@@ -54,7 +54,7 @@ fn the_backups_of_all_released_versions_are_read_r34() {
 }
 
 #[test]
-fn a_backup_also_closes_the_levels_below_its_first_ones() {
+fn a_backup_also_closes_the_levels_below_the_first_level() {
     let found = quorate::watermarks("b.json", &backup(false, true), &[hash(TZ1)], None).unwrap();
     let imports = gathered(TZ1, found).unwrap();
     assert_eq!(imports.len(), 3, "{imports:?}");
@@ -63,7 +63,7 @@ fn a_backup_also_closes_the_levels_below_its_first_ones() {
 }
 
 #[test]
-fn a_backup_that_may_be_old_needs_a_first_level_above_it() {
+fn a_possibly_stale_backup_requires_a_higher_first_level() {
     for (enabled, confirmed) in [(true, true), (false, false)] {
         let read = |first_level: u32| {
             let first_level = Level::new(first_level).unwrap();
@@ -81,7 +81,7 @@ fn a_backup_that_may_be_old_needs_a_first_level_above_it() {
 }
 
 #[test]
-fn a_file_that_is_no_backup_is_refused() {
+fn a_file_that_is_not_a_backup_is_refused() {
     let later = backup(false, true).replace("\"format\": 1", "\"format\": 2");
     for text in ["", "{}", "[]", &later] {
         let error = quorate::watermarks("b.json", text, &[hash(TZ1)], None).unwrap_err();

@@ -26,7 +26,7 @@ fn old_and_new_file_names_of_octez_signer_are_read() {
 
 /// Octez v23 renamed the files. A signer that was updated has both.
 #[test]
-fn r42_of_the_older_and_the_newer_file_the_higher_mark_counts() {
+fn the_higher_watermark_of_the_old_and_new_files_wins_r42() {
     let mut entries = octez_folder(TZ1, 100, 100, 100);
     let older = octez_file(&[(TZ1, 150, 2)]);
     entries.extend(
@@ -38,7 +38,7 @@ fn r42_of_the_older_and_the_newer_file_the_higher_mark_counts() {
 }
 
 #[test]
-fn r42_the_same_files_named_twice_are_the_same_import() {
+fn passing_the_same_files_twice_changes_nothing_r42() {
     let once = octez_folder(TZ1, 100, 101, 102);
     let twice = [once.clone(), once.clone()].concat();
     assert_eq!(gathered(TZ1, twice), gathered(TZ1, once));
@@ -46,7 +46,7 @@ fn r42_the_same_files_named_twice_are_the_same_import() {
 
 /// Old versions of octez-signer stored no round and refused the whole level (`check_mark`).
 #[test]
-fn a_mark_without_a_round_is_the_whole_level() {
+fn a_watermark_without_a_round_closes_the_whole_level() {
     let text = format!(r#"{{ "{MAINNET}": {{ "{TZ1}": {{ "level": 7, "hash": "00" }} }} }}"#);
     let entries = octez::watermarks("block_high_watermarks", Kind::Block, &text).unwrap();
     let last_round = octez_file(&[(TZ1, 7, 2_147_483_647)]);
@@ -59,7 +59,7 @@ fn a_mark_without_a_round_is_the_whole_level() {
 
 /// A JSON map would keep only the last one, which may be lower.
 #[test]
-fn a_key_that_stands_in_a_file_twice_keeps_its_higher_mark() {
+fn a_duplicate_key_keeps_its_higher_watermark() {
     for levels in [[9, 8], [8, 9]] {
         let watermarks = levels.map(|level| (TZ1, level, 0));
         let entries = octez::watermarks(
@@ -73,7 +73,7 @@ fn a_key_that_stands_in_a_file_twice_keeps_its_higher_mark() {
 }
 
 #[test]
-fn a_tz4_vote_at_a_level_far_off_the_others_is_refused() {
+fn a_tz4_level_far_from_the_others_is_refused() {
     let entries = octez_folder(TZ4, 8_012_345, misread(8_012_346), 8_012_346);
     let said = gathered(TZ4, entries).unwrap_err();
     assert!(said.contains("preattestation_high_watermarks"), "{said}");
@@ -126,7 +126,7 @@ fn a_correct_tz4_level_is_used() {
 }
 
 #[test]
-fn an_unconfirmed_tz4_level_needs_one_by_hand() {
+fn an_unconfirmed_tz4_level_requires_a_manual_watermark() {
     let file = octez_file(&[(TZ4, 8_012_346, 0)]);
     let entries =
         octez::watermarks("attestation_high_watermarks", Kind::Attestation, &file).unwrap();
@@ -142,7 +142,7 @@ fn an_unconfirmed_tz4_level_needs_one_by_hand() {
 }
 
 #[test]
-fn a_watermark_by_hand_replaces_a_misread_one() {
+fn a_manual_watermark_replaces_a_misread_one() {
     let entries = octez_folder(TZ4, 8_012_345, misread(8_012_346), 8_012_346);
     let typed = import(Kind::Preattestation, 8_012_400, None);
     let by_hand = std::slice::from_ref(&typed);

@@ -46,7 +46,7 @@ fn the_watermarks_of_octez_baker_are_read() {
 
 /// The baker has no watermarks of the companion key, which signs the same attestations.
 #[test]
-fn keys_that_move_together_get_the_highest_watermarks() {
+fn keys_that_migrate_together_share_the_highest_watermarks() {
     let found = octez_folder(TZ1, 9, 9, 8);
     let both = [hash(TZ1), hash(TZ1_OTHER)];
     let gathered = gather(&[("f".to_owned(), found.clone())], &both, &[], None).unwrap();
@@ -55,7 +55,7 @@ fn keys_that_move_together_get_the_highest_watermarks() {
 }
 
 #[test]
-fn the_block_of_one_key_does_not_stand_for_another_r42() {
+fn a_block_watermark_does_not_cover_a_key_that_has_none_r42() {
     let keys = [
         "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
         "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU",

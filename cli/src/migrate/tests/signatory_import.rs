@@ -35,7 +35,7 @@ const GENUINE: &str = r#"{
 
 /// Signatory stores the payload round of a block. The block itself may have a later round.
 #[test]
-fn a_block_of_signatory_closes_its_whole_level() {
+fn a_block_watermark_closes_its_whole_level() {
     let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, GENUINE).unwrap();
     let imports = gathered(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Block, 8_012_300, None)));
@@ -56,7 +56,7 @@ fn the_higher_watermark_with_or_without_dal_counts() {
 }
 
 #[test]
-fn the_older_names_of_the_kinds_are_known() {
+fn legacy_message_type_names_are_accepted() {
     let entries = file(
         r#""endorsement": {"level": 9, "round": 1}, "preendorsement": {"level": 8, "round": 2}"#,
     );
@@ -66,7 +66,7 @@ fn the_older_names_of_the_kinds_are_known() {
 }
 
 #[test]
-fn a_kind_that_is_not_known_is_refused_and_not_passed_over() {
+fn an_unknown_message_type_is_refused_rather_than_skipped() {
     let said = gathered(
         TZ1,
         file(r#""attestation_with_zk": {"level": 9, "round": 1}"#),
@@ -77,7 +77,7 @@ fn a_kind_that_is_not_known_is_refused_and_not_passed_over() {
 
 /// Signatory reads the level of tz4 attestations correctly.
 #[test]
-fn a_tz4_vote_is_taken_as_it_stands() {
+fn a_tz4_attestation_level_is_trusted() {
     let text = GENUINE.replace(TZ1, TZ4);
     let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap();
     let imports = gathered(TZ4, entries).unwrap();
@@ -85,7 +85,7 @@ fn a_tz4_vote_is_taken_as_it_stands() {
 }
 
 #[test]
-fn a_file_of_the_first_layout_is_refused_by_its_name() {
+fn a_version_1_file_is_refused_and_named_in_the_error() {
     let first = format!(r#"{{ "block": {{ "{TZ1}": 7 }} }}"#);
     let read = signatory_watermarks("/s/NetXdQprcVkpaWU.json", MAINNET, &first);
     let said = read.unwrap_err();
