@@ -11,7 +11,7 @@ use reqwest::redirect::Policy;
 /// With this header, HAProxy takes a request to one node, and names the node that has answered.
 pub(crate) const NODE_HEADER: &str = "x-quorate-node";
 /// The roster of 1,000 keys is shorter.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The answer to a request.
 pub(crate) struct Got {
@@ -60,7 +60,7 @@ pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<Got, String> {
         .and_then(|name| name.to_str().ok())
         .map(str::to_owned);
     let status = answer.status().as_u16();
-    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX)
+    let body = Limited::new(reqwest::Body::from(answer), RESPONSE_BYTES_MAX)
         .collect()
         .await
         .map_err(|it| it.to_string())?;

@@ -21,7 +21,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use status::Status;
 use tokio::time::{Instant, sleep};
 
-use super::worker::{Task, exit, quorate};
+use super::worker::{Task, exit_from_code, quorate_command};
 use super::{AdminClient, runtime, user};
 use crate::Result;
 use crate::ui::output::note;
@@ -30,10 +30,10 @@ use crate::ui::output::note;
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a node may take to reach the others.
-const SETTLING: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
-const LISTENING: Duration = Duration::from_secs(2);
+const DISCOVERY_WINDOW: Duration = Duration::from_secs(2);
 
 /// A node that is damaged, was removed or lost its data ends with one of these.
 pub(crate) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
@@ -101,7 +101,7 @@ impl Machine {
 
     /// Returns the status, once the node has had time to reach the others.
     pub(crate) async fn status(&self) -> Result<Status> {
-        self.status_when(SETTLING, |status| !status.settling)
+        self.status_when(SETTLE_TIMEOUT, |status| !status.settling)
             .await?;
         // One late hello is no dead node.
         let all_answer = |status: &Status| status.nodes.iter().all(|node| node.answers());
@@ -133,7 +133,7 @@ impl Machine {
 
     /// Gives a cluster that knows this address the time to announce itself to a node that was just created.
     pub(crate) async fn listen_for_other_clusters(&self) -> Result<()> {
-        self.status_when(LISTENING, |status| !status.rivals.is_empty())
+        self.status_when(DISCOVERY_WINDOW, |status| !status.rivals.is_empty())
             .await?;
         Ok(())
     }
@@ -188,7 +188,7 @@ impl Machine {
                 .open(&path)
                 .map_err(|error| ExitError::io(disk::at(&path, error)))
         };
-        let mut command = quorate(&self.file, "node");
+        let mut command = quorate_command(&self.file, "node");
         // In its own group, Ctrl-C does not reach it.
         command
             .process_group(0)
@@ -198,7 +198,10 @@ impl Machine {
         let mut child = command.spawn().map_err(ExitError::io)?;
         while node.status().await.is_err() {
             if let Some(ended) = child.try_wait().map_err(ExitError::io)? {
-                return Err(ExitError::new(exit(ended.code()), self.why_off().0));
+                return Err(ExitError::new(
+                    exit_from_code(ended.code()),
+                    self.why_off().0,
+                ));
             }
             sleep(PAUSE).await;
         }
@@ -271,9 +274,9 @@ impl Machine {
         match lines.is_empty() {
             true => (
                 "it was stopped, or ended without a message".to_owned(),
-                exit(code),
+                exit_from_code(code),
             ),
-            false => (lines.join("\n"), exit(code)),
+            false => (lines.join("\n"), exit_from_code(code)),
         }
     }
 }
@@ -294,5 +297,8 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     let error = String::from_utf8_lossy(&output.stderr);
-    Err(ExitError::new(exit(output.status.code()), error.trim()))
+    Err(ExitError::new(
+        exit_from_code(output.status.code()),
+        error.trim(),
+    ))
 }

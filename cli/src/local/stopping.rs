@@ -9,7 +9,7 @@ use nix::unistd::Uid;
 use status::words::and;
 
 use super::line::Line;
-use super::octez::{Program, SIGNER_LINE, Service, file_name, starts_baker};
+use super::octez::{Program, SIGNER_PATTERN, Service, file_name, starts_baker};
 use super::process::Process;
 use super::systemd::Unit;
 
@@ -38,7 +38,7 @@ const LAUNCHERS: [&str; 12] = [
 const BACKGROUND_JOB: &str = "[^&>|]&([^&>]|$)";
 
 /// The properties that list the units that stop along with a unit.
-const STOPS_TOO: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo";
+const STOP_PROPAGATION: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo";
 
 /// Returns the command that stops a signer permanently, or a baker until it is started again.
 ///
@@ -118,7 +118,12 @@ pub(crate) fn can_restart(baker: &Program) -> bool {
 fn unit_to_stop(service: &Service) -> &Unit {
     let is_affected =
         |unit: &Unit| *unit != service.unit && !unit.is_boot_target() && unit.is_active();
-    if service.handle.related(STOPS_TOO).iter().any(is_affected) {
+    if service
+        .handle
+        .related(STOP_PROPAGATION)
+        .iter()
+        .any(is_affected)
+    {
         &service.unit
     } else {
         &service.handle
@@ -130,7 +135,7 @@ fn starts_only_signer(unit: &Unit) -> bool {
     if starts_baker(unit) {
         return false;
     }
-    match Program::of_unit(unit) {
+    match Program::from_unit(unit) {
         Some(program) => {
             !program.is_baker
                 && !program
@@ -139,7 +144,7 @@ fn starts_only_signer(unit: &Unit) -> bool {
                     .any(|word| word.ends_with('&') && !word.ends_with("&&"))
         }
         None => {
-            unit.locate_in_script(SIGNER_LINE).is_some()
+            unit.locate_in_script(SIGNER_PATTERN).is_some()
                 && unit.locate_in_script(BACKGROUND_JOB).is_none()
         }
     }
@@ -200,7 +205,7 @@ fn other_programs(program: &Program, service: &Service) -> BTreeSet<String> {
 
 /// Returns the units that would stop along with a program, or that would start a signer again.
 fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
-    let mut units = service.unit.related(STOPS_TOO);
+    let mut units = service.unit.related(STOP_PROPAGATION);
     units.retain(|unit| !unit.is_boot_target() && *unit != service.handle);
     if program.is_baker {
         units.retain(Unit::is_active);
@@ -221,7 +226,7 @@ fn dependents(program: &Program, service: &Service) -> BTreeSet<Unit> {
 
 /// Names the line that starts a signer in a shared unit.
 fn locate_signer(unit: &Unit) -> String {
-    unit.locate_in_script(SIGNER_LINE).unwrap_or_else(|| {
+    unit.locate_in_script(SIGNER_PATTERN).unwrap_or_else(|| {
         format!(
             "what `ExecStart=` runs in {}",
             unit.property("FragmentPath")

@@ -40,7 +40,7 @@ impl Unit {
     }
 
     /// Returns the service that a control group belongs to.
-    pub(super) fn of_control_group(path: &str) -> Option<Self> {
+    pub(super) fn from_control_group(path: &str) -> Option<Self> {
         let uid = path
             .split_once("/user@")
             .and_then(|(_, rest)| rest.split('.').next()?.parse().ok());

@@ -59,7 +59,7 @@ impl Wallet {
             .filter_map(|user| user.split(':').nth(5))
             .map(PathBuf::from)
             .chain(env::home_dir());
-        let homes = homes.chain(below(Path::new("/bake-buddy")).map(|dir| dir.join("data")));
+        let homes = homes.chain(dir_entries(Path::new("/bake-buddy")).map(|dir| dir.join("data")));
         let names = [
             ".tezos-client",
             ".octez-client",
@@ -67,10 +67,10 @@ impl Wallet {
             ".octez-signer",
         ];
         let dirs = homes.flat_map(|home| {
-            below(&home.join(".local/share/octez")).chain(names.map(|it| home.join(it)))
+            dir_entries(&home.join(".local/share/octez")).chain(names.map(|it| home.join(it)))
         });
         let dirs = dirs
-            .chain(below(Path::new("/var/lib/octez")))
+            .chain(dir_entries(Path::new("/var/lib/octez")))
             .filter(|dir| dir.join("public_key_hashs").exists());
         dirs.chain(programs.iter().filter_map(|it| it.wallet.clone()))
             .map(Self)
@@ -84,7 +84,7 @@ impl Wallet {
 
     /// Returns the copies that `quorate connect` has made of it.
     pub(crate) fn copies(&self) -> impl Iterator<Item = Self> {
-        below(&self.0)
+        dir_entries(&self.0)
             .filter(|dir| {
                 dir.file_name()
                     .is_some_and(|it| it.to_string_lossy().starts_with(COPY))
@@ -177,7 +177,7 @@ impl Wallet {
 
     /// Returns the highest level for which a baker has asked with this wallet and key, on any chain.
     pub(crate) fn asked_up_to(&self, key: PublicKeyHash) -> Option<Level> {
-        let files = below(&self.0).filter_map(|path| {
+        let files = dir_entries(&self.0).filter_map(|path| {
             let name = path.file_name()?.to_str()?;
             octez_baker::watermarks(name, octez_baker::chain_of(name)?, &self.text(name)?).ok()
         });
@@ -215,7 +215,7 @@ impl Wallet {
     }
 }
 
-fn below(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+fn dir_entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir)
         .into_iter()
         .flatten()

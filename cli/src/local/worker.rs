@@ -50,7 +50,7 @@ impl Task {
     ) -> Result<T> {
         let request = serde_json::to_string(self).map_err(ExitError::failed)?;
         let cannot_run = |error| ExitError::io(format!("cannot run quorate: {error}"));
-        let mut child = quorate(file, COMMAND)
+        let mut child = quorate_command(file, COMMAND)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -72,12 +72,15 @@ impl Task {
                 output.status
             );
             return Err(ExitError::new(
-                exit(output.status.code()),
+                exit_from_code(output.status.code()),
                 message.trim_end(),
             ));
         };
         result.map_err(|failure| {
-            ExitError::new(exit(Some(failure.exit_code.into())), failure.message)
+            ExitError::new(
+                exit_from_code(Some(failure.exit_code.into())),
+                failure.message,
+            )
         })
     }
 
@@ -98,14 +101,14 @@ pub(crate) fn reply(result: Result<impl Serialize>) -> Result<()> {
     }))
 }
 
-pub(super) fn quorate(file: &Path, subcommand: &str) -> Command {
+pub(super) fn quorate_command(file: &Path, subcommand: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
     command.arg("--config").arg(file).arg(subcommand);
     command
 }
 
 /// Interprets the exit code of a child process.
-pub(super) fn exit(code: Option<i32>) -> Exit {
+pub(super) fn exit_from_code(code: Option<i32>) -> Exit {
     [
         Exit::Config,
         Exit::Damaged,

@@ -149,7 +149,7 @@ pub(crate) async fn search<'a>(
     for address in candidates {
         let owner = owned
             .iter()
-            .find(|(known, _)| known.is_like(&address))
+            .find(|(known, _)| known.has_same_port_or_path(&address))
             .map(|(_, signer)| *signer);
         let is_named = named.contains(&address);
         if !is_named && owner.is_some_and(|signer| is_sighted(&sightings, signer)) {

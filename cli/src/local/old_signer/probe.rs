@@ -26,10 +26,10 @@ pub(crate) enum OldSigner {
 }
 
 /// Longer than a signer takes that waits for its device.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// More than a public key or an error has.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// The hash of zeros, whose key no signer has.
 pub(crate) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
@@ -81,7 +81,7 @@ pub(super) enum Probe {
 
 impl OldSigner {
     /// Returns whether both have the same port or path. A machine has several names.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn has_same_port_or_path(&self, other: &Self) -> bool {
         self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()
     }
 
@@ -92,11 +92,16 @@ impl OldSigner {
         enrolled: &[PublicKeyHash],
     ) -> Result<Probe, String> {
         let silent = |_elapsed| "does not answer".to_owned();
-        if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
+        if !timeout(PROBE_TIMEOUT, self.listens())
+            .await
+            .map_err(silent)??
+        {
             return Ok(Probe::Harmless);
         }
         for key in keys {
-            let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
+            let has = timeout(PROBE_TIMEOUT, self.has(*key))
+                .await
+                .map_err(silent)?;
             // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
             // cluster looks the same.
             if has.ok_or("does not say which keys it has")?
@@ -168,13 +173,13 @@ async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, Stri
     let http = http_client::https_builder()
         .danger_accept_invalid_certs(true)
         .redirect(Policy::none())
-        .timeout(PATIENCE)
+        .timeout(PROBE_TIMEOUT)
         .build()
         .ok()?;
     let base = url.as_str().trim_end_matches('/');
     let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
     let status = answer.status();
-    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX)
+    let body = Limited::new(reqwest::Body::from(answer), RESPONSE_BYTES_MAX)
         .collect()
         .await
         .ok()?

@@ -12,7 +12,7 @@ use crate::migrate::octez::{FILES, kind_of};
 use crate::migrate::octez_baker::chain_of;
 
 /// How long a file must not have changed. A signer that runs writes several times a minute.
-const QUIET: Duration = Duration::from_secs(60);
+const IDLE_TIME_MIN: Duration = Duration::from_secs(60);
 
 /// What writes the files of a signer.
 pub(crate) const SIGNER: &str = "the old signer";
@@ -57,7 +57,7 @@ impl SignerFile {
     pub(crate) fn check_not_in_use(self, program: &str, now: SystemTime) -> Result<Self, String> {
         let name = &self.name;
         let changed = match now.duration_since(self.changed) {
-            Ok(age) if age >= QUIET => return Ok(self),
+            Ok(age) if age >= IDLE_TIME_MIN => return Ok(self),
             Ok(age) => format!("{} seconds ago", age.as_secs()),
             Err(_) => "in the future, by this machine's clock".to_owned(),
         };

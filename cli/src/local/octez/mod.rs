@@ -17,7 +17,7 @@ use super::systemd::Unit;
 type Variables = BTreeMap<String, String>;
 
 /// The units that are worth a look. Their command lines decide.
-const LIKELY: [&str; 6] = [
+const UNIT_PATTERNS: [&str; 6] = [
     "*bake*",
     "*signer*",
     "*signatory*",
@@ -27,8 +27,8 @@ const LIKELY: [&str; 6] = [
 ];
 
 /// Regular expressions for the lines of a script that start these programs.
-pub(super) const BAKER_LINE: &str = "run with local node|run remotely";
-pub(super) const SIGNER_LINE: &str = "launch .*signer|signatory.* serve|tezsign.* run";
+pub(super) const BAKER_PATTERN: &str = "run with local node|run remotely";
+pub(super) const SIGNER_PATTERN: &str = "launch .*signer|signatory.* serve|tezsign.* run";
 
 const CONTAINER_TOOLS: [&str; 2] = ["docker", "podman"];
 
@@ -76,9 +76,9 @@ impl Program {
         let mut all = Vec::from_iter(Process::all().filter_map(Self::running));
         all.retain(|program| opaque_containers || !program.is_opaque());
 
-        for unit in Unit::matching(&LIKELY) {
+        for unit in Unit::matching(&UNIT_PATTERNS) {
             if !all.iter().any(|program| program.belongs_to(&unit))
-                && let Some(stopped) = Self::of_unit(&unit)
+                && let Some(stopped) = Self::from_unit(&unit)
             {
                 all.push(stopped.in_unit(unit));
             }
@@ -131,9 +131,9 @@ impl Program {
     }
 
     fn running(process: Process) -> Option<Self> {
-        let program = Self::of_process(process)?;
+        let program = Self::from_process(process)?;
         let group = process.service_group().unwrap_or_default();
-        let Some(unit) = Unit::of_control_group(&group) else {
+        let Some(unit) = Unit::from_control_group(&group) else {
             return Some(program);
         };
 
@@ -143,12 +143,12 @@ impl Program {
         }
         // A process from a terminal or a cron job can be in the unit of sshd or cron, which must keep running.
         let line = if program.is_baker {
-            BAKER_LINE
+            BAKER_PATTERN
         } else {
-            SIGNER_LINE
+            SIGNER_PATTERN
         };
-        if !is_likely(&unit.name)
-            && Self::of_unit(&unit).is_none()
+        if !has_likely_name(&unit.name)
+            && Self::from_unit(&unit).is_none()
             && unit.locate_in_script(line).is_none()
         {
             return Some(program);
@@ -156,7 +156,7 @@ impl Program {
         Some(program.in_unit(unit))
     }
 
-    fn of_process(process: Process) -> Option<Self> {
+    fn from_process(process: Process) -> Option<Self> {
         let words = process.words();
         // These repeat the command line of their child, which is a separate process.
         let name = file_name(words.first());
@@ -188,7 +188,7 @@ impl Program {
         Some(program)
     }
 
-    pub(super) fn of_unit(unit: &Unit) -> Option<Self> {
+    pub(super) fn from_unit(unit: &Unit) -> Option<Self> {
         let shown = unit.show("ExecStart,User,Environment,EnvironmentFiles");
         let user = match (
             unit.user(),
@@ -300,7 +300,7 @@ impl Program {
 
     /// Returns whether a process is another instance of this program, such as the baker for the next protocol.
     pub(super) fn is_same_as(&self, process: Process) -> bool {
-        Self::of_process(process)
+        Self::from_process(process)
             .is_some_and(|other| other.is_baker == self.is_baker && other.wallet == self.wallet)
     }
 
@@ -414,7 +414,7 @@ pub(crate) fn unidentified_units(programs: &[Program]) -> BTreeSet<Unit> {
             .any(|daemon| name.contains(daemon))
     };
 
-    let mut units = Unit::matching(&LIKELY);
+    let mut units = Unit::matching(&UNIT_PATTERNS);
     units.retain(|unit| unit.name.contains("baker") || !is_other_daemon(&unit.name));
     units.retain(|unit| {
         !programs.iter().any(|program| program.belongs_to(unit))
@@ -427,10 +427,10 @@ pub(crate) fn unidentified_units(programs: &[Program]) -> BTreeSet<Unit> {
 /// Returns whether a unit's command line or start script visibly runs a baker.
 pub(crate) fn starts_baker(unit: &Unit) -> bool {
     let exec_start = unit.property("ExecStart");
-    BAKER_LINE
+    BAKER_PATTERN
         .split('|')
         .any(|command| exec_start.contains(command))
-        || unit.locate_in_script(BAKER_LINE).is_some()
+        || unit.locate_in_script(BAKER_PATTERN).is_some()
 }
 
 /// Returns whether only root and this user can change where a path leads. Its end may be missing.
@@ -475,8 +475,8 @@ fn kind<'a>(words: &[String], mut executables: impl Iterator<Item = &'a String>)
     executables.any(is_signer).then_some(Kind::OtherSigner)
 }
 
-fn is_likely(unit: &str) -> bool {
-    LIKELY
+fn has_likely_name(unit: &str) -> bool {
+    UNIT_PATTERNS
         .iter()
         .any(|pattern| unit.contains(pattern.trim_matches('*')))
 }
