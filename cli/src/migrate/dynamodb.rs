@@ -1,131 +1,150 @@
-//! Reads an exported DynamoDB table: the output of `aws dynamodb scan --output json`, or the lines of an
-//! export to S3.
+//! Parses watermarks from a DynamoDB table, given either the output of
+//! `aws dynamodb scan --output json` or the lines of an export to S3.
 //!
-//! Source of tacoinfra's rows: tacoinfra/remote-signer, commit `d957f5b8ef73be06e1798ebf8e8c75be65a3e21e`,
-//! `tezos_signer/ddbchainratchet.py` (`sig_type`, `lastblock`, `lastround`) and `validatesigner.py`
-//! (`<Baking|Preendorsement|Endorsement>_<chain>_<key>`). Source of Signatory's: ecadlabs/signatory,
-//! commit `1199064c48a6a38238d81213fc96f5da5c50f014`, `pkg/signatory/watermark/aws.go` (`idx` is
-//! `<chain>/<key>`, `request`, `lvl`, `round`).
+//! Two signers use DynamoDB, each with its own attributes:
+//!
+//! - tacoinfra/remote-signer stores `sig_type`
+//!   (`<Baking|Preendorsement|Endorsement>_<chain>_<key>`), `lastblock` and `lastround`. See
+//!   `tezos_signer/ddbchainratchet.py` and `validatesigner.py` at commit
+//!   `d957f5b8ef73be06e1798ebf8e8c75be65a3e21e`.
+//! - ecadlabs/signatory stores `idx` (`<chain>/<key>`), `request`, `lvl` and `round`. See
+//!   `pkg/signatory/watermark/aws.go` at commit `1199064c48a6a38238d81213fc96f5da5c50f014`.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 use tezos::Kind;
 
-use super::signatory;
-use super::{ForeignWatermark, SourceSigner, not_understood};
+use super::{ForeignWatermark, SourceSigner, invalid_file, signatory};
 
-/// Reads the watermarks of an export.
-pub(super) fn rows(file: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
-    let not = |what: String| not_understood(file, SourceSigner::Tacoinfra, what);
-    let found = items(text).map_err(not)?;
-    let entries = found.into_iter().enumerate().map(|(at, row)| {
-        let number = at.saturating_add(1);
-        entry(file, &row).map_err(|what| not(format!("row {number}: {what}")))
-    });
-    entries.collect()
+pub(super) fn watermarks(file: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
+    let invalid = |reason: String| invalid_file(file, SourceSigner::Tacoinfra, reason);
+    let rows = rows(text).map_err(invalid)?;
+
+    let mut watermarks = Vec::new();
+    for (number, row) in (1_usize..).zip(&rows) {
+        let parsed = if row.get("idx").is_some() {
+            parse_signatory_row(file, row)
+        } else {
+            parse_tacoinfra_row(file, row)
+        };
+        watermarks.push(parsed.map_err(|reason| invalid(format!("row {number}: {reason}")))?);
+    }
+    Ok(watermarks)
 }
 
-/// Returns the rows of either format.
-fn items(text: &str) -> Result<Vec<Value>, String> {
-    let values = serde_json::Deserializer::from_str(text)
+/// Extracts the rows from a scan, an S3 export or a plain array.
+fn rows(text: &str) -> Result<Vec<Value>, String> {
+    let documents = serde_json::Deserializer::from_str(text)
         .into_iter::<Value>()
         .collect::<Result<Vec<Value>, _>>()
         .map_err(|error| error.to_string())?;
-    let mut found = Vec::new();
-    for value in values {
-        match value {
-            Value::Array(rows) => found.extend(rows),
-            Value::Object(mut scan) if scan.contains_key("Items") => {
-                let cut_off = ["LastEvaluatedKey", "NextToken"]
-                    .iter()
-                    .find(|name| scan.get(**name).is_some_and(|value| !value.is_null()));
-                if let Some(name) = cut_off {
-                    return Err(format!(
-                        "it is only one page of the table ({name}); export the whole table"
-                    ));
-                }
-                match scan.remove("Items") {
-                    Some(Value::Array(rows)) => found.extend(rows),
-                    Some(_) | None => return Err("Items is not a list".to_owned()),
-                }
-            }
+
+    let mut rows = Vec::new();
+    for document in documents {
+        match document {
+            Value::Array(array) => rows.extend(array),
+            Value::Object(scan) if scan.contains_key("Items") => rows.extend(scan_rows(scan)?),
             Value::Object(mut line) if line.contains_key("Item") => {
-                found.extend(line.remove("Item"))
+                rows.extend(line.remove("Item"));
             }
             Value::Null
             | Value::Bool(_)
             | Value::Number(_)
             | Value::String(_)
             | Value::Object(_) => {
-                return Err(
-                    "expected Items of a scan, or a line with an Item for each row".to_owned(),
-                );
+                return Err("expected a scan with `Items`, or one `Item` per line".to_owned());
             }
         }
     }
-    Ok(found)
+    Ok(rows)
 }
 
-fn entry(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
-    if row.get("idx").is_some() {
-        return of_signatory(file, row);
+fn scan_rows(mut scan: Map<String, Value>) -> Result<Vec<Value>, String> {
+    // A later page could contain a watermark that we must not miss.
+    for cursor in ["LastEvaluatedKey", "NextToken"] {
+        if scan.get(cursor).is_some_and(|value| !value.is_null()) {
+            return Err(format!(
+                "it contains only one page of the table ({cursor}); export the whole table"
+            ));
+        }
     }
-    // Versions before 2024 call it `type`.
-    let name = text(row, "sig_type").or_else(|_absent| text(row, "type"))?;
-    let mut parts = name.splitn(3, '_');
-    let (Some(kind), Some(chain), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
-        return Err(format!("sig_type {name:?} is not KIND_CHAIN_KEY"));
+
+    let Some(Value::Array(rows)) = scan.remove("Items") else {
+        return Err("`Items` is not a list".to_owned());
     };
+    Ok(rows)
+}
+
+fn parse_tacoinfra_row(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
+    // Versions before 2024 call this attribute `type`.
+    let sig_type = string(row, "sig_type").or_else(|_absent| string(row, "type"))?;
+    let parts: Vec<&str> = sig_type.splitn(3, '_').collect();
+    let &[kind, chain, key] = parts.as_slice() else {
+        return Err(format!(
+            "sig_type {sig_type:?} is not in the form KIND_CHAIN_KEY"
+        ));
+    };
+
+    let kind = match kind {
+        "Baking" => Ok(Kind::Block),
+        "Preendorsement" => Ok(Kind::Preattestation),
+        "Endorsement" => Ok(Kind::Attestation),
+        unknown => Err(unknown.to_owned()),
+    };
+    let level = number(row, "lastblock")?;
+    let round = match row.get("lastround") {
+        Some(_) => Some(number(row, "lastround")?),
+        None => None,
+    };
+
     Ok(ForeignWatermark {
         file: file.to_owned(),
         signer: SourceSigner::Tacoinfra,
         key: key.to_owned(),
         chain: chain.to_owned(),
-        kind: match kind {
-            "Baking" => Ok(Kind::Block),
-            "Preendorsement" => Ok(Kind::Preattestation),
-            "Endorsement" => Ok(Kind::Attestation),
-            other => Err(other.to_owned()),
-        },
-        level: number(row, "lastblock")?,
-        round: row
-            .get("lastround")
-            .map(|_| number(row, "lastround"))
-            .transpose()?,
+        kind,
+        level,
+        round,
     })
 }
 
-fn of_signatory(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
-    let idx = text(row, "idx")?;
+fn parse_signatory_row(file: &str, row: &Value) -> Result<ForeignWatermark, String> {
+    let idx = string(row, "idx")?;
     let (chain, key) = idx
         .split_once('/')
-        .ok_or_else(|| format!("idx {idx:?} is not CHAIN/KEY"))?;
-    let request = text(row, "request")?;
-    let kind = signatory::kind_of(&request).ok_or(request);
+        .ok_or_else(|| format!("idx {idx:?} is not in the form CHAIN/KEY"))?;
+
+    let request = string(row, "request")?;
+    let kind = signatory::parse_kind(&request);
+    let round = signatory::signed_round(kind, Some(number(row, "round")?));
+
     Ok(ForeignWatermark {
         file: file.to_owned(),
         signer: SourceSigner::Signatory,
         key: key.to_owned(),
         chain: chain.to_owned(),
-        round: signatory::round_of(kind.as_ref().ok().copied(), Some(number(row, "round")?)),
-        kind,
+        kind: kind.ok_or(request),
         level: number(row, "lvl")?,
+        round,
     })
 }
 
-/// Reads a string, also in the form of AWS: `{"S": "..."}`.
-fn text(row: &Value, name: &str) -> Result<String, String> {
-    let value = row.get(name).ok_or_else(|| format!("no {name}"))?;
-    let text = value.get("S").unwrap_or(value).as_str();
-    text.map(str::to_owned)
+fn string(row: &Value, name: &str) -> Result<String, String> {
+    attribute(row, name, "S")?
+        .as_str()
+        .map(str::to_owned)
         .ok_or_else(|| format!("{name} is not a string"))
 }
 
-/// Reads a number, also in the form of AWS: `{"N": "123"}`.
 fn number(row: &Value, name: &str) -> Result<i64, String> {
-    let value = row.get(name).ok_or_else(|| format!("no {name}"))?;
-    let value = value.get("N").unwrap_or(value);
-    let number = value
+    let value = attribute(row, name, "N")?;
+    value
         .as_i64()
-        .or_else(|| value.as_str().and_then(|text| text.parse().ok()));
-    number.ok_or_else(|| format!("{name} is not a whole number"))
+        .or_else(|| value.as_str()?.parse().ok())
+        .ok_or_else(|| format!("{name} is not a whole number"))
+}
+
+/// Returns an attribute, unwrapping DynamoDB's type tag if there is one, as in `{"N": "123"}`.
+fn attribute<'a>(row: &'a Value, name: &str, type_tag: &str) -> Result<&'a Value, String> {
+    let value = row.get(name).ok_or_else(|| format!("{name} is missing"))?;
+    Ok(value.get(type_tag).unwrap_or(value))
 }

@@ -1,11 +1,15 @@
-//! Reads the high watermarks of other signers, and writes them for octez-signer. Works on text only;
-//! the command line reads and writes the files.
+//! Converts high watermarks from other signers' formats, and back to octez-signer's.
 //!
-//! **Invariant:** what cannot be understood is an error. Nothing that is missing or odd is ever read as
-//! "nothing signed yet" (R42).
+//! Each format has a parser that produces [`ForeignWatermark`]s, which [`gather()`] then validates
+//! and merges. This module works only on text, and leaves file access to its callers.
+//!
+//! **Invariant:** input that we can't interpret is an error. Missing or implausible data is never
+//! taken to mean that nothing has been signed (R42).
 
 mod dynamodb;
 mod gather;
+mod misread;
+mod nested_json;
 pub mod octez;
 pub mod octez_baker;
 pub mod quorate;
@@ -14,7 +18,6 @@ mod tacoinfra;
 
 use std::fmt::{self, Display};
 
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use tezos::Kind;
 
 pub use gather::{Gathered, first_levels, gather, highest};
@@ -24,14 +27,11 @@ pub use tacoinfra::{Content, content};
 #[cfg(test)]
 mod tests;
 
-/// The program that wrote a file. Each makes other mistakes.
+/// The program that wrote a watermark, which determines how far we can trust it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum SourceSigner {
-    /// octez-signer.
     Octez,
-    /// octez-baker.
     OctezBaker,
-    /// Signatory.
     Signatory,
     /// tacoinfra's remote-signer.
     Tacoinfra,
@@ -39,23 +39,24 @@ pub enum SourceSigner {
     Quorate,
 }
 
-/// A high watermark as another signer's file has it, before any check. Key and chain stay text,
-/// because a file may hold keys of curves that this version does not know.
+/// An unvalidated high watermark from another signer's file.
+///
+/// The key and chain remain text, because the file can also contain keys on curves that this
+/// version doesn't support.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ForeignWatermark {
-    /// The file, for messages.
+    /// The name of the source file, for use in messages.
     pub file: String,
-    /// The program that wrote it.
     pub signer: SourceSigner,
     /// The public key hash.
     pub key: String,
-    /// The chain id.
+    /// The chain ID.
     pub chain: String,
-    /// The kind, or its unknown name.
+    /// The message type, or its name if we don't recognize it.
     pub kind: Result<Kind, String>,
-    /// The level. A misread one may be negative or too high.
+    /// Can be negative or out of range if the signer misread it.
     pub level: i64,
-    /// The round; `None` if the whole level counts as signed.
+    /// `None` if the whole level counts as signed.
     pub round: Option<i64>,
 }
 
@@ -77,7 +78,14 @@ impl Display for ForeignWatermark {
             Ok(kind) => kind.name(),
             Err(unknown) => unknown,
         };
-        let (file, chain, key, level) = (&self.file, &self.chain, &self.key, self.level);
+        let Self {
+            file,
+            chain,
+            key,
+            level,
+            ..
+        } = self;
+
         write!(out, "{file}: {chain} {key} {kind}: level {level}")?;
         match self.round {
             Some(round) => write!(out, " round {round}"),
@@ -86,7 +94,7 @@ impl Display for ForeignWatermark {
     }
 }
 
-/// Returns all values, or all errors, one per line.
+/// Like `collect`, but reports every error, one per line, instead of only the first.
 pub fn all<T>(results: impl IntoIterator<Item = Result<T, String>>) -> Result<Vec<T>, String> {
     let mut values = Vec::new();
     let mut errors = Vec::new();
@@ -96,64 +104,25 @@ pub fn all<T>(results: impl IntoIterator<Item = Result<T, String>>) -> Result<Ve
             Err(error) => errors.push(error),
         }
     }
-    match errors.is_empty() {
-        true => Ok(values),
-        false => Err(errors.join("\n")),
+
+    if !errors.is_empty() {
+        return Err(errors.join("\n"));
     }
+    Ok(values)
 }
 
-/// Returns the error for a file that is not what its signer writes.
-fn not_understood(file: &str, signer: SourceSigner, what: impl Display) -> String {
+/// Builds the error for a file that isn't in `signer`'s format.
+fn invalid_file(file: &str, signer: SourceSigner, reason: impl Display) -> String {
     format!(
-        "{file}: not a file with high watermarks of {signer}: {what}; use another file, or enter the watermarks by \
-         hand with `--watermarks KIND:CHAIN=LEVEL`"
+        "{file}: not a valid watermark file from {signer}: {reason}; use a different file, or \
+         enter the watermarks manually with `--watermarks KIND:CHAIN=LEVEL`"
     )
 }
 
-/// Reads a JSON object of objects. Returns the two names and the value of each entry.
-fn entries<V: for<'de> Deserialize<'de>>(
-    file: &str,
-    signer: SourceSigner,
-    text: &str,
-) -> Result<Vec<(String, String, V)>, String> {
-    let Pairs(objects): Pairs<Pairs<V>> =
-        serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
-    let entries = objects.into_iter().flat_map(|(outer, Pairs(object))| {
-        let entries = object.into_iter();
-        entries.map(move |(inner, value)| (outer.clone(), inner, value))
-    });
-    Ok(entries.collect())
-}
-
-/// A watermark of octez-signer or Signatory. An old octez-signer writes no round and refuses the whole
-/// level.
+/// The JSON fields that Octez and Signatory watermarks have in common.
 #[derive(Debug, serde::Deserialize)]
 struct LevelAndRound {
     level: i64,
+    /// Old versions of octez-signer omit the round and refuse the whole level.
     round: Option<i64>,
-}
-
-/// The entries of a JSON object in their order. It keeps both entries of a name that occurs twice: a
-/// map would drop one watermark, which might be the higher one.
-struct Pairs<V>(Vec<(String, V)>);
-
-impl<'de, V: Deserialize<'de>> Deserialize<'de> for Pairs<V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Self(Vec::new()))
-    }
-}
-
-impl<'de, V: Deserialize<'de>> Visitor<'de> for Pairs<V> {
-    type Value = Self;
-
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a JSON object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(pair) = map.next_entry()? {
-            self.0.push(pair);
-        }
-        Ok(self)
-    }
 }

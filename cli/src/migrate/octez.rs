@@ -1,10 +1,12 @@
-//! Reads and writes octez-signer's `*_high_watermarks`.
+//! Parses and generates octez-signer's `*_high_watermarks` files.
 //!
-//! Source of the format: tezos/tezos-mirror, `src/bin_signer/handler.ml` (module `High_watermark`:
-//! chain, key, then `level`, optional `round`, `hash`, optional `signature`; commit
-//! `02d6524349ccc2356cbb66662da0c5fe728e3fe1` for the older names) and
-//! `src/lib_client_base_unix/client_context_unix.ml` (the file is the name with an `s`). Octez v23
-//! renamed `preendorsement` and `endorsement` (its CHANGES, !18481) and does not read the old files.
+//! Each file covers one message type, and maps a chain and a key to a `level`, an optional `round`,
+//! a `hash` and an optional `signature`. In tezos/tezos-mirror, the format is defined by the
+//! `High_watermark` module of `src/bin_signer/handler.ml`, and
+//! `src/lib_client_base_unix/client_context_unix.ml` adds the final `s` to the file name.
+//!
+//! Octez v23 renamed the `preendorsement` and `endorsement` files and no longer reads them
+//! (!18481). See commit `02d6524349ccc2356cbb66662da0c5fe728e3fe1` for the old names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +15,9 @@ use rules::state::Chains;
 use serde_json::{Value, json};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::{ForeignWatermark, LevelAndRound, SourceSigner, all, entries, not_understood};
+use super::{ForeignWatermark, LevelAndRound, SourceSigner, all, invalid_file, nested_json};
 
-/// The names of the files, each with the kind of its watermarks. The last two are from before Octez v23.
+/// The file names and their message types. The last two predate Octez v23.
 pub const FILES: [(&str, Kind); 5] = [
     ("block_high_watermarks", Kind::Block),
     ("preattestation_high_watermarks", Kind::Preattestation),
@@ -24,7 +26,7 @@ pub const FILES: [(&str, Kind); 5] = [
     ("endorsement_high_watermarks", Kind::Attestation),
 ];
 
-/// Returns the kind of the watermarks in a file of octez-signer.
+/// Returns the message type for a file name, if it's one of [`FILES`].
 #[must_use]
 pub fn kind_of(name: &str) -> Option<Kind> {
     FILES
@@ -33,12 +35,14 @@ pub fn kind_of(name: &str) -> Option<Kind> {
         .map(|(_, kind)| *kind)
 }
 
-/// Reads the watermarks of one file.
+/// Parses the watermarks in one file.
 pub fn watermarks(file: &str, kind: Kind, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::Octez;
-    let entries = entries::<LevelAndRound>(file, signer, text)?.into_iter();
-    let watermarks = entries.map(
-        |(chain, key, LevelAndRound { level, round })| ForeignWatermark {
+    let entries = nested_json::entries(text).map_err(|error| invalid_file(file, signer, error))?;
+
+    let mut watermarks = Vec::new();
+    for (chain, key, LevelAndRound { level, round }) in entries {
+        watermarks.push(ForeignWatermark {
             file: file.to_owned(),
             signer,
             key,
@@ -46,136 +50,171 @@ pub fn watermarks(file: &str, kind: Kind, text: &str) -> Result<Vec<ForeignWater
             kind: Ok(kind),
             level,
             round,
-        },
-    );
-    Ok(watermarks.collect())
+        });
+    }
+    Ok(watermarks)
 }
 
-/// The `hash` of a closed level and round. octez-signer needs one in every watermark, and refuses every
-/// message there because the watermark has no signature (`check_mark` in `handler.ml`).
-const NO_MESSAGE: Digest = Digest([0; 32]);
-
-/// Watermarks by chain and key.
-type Tree = BTreeMap<String, BTreeMap<String, Value>>;
-
-/// Merges the watermarks of `keys` into the existing files, by name in `present`. Returns the names
-/// and the new texts of the files that change.
+/// Merges the watermarks of `keys` into the `existing` files, which are given by name. Returns the
+/// name and new text of each file that changes. Other keys' watermarks are preserved.
 ///
-/// It also writes the file names from before Octez v23. Such a signer would not find the new ones, and
-/// assume that nothing was signed.
-///
-/// Watermarks of other keys stay. A lower watermark of one of `keys` is replaced; an equal one stays,
-/// because octez-signer may repeat its signature.
+/// The result includes the old file names too, because a signer older than Octez v23 would
+/// otherwise find no watermark and assume that nothing was signed.
 pub fn files(
     keys: &[ExportedKey],
-    present: &BTreeMap<&'static str, String>,
+    existing: &BTreeMap<&'static str, String>,
 ) -> Result<Vec<(&'static str, String)>, String> {
-    let files = all(FILES.into_iter().map(|(name, kind)| {
-        let before = present
-            .get(name)
-            .map(|text| tree(name, text))
-            .transpose()?
-            .unwrap_or_default();
-        let mut after = before.clone();
-        all(keys.iter().map(|key| {
-            let watermarks = watermarks_of(key, kind);
-            let put = |watermark| put(&mut after, name, key.public_key_hash, watermark);
-            all(watermarks.iter().map(put))
-        }))?;
-        Ok((after != before).then(|| (name, format!("{:#}\n", json!(after)))))
+    let updates = all(FILES.into_iter().map(|(name, kind)| {
+        let original = WatermarkFile::parse(name, existing.get(name).map_or("{}", String::as_str))?;
+        let mut merged = original.clone();
+        merged.merge(keys, kind)?;
+
+        if merged == original {
+            return Ok(None);
+        }
+        Ok(Some((name, format!("{:#}\n", json!(merged.chains)))))
     }))?;
-    Ok(files.into_iter().flatten().collect())
+    Ok(updates.into_iter().flatten().collect())
 }
 
-/// Returns the watermarks of one kind. octez-signer has no first level, so the level below it becomes a
-/// watermark.
-fn watermarks_of(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
-    let (chains, watermarks) = (&key.enrolled.policy.chains, &key.enrolled.watermarks);
-    let on_chain = |chain: ChainId| {
-        let is_own = |own: &&WatermarkReport| (own.chain, own.kind) == (chain, kind);
-        let own = watermarks.iter().find(is_own).cloned();
-        let below = chains
-            .first_level(chain)
-            .and_then(|first| Level::new(first.get().checked_sub(1)?));
-        let closed = below.map(|level| WatermarkReport {
+#[derive(Clone, PartialEq)]
+struct WatermarkFile {
+    name: &'static str,
+    /// Watermarks by chain and key. They stay untyped so that we preserve unknown fields.
+    chains: BTreeMap<String, BTreeMap<String, Value>>,
+}
+
+impl WatermarkFile {
+    fn parse(name: &'static str, text: &str) -> Result<Self, String> {
+        let entries = nested_json::entries(text)
+            .map_err(|error| invalid_file(name, SourceSigner::Octez, error))?;
+
+        let mut chains: BTreeMap<String, BTreeMap<String, Value>> = BTreeMap::new();
+        for (chain, key, watermark) in entries {
+            let keys = chains.entry(chain.clone()).or_default();
+            if keys.contains_key(&key) {
+                let reason = format!("{key} has two watermarks on {chain}");
+                return Err(invalid_file(name, SourceSigner::Octez, reason));
+            }
+            keys.insert(key, watermark);
+        }
+        Ok(Self { name, chains })
+    }
+
+    /// Raises all watermarks of `keys`, and reports every conflict rather than only the first.
+    fn merge(&mut self, keys: &[ExportedKey], kind: Kind) -> Result<(), String> {
+        let mut results = Vec::new();
+        for key in keys {
+            for watermark in watermarks_to_export(key, kind) {
+                results.push(self.raise(key.public_key_hash, &watermark));
+            }
+        }
+        all(results).map(drop)
+    }
+
+    fn raise(&mut self, key: PublicKeyHash, watermark: &WatermarkReport) -> Result<(), String> {
+        let file = self.name;
+        let WatermarkReport {
             chain,
-            kind,
             level,
-            round: Round::MAX,
-            closed: true,
-            digest: None,
-            signature: None,
-        });
-        // If both are equal, this returns the last one, which may have a signature.
-        let both = closed.into_iter().chain(own);
-        both.max_by_key(|watermark| LevelRound::new(watermark.level, watermark.round))
-    };
-    let mut all_chains: BTreeSet<ChainId> = watermarks.iter().map(|own| own.chain).collect();
-    if let Chains::Listed(listed) = chains {
-        all_chains.extend(listed.keys());
+            round,
+            ..
+        } = watermark;
+        let keys = self.chains.entry(chain.to_string()).or_default();
+
+        if let Some(stored) = keys.get(&key.to_string()) {
+            let Some(stored_level) = stored.get("level").and_then(Value::as_i64) else {
+                let reason = format!("the watermark for {key} on {chain} has no level");
+                return Err(invalid_file(file, SourceSigner::Octez, reason));
+            };
+            // Without a round, octez-signer treats the whole level as signed.
+            let stored_round = stored
+                .get("round")
+                .and_then(Value::as_i64)
+                .unwrap_or_else(|| Round::MAX.get().into());
+
+            let theirs = (stored_level, stored_round);
+            let ours = (i64::from(level.get()), i64::from(round.get()));
+            if theirs > ours {
+                return Err(format!(
+                    "{file}: the watermark for {key} on {chain} (level {stored_level}) is ahead \
+                     of Quorate's (level {level}), so nothing was written. If that signer is \
+                     still running, stop it. Otherwise, it has misread the level of a tz4 key (a \
+                     bug before July 2025), and you should export to an empty directory"
+                ));
+            }
+            if theirs == ours {
+                // The stored entry may include a signature that octez-signer can return on a retry.
+                return Ok(());
+            }
+        }
+
+        keys.insert(key.to_string(), to_json(watermark));
+        Ok(())
     }
-    all_chains.into_iter().filter_map(on_chain).collect()
 }
 
-fn put(
-    tree: &mut Tree,
-    file: &str,
-    key: PublicKeyHash,
-    watermark: &WatermarkReport,
-) -> Result<(), String> {
-    let ours = (
-        i64::from(watermark.level.get()),
-        i64::from(watermark.round.get()),
-    );
-    let (chain, key) = (watermark.chain.to_string(), key.to_string());
-    let keys = tree.entry(chain.clone()).or_default();
-    if let Some(there) = keys.get(&key) {
-        let number = |name: &str| there.get(name).and_then(Value::as_i64);
-        let level = number("level").ok_or_else(|| {
-            let what = format!("the watermark of {key} on {chain} has no level");
-            not_understood(file, SourceSigner::Octez, what)
-        })?;
-        // Without a round, octez-signer counts the whole level as signed.
-        let theirs = (
-            level,
-            number("round").unwrap_or_else(|| Round::MAX.get().into()),
-        );
-        if theirs > ours {
-            let ours = watermark.level;
-            return Err(format!(
-                "{file}: {chain} {key} has level {level} there, but only level {ours} here; nothing was written. If that \
-                 signer still runs, stop it. If it does not, it has misread the level of a tz4 key (a bug before July \
-                 2025): export to an empty directory"
-            ));
-        }
-        if theirs == ours {
-            return Ok(());
-        }
+/// Returns a key's effective watermark on each chain, for one message type.
+fn watermarks_to_export(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
+    let allowed_chains = &key.enrolled.policy.chains;
+    let watermarks = &key.enrolled.watermarks;
+
+    let mut chains: BTreeSet<ChainId> =
+        watermarks.iter().map(|watermark| watermark.chain).collect();
+    if let Chains::Listed(listed) = allowed_chains {
+        chains.extend(listed.keys());
     }
-    keys.insert(key, value(watermark));
-    Ok(())
+
+    let mut exported = Vec::new();
+    for chain in chains {
+        let floor = first_level_as_watermark(allowed_chains, chain, kind);
+        let current = watermarks
+            .iter()
+            .find(|watermark| watermark.chain == chain && watermark.kind == kind)
+            .cloned();
+
+        // In a tie, `max_by_key` picks the last candidate, which may carry a signature.
+        let highest = floor
+            .into_iter()
+            .chain(current)
+            .max_by_key(|watermark| LevelRound::new(watermark.level, watermark.round));
+        exported.extend(highest);
+    }
+    exported
 }
 
-fn value(watermark: &WatermarkReport) -> Value {
+/// octez-signer has no notion of a first level, so we express it by closing the level below.
+fn first_level_as_watermark(
+    chains: &Chains,
+    chain: ChainId,
+    kind: Kind,
+) -> Option<WatermarkReport> {
+    let first_level = chains.first_level(chain)?;
+    Some(WatermarkReport {
+        chain,
+        kind,
+        level: Level::new(first_level.get().checked_sub(1)?)?,
+        round: Round::MAX,
+        closed: true,
+        digest: None,
+        signature: None,
+    })
+}
+
+fn to_json(watermark: &WatermarkReport) -> Value {
     let mut value = json!({
         "level": watermark.level,
         "round": watermark.round,
-        "hash": watermark.digest.unwrap_or(NO_MESSAGE),
+        "hash": watermark.digest.unwrap_or(PLACEHOLDER_HASH),
     });
-    if let (Some(signature), Some(fields)) = (&watermark.signature, value.as_object_mut()) {
+    if let Some(signature) = &watermark.signature
+        && let Some(fields) = value.as_object_mut()
+    {
         fields.insert("signature".to_owned(), json!(signature));
     }
     value
 }
 
-fn tree(file: &str, text: &str) -> Result<Tree, String> {
-    let mut tree = Tree::new();
-    for (chain, key, watermark) in entries(file, SourceSigner::Octez, text)? {
-        let there = tree.entry(chain.clone()).or_default();
-        if there.insert(key.clone(), watermark).is_some() {
-            let what = format!("{key} has two watermarks on {chain}");
-            return Err(not_understood(file, SourceSigner::Octez, what));
-        }
-    }
-    Ok(tree)
-}
+/// octez-signer requires a hash even if we have no message. Such a watermark has no signature, so
+/// octez-signer refuses every request at its level and round (`check_mark` in `handler.ml`).
+const PLACEHOLDER_HASH: Digest = Digest([0; 32]);

@@ -1,18 +1,17 @@
-//! Reads the high watermarks of octez-baker. It writes them before each request to a signer, without any
-//! option, so every baker has them.
+//! Parses octez-baker's own high watermarks. The baker always updates them before it sends a
+//! request to a signer, so they exist whichever signer it used.
 //!
-//! Source of the format: tezos/tezos-mirror, `src/proto_alpha/lib_delegate/baking_highwatermarks.ml` (one
-//! list for each kind, with `delegate` and `highwatermark`; commit `50425569cc1ba9f1cc4bca27f131d57603403e85`)
-//! and `baking_files.ml` (the name starts with 13 letters of the chain id). The `delegate` is the hash of the
-//! consensus key. Older protocols say `endorsements`.
+//! The format is defined in tezos/tezos-mirror at commit
+//! `50425569cc1ba9f1cc4bca27f131d57603403e85`: see `baking_highwatermarks.ml` and `baking_files.ml`
+//! in `src/proto_alpha/lib_delegate`.
 
 use serde::Deserialize;
 use tezos::{ChainId, Kind};
 
-use super::{ForeignWatermark, LevelAndRound, SourceSigner, not_understood};
+use super::{ForeignWatermark, LevelAndRound, SourceSigner, invalid_file};
 
 #[derive(Deserialize)]
-struct File {
+struct WatermarkFile {
     blocks: Vec<Entry>,
     #[serde(alias = "preendorsements")]
     preattestations: Vec<Entry>,
@@ -22,40 +21,47 @@ struct File {
 
 #[derive(Deserialize)]
 struct Entry {
+    /// Despite its name, this is the hash of the consensus key.
     delegate: String,
     highwatermark: LevelAndRound,
 }
 
-/// The end of each file name.
-const ENDING: &str = "_highwatermarks";
+const FILE_SUFFIX: &str = "_highwatermarks";
 
-/// The characters of base58.
-const BASE58: &str = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
+const BASE58_ALPHABET: &str = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
 
-/// Returns the chain of a file, whose name lacks the last two letters of the chain id. Its checksum says which
-/// they are.
+/// Returns the chain that a file name refers to, or `None` if it doesn't name a watermark file.
 #[must_use]
 pub fn chain_of(name: &str) -> Option<ChainId> {
-    // A second copy, such as `..._highwatermarks (1)`, may be the newer one. A temporary file may be incomplete.
-    let (start, _) = name.split_once(ENDING).filter(|_| !name.ends_with("tmp"))?;
-    let pairs = BASE58
-        .chars()
-        .flat_map(|first| BASE58.chars().map(move |second| (first, second)));
-    pairs
-        .filter_map(|(first, second)| format!("{start}{first}{second}").parse().ok())
-        .next()
+    // A temporary file may be incomplete. Other endings are accepted, because a copy such as
+    // `..._highwatermarks (1)` may be newer than the original.
+    if name.ends_with("tmp") {
+        return None;
+    }
+    let (prefix, _) = name.split_once(FILE_SUFFIX)?;
+
+    // The name omits the chain ID's last two characters, so look for a pair with a valid checksum.
+    for first in BASE58_ALPHABET.chars() {
+        for second in BASE58_ALPHABET.chars() {
+            if let Ok(chain) = format!("{prefix}{first}{second}").parse() {
+                return Some(chain);
+            }
+        }
+    }
+    None
 }
 
-/// Reads the watermarks of one chain.
+/// Parses the watermarks for one chain.
 pub fn watermarks(file: &str, chain: ChainId, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::OctezBaker;
-    let found: File =
-        serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
+    let parsed: WatermarkFile =
+        serde_json::from_str(text).map_err(|error| invalid_file(file, signer, error))?;
     let lists = [
-        (Kind::Block, found.blocks),
-        (Kind::Preattestation, found.preattestations),
-        (Kind::Attestation, found.attestations),
+        (Kind::Block, parsed.blocks),
+        (Kind::Preattestation, parsed.preattestations),
+        (Kind::Attestation, parsed.attestations),
     ];
+
     let watermarks = lists.into_iter().flat_map(|(kind, entries)| {
         entries.into_iter().map(move |entry| ForeignWatermark {
             file: file.to_owned(),

@@ -1,4 +1,5 @@
-//! Reads backups of Quorate, also those of 5d0fd31 and 27e3e53, which have no policies.
+//! Imports watermarks from Quorate's own backups, including those of the pre-release builds 5d0fd31
+//! and 27e3e53, which contain no signing policies.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +8,13 @@ use rules::state::Chains;
 use serde::Deserialize;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
-use super::{ForeignWatermark, SourceSigner, not_understood};
+use super::{ForeignWatermark, SourceSigner, invalid_file};
 
-/// What all versions write of a backup.
+/// The fields that every version's backups have in common.
 #[derive(Debug, Deserialize)]
 pub struct Backup {
     format: u16,
+    /// Whether a quorum confirmed that the state was current when it was exported.
     confirmed: bool,
     keys: Vec<Key>,
 }
@@ -31,52 +33,54 @@ struct Watermark {
     chain: ChainId,
     kind: Kind,
     level: Level,
-    /// The whole level is closed if there is none.
+    /// `None` if the whole level is closed.
     round: Option<Round>,
 }
 
 impl Backup {
-    /// Reads a backup.
     pub fn parse(file: &str, text: &str) -> Result<Self, String> {
         let signer = SourceSigner::Quorate;
         let backup: Self =
-            serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;
-        match backup.format {
-            EXPORT_FORMAT => Ok(backup),
-            other => {
-                let what = format_args!("it has format {other}, not {EXPORT_FORMAT}");
-                Err(not_understood(file, signer, what))
-            }
+            serde_json::from_str(text).map_err(|error| invalid_file(file, signer, error))?;
+
+        if backup.format != EXPORT_FORMAT {
+            let reason = format!("expected format {EXPORT_FORMAT}, found {}", backup.format);
+            return Err(invalid_file(file, signer, reason));
         }
+        Ok(backup)
     }
 }
 
 impl Key {
-    /// Returns the watermarks, and one below each first level, because another signer may have signed there.
-    fn closed(&self) -> Vec<Watermark> {
-        let mut closed = self.watermarks.clone();
-        if let Chains::Listed(first_levels) = &self.chains {
-            for (chain, first_level) in first_levels {
-                let below = first_level.get().checked_sub(1).and_then(Level::new);
-                closed.extend(below.into_iter().flat_map(|level| {
-                    Kind::ALL.iter().map(move |kind| Watermark {
-                        chain: *chain,
-                        kind: *kind,
-                        level,
-                        round: None,
-                    })
-                }));
+    /// Returns the stored watermarks, plus ones that close everything below each first level, where
+    /// a previous signer may have signed.
+    fn effective_watermarks(&self) -> Vec<Watermark> {
+        let mut watermarks = self.watermarks.clone();
+        let Chains::Listed(first_levels) = &self.chains else {
+            return watermarks;
+        };
+
+        for (&chain, first_level) in first_levels {
+            let Some(level) = first_level.get().checked_sub(1).and_then(Level::new) else {
+                continue;
+            };
+            for &kind in Kind::ALL {
+                watermarks.push(Watermark {
+                    chain,
+                    kind,
+                    level,
+                    round: None,
+                });
             }
         }
-        closed
+        watermarks
     }
 }
 
-/// Reads the watermarks of all keys. `chains` are those to sign on, if given.
+/// Parses the watermarks of every key in a backup.
 ///
-/// # Errors
-/// Returns an error if this is no backup, or if one of `keys` may have signed more since. Then a first level above
-/// the backup must be given for each chain.
+/// If one of `keys` may have signed since the backup was taken, `chains` must provide a first level
+/// above each of that key's watermarks.
 pub fn watermarks(
     file: &str,
     text: &str,
@@ -84,39 +88,54 @@ pub fn watermarks(
     chains: Option<&Chains>,
 ) -> Result<Vec<ForeignWatermark>, String> {
     let backup = Backup::parse(file, text)?;
-    let mut watermarks = Vec::new();
-    for found in &backup.keys {
-        let closed = found.closed();
-        let is_above = |closed: &Watermark| {
-            let first_level = chains.and_then(|chains| chains.first_level(closed.chain));
-            first_level.is_some_and(|first_level| first_level > closed.level)
-        };
-        let is_last = backup.confirmed && !found.enabled;
-        let is_safe = is_last || chains.is_some() && closed.iter().all(is_above);
-        let key = found.public_key_hash;
-        if keys.contains(&key) && !is_safe {
-            let chains = closed.iter().map(|closed| closed.chain.to_string());
-            let mut chains: BTreeSet<_> = chains.collect();
-            if chains.is_empty() {
-                chains.insert("CHAIN".to_owned());
-            }
-            let chains = chains.iter().map(|chain| format!("--chain {chain}=LEVEL"));
-            return Err(format!(
-                "{file}: {key} may have signed more since this backup was written; add `{}` with a level that it \
-                 has not reached. If it signs on one chain only, `--head [CHAIN=]http://127.0.0.1:8732` asks your \
-                 octez-node for that level",
-                Vec::from_iter(chains).join(" ")
-            ));
+
+    let mut imported = Vec::new();
+    for key in &backup.keys {
+        let watermarks = key.effective_watermarks();
+        let is_final = backup.confirmed && !key.enabled;
+        let is_safe = is_final || chains.is_some_and(|chains| starts_above(chains, &watermarks));
+        if keys.contains(&key.public_key_hash) && !is_safe {
+            return Err(stale_backup_error(file, key.public_key_hash, &watermarks));
         }
-        watermarks.extend(closed.into_iter().map(|closed| ForeignWatermark {
+
+        imported.extend(watermarks.into_iter().map(|watermark| ForeignWatermark {
             file: file.to_owned(),
             signer: SourceSigner::Quorate,
-            key: found.public_key_hash.to_string(),
-            chain: closed.chain.to_string(),
-            kind: Ok(closed.kind),
-            level: closed.level.get().into(),
-            round: closed.round.map(|round| round.get().into()),
+            key: key.public_key_hash.to_string(),
+            chain: watermark.chain.to_string(),
+            kind: Ok(watermark.kind),
+            level: watermark.level.get().into(),
+            round: watermark.round.map(|round| round.get().into()),
         }));
     }
-    Ok(watermarks)
+    Ok(imported)
+}
+
+fn starts_above(chains: &Chains, watermarks: &[Watermark]) -> bool {
+    watermarks.iter().all(|watermark| {
+        chains
+            .first_level(watermark.chain)
+            .is_some_and(|first_level| first_level > watermark.level)
+    })
+}
+
+fn stale_backup_error(file: &str, key: PublicKeyHash, watermarks: &[Watermark]) -> String {
+    let mut chains: BTreeSet<String> = watermarks
+        .iter()
+        .map(|watermark| watermark.chain.to_string())
+        .collect();
+    if chains.is_empty() {
+        chains.insert("CHAIN".to_owned());
+    }
+    let options: Vec<String> = chains
+        .iter()
+        .map(|chain| format!("--chain {chain}=LEVEL"))
+        .collect();
+
+    format!(
+        "{file}: {key} may have signed more since this backup was written; add `{}` with a level \
+         that the key has not reached. If it signs on only one chain, use \
+         `--head [CHAIN=]http://127.0.0.1:8732` to get that level from your octez-node",
+        options.join(" ")
+    )
 }

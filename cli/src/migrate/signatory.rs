@@ -1,38 +1,41 @@
-//! Reads Signatory's `<base_dir>/watermark_v2/<chain>.json`.
+//! Parses Signatory's `<base_dir>/watermark_v2/<chain>.json`, which maps each key and request type
+//! to a `level`, `round` and `hash`.
 //!
-//! Source of the format: ecadlabs/signatory, commit `1199064c48a6a38238d81213fc96f5da5c50f014`,
-//! `pkg/signatory/watermark/file.go` (key, request kind, watermark) and `pkg/signatory/request/request.go`
-//! (`level`, `round`, `hash`). The kinds are named by ecadlabs/gotez: `preendorsement` and `endorsement`
-//! (`protocol/sign_request.go`, commit `c3dd68ea16434c893e40048961bcb35bd9f498b5`), in later versions by
-//! the names of the operations, with DAL content apart (`integration_test/tests/server/watermark_test.go`
-//! of the same Signatory, and its `docs/dal_bls_attestations.md`).
+//! The format is defined in ecadlabs/signatory at commit
+//! `1199064c48a6a38238d81213fc96f5da5c50f014`: see `pkg/signatory/watermark/file.go` and
+//! `pkg/signatory/request/request.go`. The current request type names appear there in
+//! `integration_test/tests/server/watermark_test.go` and `docs/dal_bls_attestations.md`. The older
+//! `preendorsement` and `endorsement` come from `protocol/sign_request.go` in ecadlabs/gotez at
+//! commit `c3dd68ea16434c893e40048961bcb35bd9f498b5`.
 
 use tezos::Kind;
 
-use super::{ForeignWatermark, LevelAndRound, SourceSigner, entries};
+use super::{ForeignWatermark, LevelAndRound, SourceSigner, invalid_file, nested_json};
 
-/// Reads the watermarks of one chain. `chain` is the file name without `.json`.
+/// Parses the watermarks for one chain. `chain` is the file name without `.json`.
 pub fn watermarks(file: &str, chain: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::Signatory;
-    let entries = entries::<LevelAndRound>(file, signer, text)?.into_iter();
-    let watermarks = entries.map(|(key, name, LevelAndRound { level, round })| {
-        let kind = kind_of(&name).ok_or(name);
-        ForeignWatermark {
+    let entries = nested_json::entries(text).map_err(|error| invalid_file(file, signer, error))?;
+
+    let mut watermarks = Vec::new();
+    for (key, request, LevelAndRound { level, round }) in entries {
+        let kind = parse_kind(&request);
+        watermarks.push(ForeignWatermark {
             file: file.to_owned(),
             signer,
             key,
             chain: chain.to_owned(),
-            round: round_of(kind.as_ref().ok().copied(), round),
-            kind,
+            kind: kind.ok_or(request),
             level,
-        }
-    });
-    Ok(watermarks.collect())
+            round: signed_round(kind, round),
+        });
+    }
+    Ok(watermarks)
 }
 
-/// Returns the kind of a request. Signatory has separate watermarks for attestations with DAL content;
-/// they are the same kind here, so the higher one counts.
-pub(super) fn kind_of(name: &str) -> Option<Kind> {
+/// Maps a Signatory request type to ours. Signatory tracks attestations with DAL content
+/// separately, but we don't, so the higher of its two watermarks applies.
+pub(super) fn parse_kind(name: &str) -> Option<Kind> {
     match name {
         "block" => Some(Kind::Block),
         "preattestation" | "preendorsement" => Some(Kind::Preattestation),
@@ -43,9 +46,11 @@ pub(super) fn kind_of(name: &str) -> Option<Kind> {
     }
 }
 
-/// Returns the round. For a block, Signatory stores the round in which the payload was first proposed.
-/// The block may have been signed in a later round, so the whole level counts as signed.
-pub(super) const fn round_of(kind: Option<Kind>, round: Option<i64>) -> Option<i64> {
+/// Returns the round that was signed, or `None` if the whole level must count as signed.
+///
+/// For a block, Signatory stores the round in which the payload was first proposed, and the block
+/// itself may have been signed in a later one.
+pub(super) const fn signed_round(kind: Option<Kind>, round: Option<i64>) -> Option<i64> {
     match kind {
         Some(Kind::Block) => None,
         Some(Kind::Preattestation | Kind::Attestation) | None => round,

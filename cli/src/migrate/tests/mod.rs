@@ -31,43 +31,49 @@ fn import(kind: Kind, level: u32, round: Option<u32>) -> ImportedWatermark {
     }
 }
 
-/// Returns a file of octez-signer with these watermarks on mainnet: key, level, round.
+/// Builds an octez-signer file for Mainnet from `(key, level, round)` entries.
 fn octez_file(watermarks: &[(&str, i64, i64)]) -> String {
-    let watermarks = watermarks.iter().map(|(key, level, round)| {
-        let hash = "c308b96602e15981d42f0a5fe904472e4ddab9234d86f32f2de8e2f487fca94d";
-        format!(r#""{key}": {{ "level": {level}, "round": {round}, "hash": "{hash}" }}"#)
-    });
-    let watermarks: Vec<String> = watermarks.collect();
-    format!(r#"{{ "{MAINNET}": {{ {} }} }}"#, watermarks.join(", "))
+    let entries: Vec<String> = watermarks
+        .iter()
+        .map(|(key, level, round)| {
+            let hash = "c308b96602e15981d42f0a5fe904472e4ddab9234d86f32f2de8e2f487fca94d";
+            format!(r#""{key}": {{ "level": {level}, "round": {round}, "hash": "{hash}" }}"#)
+        })
+        .collect();
+    format!(r#"{{ "{MAINNET}": {{ {} }} }}"#, entries.join(", "))
 }
 
-/// Returns the watermarks of octez-signer's three files. Each file has one watermark of this key.
-fn octez_folder(
+/// Parses three octez-signer files that each contain one watermark for `key`, at the given levels.
+fn octez_directory(
     key: &str,
     block: i64,
     preattestation: i64,
     attestation: i64,
 ) -> Vec<ForeignWatermark> {
     let levels = [block, preattestation, attestation];
-    let files = octez::FILES.iter().zip(levels);
-    files
+    octez::FILES
+        .iter()
+        .zip(levels)
         .flat_map(|((name, kind), level)| {
             octez::watermarks(name, *kind, &octez_file(&[(key, level, 0)])).unwrap()
         })
         .collect()
 }
 
-fn gathered(key: &str, entries: Vec<ForeignWatermark>) -> Result<Vec<ImportedWatermark>, String> {
-    with_typed(key, entries, &[])
-}
-
-fn with_typed(
+fn imports_for(
     key: &str,
     entries: Vec<ForeignWatermark>,
-    by_hand: &[ImportedWatermark],
+) -> Result<Vec<ImportedWatermark>, String> {
+    imports_with_manual(key, entries, &[])
+}
+
+fn imports_with_manual(
+    key: &str,
+    entries: Vec<ForeignWatermark>,
+    manual: &[ImportedWatermark],
 ) -> Result<Vec<ImportedWatermark>, String> {
     let sources = [("the directory".to_owned(), entries)];
-    gather(&sources, &[hash(key)], by_hand, None).map(|gathered| gathered.imports)
+    gather(&sources, &[hash(key)], manual, None).map(|gathered| gathered.imports)
 }
 
 /// Returns the level that a signer reads if it starts two bytes too late.

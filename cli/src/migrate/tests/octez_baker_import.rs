@@ -1,5 +1,7 @@
 //! Tests reading octez-baker's own high watermarks.
 
+use serde_json::json;
+
 use super::*;
 
 #[test]
@@ -17,6 +19,7 @@ fn the_watermarks_of_octez_baker_are_read() {
     ] {
         assert_eq!(octez_baker::chain_of(other), None);
     }
+
     let entry = |level: u32, round: u32| {
         format!(r#"[{{"delegate":"{TZ4}","highwatermark":{{"round":{round},"level":{level}}}}}]"#)
     };
@@ -30,24 +33,26 @@ fn the_watermarks_of_octez_baker_are_read() {
             entry(105, 2)
         );
         let found = octez_baker::watermarks("f", ChainId::MAINNET, &text).unwrap();
-        // The baker has one file, so it has never made a block.
+
+        // This baker has never produced a block, so that watermark is filled in.
         let expected = [
             import(Kind::Preattestation, 106, Some(0)),
             import(Kind::Attestation, 105, Some(2)),
             import(Kind::Block, 106, None),
         ];
-        let mut imports = gathered(TZ4, found).unwrap();
-        imports.sort_by_key(|import| expected.iter().position(|one| one == import));
+        let mut imports = imports_for(TZ4, found).unwrap();
+        imports.sort_by_key(|import| expected.iter().position(|candidate| candidate == import));
         assert_eq!(imports, expected);
     }
+
     let error = octez_baker::watermarks("f", ChainId::MAINNET, "{}").unwrap_err();
     assert!(error.contains("octez-baker"), "{error}");
 }
 
-/// The baker has no watermarks of the companion key, which signs the same attestations.
+/// The baker has no watermarks for the companion key, which signs the same attestations.
 #[test]
 fn keys_that_migrate_together_share_the_highest_watermarks() {
-    let found = octez_folder(TZ1, 9, 9, 8);
+    let found = octez_directory(TZ1, 9, 9, 8);
     let both = [hash(TZ1), hash(TZ1_OTHER)];
     let gathered = gather(&[("f".to_owned(), found.clone())], &both, &[], None).unwrap();
     let alone = gather(&[("f".to_owned(), found)], &both[..1], &[], None).unwrap();
@@ -60,14 +65,21 @@ fn a_block_watermark_does_not_cover_a_key_that_has_none_r42() {
         "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
         "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU",
     ];
-    let mark = |key, level| serde_json::json!({ "delegate": key, "highwatermark": { "level": level, "round": 0 } });
-    let votes = keys.map(|key| mark(key, 9));
-    let text = serde_json::json!({ "blocks": [mark(keys[0], 3)], "preattestations": votes, "attestations": votes });
+    let entry =
+        |key, level| json!({ "delegate": key, "highwatermark": { "level": level, "round": 0 } });
+    let votes = keys.map(|key| entry(key, 9));
+    let text = json!({
+        "blocks": [entry(keys[0], 3)],
+        "preattestations": votes,
+        "attestations": votes,
+    });
+
     let found = octez_baker::watermarks("a", ChainId::MAINNET, &text.to_string()).unwrap();
     let keys = keys.map(|key| key.parse().unwrap());
     let imports = gather(&[("a".to_owned(), found)], &keys, &[], None)
         .unwrap()
         .imports;
+
     let blocks = imports
         .iter()
         .filter(|import| import.kind == Some(Kind::Block));

@@ -1,14 +1,14 @@
-//! Tests importing the files of Signatory.
+//! Tests importing Signatory's files.
 
 use super::*;
 
-fn file(kinds: &str) -> Vec<ForeignWatermark> {
+fn parse_entries(kinds: &str) -> Vec<ForeignWatermark> {
     let text = format!(r#"{{ "{TZ1}": {{ {kinds} }} }}"#);
     signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap()
 }
 
-/// A file as Signatory writes it. It calls the hash a block payload hash.
-const GENUINE: &str = r#"{
+/// A file as Signatory writes it, with each hash encoded as a block payload hash.
+const SAMPLE: &str = r#"{
     "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx": {
         "attestation": {
             "level": 8012346,
@@ -36,61 +36,63 @@ const GENUINE: &str = r#"{
 /// Signatory stores the payload round of a block. The block itself may have a later round.
 #[test]
 fn a_block_watermark_closes_its_whole_level() {
-    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, GENUINE).unwrap();
-    let imports = gathered(TZ1, entries).unwrap();
+    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, SAMPLE).unwrap();
+    let imports = imports_for(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Block, 8_012_300, None)));
     assert!(imports.contains(&import(Kind::Preattestation, 8_012_347, Some(0))));
 }
 
 #[test]
 fn the_higher_watermark_with_or_without_dal_counts() {
-    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, GENUINE).unwrap();
-    let imports = gathered(TZ1, entries).unwrap();
+    let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, SAMPLE).unwrap();
+    let imports = imports_for(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 8_012_347, Some(0))));
     assert_eq!(imports.len(), 3);
-    let entries = file(
-        r#""attestation": {"level": 9, "round": 4}, "attestation_with_dal": {"level": 9, "round": 3}"#,
+
+    let entries = parse_entries(
+        r#""attestation": {"level": 9, "round": 4},
+           "attestation_with_dal": {"level": 9, "round": 3}"#,
     );
-    let imports = gathered(TZ1, entries).unwrap();
+    let imports = imports_for(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 9, Some(4))));
 }
 
 #[test]
 fn legacy_message_type_names_are_accepted() {
-    let entries = file(
+    let entries = parse_entries(
         r#""endorsement": {"level": 9, "round": 1}, "preendorsement": {"level": 8, "round": 2}"#,
     );
-    let imports = gathered(TZ1, entries).unwrap();
+    let imports = imports_for(TZ1, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 9, Some(1))));
     assert!(imports.contains(&import(Kind::Preattestation, 8, Some(2))));
 }
 
 #[test]
 fn an_unknown_message_type_is_refused_rather_than_skipped() {
-    let said = gathered(
+    let error = imports_for(
         TZ1,
-        file(r#""attestation_with_zk": {"level": 9, "round": 1}"#),
+        parse_entries(r#""attestation_with_zk": {"level": 9, "round": 1}"#),
     )
     .unwrap_err();
-    assert!(said.contains("attestation_with_zk"), "{said}");
+    assert!(error.contains("attestation_with_zk"), "{error}");
 }
 
 /// Signatory reads the level of tz4 attestations correctly.
 #[test]
 fn a_tz4_attestation_level_is_trusted() {
-    let text = GENUINE.replace(TZ1, TZ4);
+    let text = SAMPLE.replace(TZ1, TZ4);
     let entries = signatory_watermarks("NetXdQprcVkpaWU.json", MAINNET, &text).unwrap();
-    let imports = gathered(TZ4, entries).unwrap();
+    let imports = imports_for(TZ4, entries).unwrap();
     assert!(imports.contains(&import(Kind::Attestation, 8_012_347, Some(0))));
 }
 
 #[test]
 fn a_version_1_file_is_refused_and_named_in_the_error() {
-    let first = format!(r#"{{ "block": {{ "{TZ1}": 7 }} }}"#);
-    let read = signatory_watermarks("/s/NetXdQprcVkpaWU.json", MAINNET, &first);
-    let said = read.unwrap_err();
+    let version_1 = format!(r#"{{ "block": {{ "{TZ1}": 7 }} }}"#);
+    let read = signatory_watermarks("/s/NetXdQprcVkpaWU.json", MAINNET, &version_1);
+    let error = read.unwrap_err();
     assert!(
-        said.starts_with("/s/NetXdQprcVkpaWU.json: not a file"),
-        "{said}"
+        error.starts_with("/s/NetXdQprcVkpaWU.json: not a valid watermark file"),
+        "{error}"
     );
 }

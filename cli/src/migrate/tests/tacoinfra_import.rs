@@ -1,11 +1,11 @@
 //! Tests importing the configuration of tacoinfra/remote-signer, and the rows of its table.
 
-use super::super::dynamodb::rows;
 use super::*;
 
 fn row(kind: &str, level: i64, round: i64) -> String {
     format!(
-        r#"{{"sig_type": {{"S": "{kind}_{MAINNET}_{TZ1}"}}, "lastblock": {{"N": "{level}"}}, "lastround": {{"N": "{round}"}}}}"#
+        "{{\"sig_type\": {{\"S\": \"{kind}_{MAINNET}_{TZ1}\"}}, \
+         \"lastblock\": {{\"N\": \"{level}\"}}, \"lastround\": {{\"N\": \"{round}\"}}}}"
     )
 }
 
@@ -31,7 +31,10 @@ fn expected() -> [ImportedWatermark; 3] {
 
 #[test]
 fn a_table_scan_is_imported() {
-    let imports = gathered(TZ1, rows("watermarks.json", &scan()).unwrap());
+    let imports = imports_for(
+        TZ1,
+        dynamodb::watermarks("watermarks.json", &scan()).unwrap(),
+    );
     assert_eq!(imports.unwrap(), expected());
 }
 
@@ -44,41 +47,56 @@ fn an_s3_export_and_untyped_values_are_imported() {
     ]
     .map(|row| format!("{{\"Item\": {row}}}\n"))
     .concat();
-    let imports = gathered(TZ1, rows("watermarks.json", &lines).unwrap());
+    let imports = imports_for(
+        TZ1,
+        dynamodb::watermarks("watermarks.json", &lines).unwrap(),
+    );
     assert_eq!(imports.unwrap(), expected());
-    let bare = format!(r#"[{{"type": "Baking_{MAINNET}_{TZ1}", "lastblock": 7, "lastround": 1}}]"#);
-    let imports = gathered(TZ1, rows("watermarks.json", &bare).unwrap()).unwrap();
+
+    let untyped =
+        format!(r#"[{{"type": "Baking_{MAINNET}_{TZ1}", "lastblock": 7, "lastround": 1}}]"#);
+    let imports = imports_for(
+        TZ1,
+        dynamodb::watermarks("watermarks.json", &untyped).unwrap(),
+    )
+    .unwrap();
     assert!(imports.contains(&import(Kind::Block, 7, Some(1))));
 }
 
 #[test]
 fn a_signatory_table_is_imported() {
     let text = format!(
-        r#"{{"Items": [{{"idx": {{"S": "{MAINNET}/{TZ1}"}}, "request": {{"S": "block"}}, "lvl": {{"N": "9"}}, "round": {{"N": "1"}}}}]}}"#
+        r#"{{"Items": [{{"idx": {{"S": "{MAINNET}/{TZ1}"}}, "request": {{"S": "block"}},
+            "lvl": {{"N": "9"}}, "round": {{"N": "1"}}}}]}}"#
     );
-    let imports = gathered(TZ1, rows("watermarks.json", &text).unwrap()).unwrap();
+    let imports =
+        imports_for(TZ1, dynamodb::watermarks("watermarks.json", &text).unwrap()).unwrap();
     assert!(imports.contains(&import(Kind::Block, 9, None)));
 }
 
-/// The other pages may have more watermarks. Without them, a level and round could be signed again.
+/// Missing a watermark on another page could allow double signing.
 #[test]
 fn one_page_of_a_table_is_refused() {
     let page = scan().replace("\"Count\"", r#""NextToken": "eyJ", "Count""#);
-    let said = rows("watermarks.json", &page).unwrap_err();
-    assert!(said.contains("one page of the table (NextToken)"), "{said}");
+    let error = dynamodb::watermarks("watermarks.json", &page).unwrap_err();
+    assert!(
+        error.contains("one page of the table (NextToken)"),
+        "{error}"
+    );
 }
 
 #[test]
 fn an_invalid_row_is_reported_with_its_number() {
-    let odd = scan().replace(r#"{"N": "8012347"}"#, r#"{"N": "many"}"#);
-    let said = rows("watermarks.json", &odd).unwrap_err();
+    let invalid = scan().replace(r#"{"N": "8012347"}"#, r#"{"N": "many"}"#);
+    let error = dynamodb::watermarks("watermarks.json", &invalid).unwrap_err();
     assert!(
-        said.contains("row 2: lastblock is not a whole number"),
-        "{said}"
+        error.contains("row 2: lastblock is not a whole number"),
+        "{error}"
     );
-    let odd = scan().replace(&format!("Endorsement_{MAINNET}_{TZ1}"), "Endorsement");
-    let said = rows("watermarks.json", &odd).unwrap_err();
-    assert!(said.contains("row 3: sig_type \"Endorsement\""), "{said}");
+
+    let invalid = scan().replace(&format!("Endorsement_{MAINNET}_{TZ1}"), "Endorsement");
+    let error = dynamodb::watermarks("watermarks.json", &invalid).unwrap_err();
+    assert!(error.contains("row 3: sig_type \"Endorsement\""), "{error}");
 }
 
 /// tacoinfra/remote-signer read a tz4 attestation for level 106 as level 6946816 and round 13789.
@@ -88,9 +106,10 @@ fn a_misread_tz4_attestation_level_is_refused() {
         .map(|row| format!("{{\"Item\": {row}}}\n"))
         .concat()
         .replace(TZ1, TZ4);
-    let said = gathered(TZ4, rows("watermarks.json", &text).unwrap()).unwrap_err();
-    assert!(said.contains("far from the other"), "{said}");
-    assert!(said.contains("6946816"), "{said}");
+    let error =
+        imports_for(TZ4, dynamodb::watermarks("watermarks.json", &text).unwrap()).unwrap_err();
+    assert!(error.contains("far from the other"), "{error}");
+    assert!(error.contains("6946816"), "{error}");
 }
 
 const PUBLIC: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
@@ -98,7 +117,8 @@ const SECRET: &str = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
 
 fn keys_json(ratchet: &str, keys: &str) -> String {
     format!(
-        r#"{{"chain_ratchet": "{ratchet}", "ddb_table": "watermarks", "aws_region": "eu-west-1", "keys": {keys}, "policy": {{"baking": 1}}}}"#
+        r#"{{"chain_ratchet": "{ratchet}", "ddb_table": "watermarks", "aws_region": "eu-west-1",
+            "keys": {keys}, "policy": {{"baking": 1}}}}"#
     )
 }
 
@@ -107,7 +127,7 @@ fn keys_json_yields_the_command_that_exports_the_table() {
     for keys in [
         format!(r#"["{PUBLIC}:pkcs11_hsm:baking"]"#),
         format!(r#"{{"{TZ1}": {{"private_handle": 7}}}}"#),
-        // This does not show the key hash, but the rows of the table do.
+        // A secret key isn't decoded. The table's rows will show whether it's the right one.
         format!(r#"["{SECRET}"]"#),
     ] {
         let found = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]).unwrap();
@@ -124,15 +144,15 @@ fn keys_json_yields_the_command_that_exports_the_table() {
 #[test]
 fn keys_json_for_another_key_is_refused_r42() {
     let keys = format!(r#"{{"{TZ1_OTHER}": {{}}}}"#);
-    let said = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]).unwrap_err();
-    assert!(said.contains("is not in this file"), "{said}");
+    let error = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]).unwrap_err();
+    assert!(error.contains("is not in this file"), "{error}");
 }
 
 #[test]
 fn a_signer_with_in_memory_watermarks_is_refused() {
     let keys = format!(r#"["{PUBLIC}"]"#);
-    let said = content("keys.json", &keys_json("mockery", &keys), &[hash(TZ1)]).unwrap_err();
-    assert!(said.contains("--watermarks CHAIN=LEVEL"), "{said}");
+    let error = content("keys.json", &keys_json("mockery", &keys), &[hash(TZ1)]).unwrap_err();
+    assert!(error.contains("--watermarks CHAIN=LEVEL"), "{error}");
 }
 
 /// R32. The configuration may contain secret keys, and errors are printed and logged.
@@ -147,8 +167,8 @@ fn errors_about_keys_json_never_quote_a_secret_key() {
         format!(r#"{{"Items": ["{SECRET}"]}}"#),
         format!("[\"{SECRET}\""),
     ] {
-        let said = content("keys.json", &text, &[hash(TZ1)]).unwrap_err();
-        assert!(!said.contains(&SECRET[..12]), "{said}");
-        assert!(said.starts_with("keys.json: "), "{said}");
+        let error = content("keys.json", &text, &[hash(TZ1)]).unwrap_err();
+        assert!(!error.contains(&SECRET[..12]), "{error}");
+        assert!(error.starts_with("keys.json: "), "{error}");
     }
 }
